@@ -67,5 +67,15 @@ async def connect(first: Host, second: Host) -> None:
         await next_event(host, PeerConnected)
 
 
+async def until_delivered(sender: Host, receiver: Host, topic: str, data: bytes) -> Incoming:
+    """Publish until it arrives: a fresh mesh may need a heartbeat. Each try is another message."""
+    number = 0
+    while True:
+        sender.publish(topic, data + bytes([number]))
+        number += 1
+        with trio.move_on_after(1.0):
+            return await next_message(receiver)
+
+
 async def gone(host: Host) -> None:
     await next_event(host, PeerDisconnected)

@@ -13,7 +13,6 @@ from solvent.p2p.interface import (
     AddressInvalid,
     AnswerInvalid,
     Host,
-    Incoming,
     Limits,
     MessageTooLarge,
     NetworkError,
@@ -27,7 +26,7 @@ from solvent.p2p.interface import (
     Verdict,
 )
 
-from .conftest import PATIENCE, connect, gone, hosts, next_event, next_message
+from .conftest import PATIENCE, connect, gone, hosts, next_event, next_message, until_delivered
 
 pytestmark = pytest.mark.parametrize("kind", ["socket", "memory"])
 
@@ -35,16 +34,6 @@ pytestmark = pytest.mark.parametrize("kind", ["socket", "memory"])
 async def meet(host: Host, others: list[Host]) -> None:
     for other in others:
         await connect(host, other)
-
-
-async def until_delivered(sender: Host, receiver: Host, topic: str, data: bytes) -> Incoming:
-    """Publish until it arrives: a fresh mesh may need a heartbeat. Each try is another message."""
-    number = 0
-    while True:
-        sender.publish(topic, data + bytes([number]))
-        number += 1
-        with trio.move_on_after(1.0):
-            return await next_message(receiver)
 
 
 @pytest.mark.trio

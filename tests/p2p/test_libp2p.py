@@ -35,7 +35,7 @@ from solvent.p2p.interface import AddressInUse, Verdict
 from solvent.p2p.pubsub import GuardedPubsub, GuardedRouter, _OutgoingQueue
 
 from .attacker import attacking
-from .conftest import PATIENCE, QUICK, connect, hosts, next_message
+from .conftest import PATIENCE, QUICK, connect, hosts, next_message, until_delivered
 
 OVERRIDDEN = [
     (
@@ -177,6 +177,7 @@ async def test_small_messages_are_not_answered_one_by_one(monkeypatch: pytest.Mo
     async with hosts("socket") as make:
         first, second = await make(1), await make(2)
         await connect(first, second)
+        second.answer(await until_delivered(first, second, "votes", b"first"), Verdict.ACCEPT)
         for number in range(400):
             first.publish("votes", number.to_bytes(2, "big") + bytes(900))
             second.answer(await next_message(second), Verdict.ACCEPT)
