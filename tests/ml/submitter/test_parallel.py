@@ -113,6 +113,7 @@ def test_of_several_learning_rates_the_best_goes_on(me: Submitter, url: str, tmp
     file, out = tmp_path / "compared.py", tmp_path / "best.safetensors"
     file.write_text(SOURCE)
     sizes = ("--set", "lr=0.05,0.000001", "--steps", "200", "--audits", "1", "--yes", "--json")
+    sizes += ("--seed", "1")  # some initial weights classify these samples perfectly, untrained
     done = CliRunner().invoke(
         solvent, ("task", "sweep", str(file), *sizes, "--suri", "//Submitter", "--url", url, "--out", str(out)),
         catch_exceptions=False,
