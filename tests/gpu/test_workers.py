@@ -210,8 +210,9 @@ def test_a_machine_of_a_cluster_declares_its_gpu_and_restarts_when_that_is_lost(
         patch.object(machine, "_measure", lambda _: 1.0),
         patch.object(machine, "_open", cache(machine._open.__wrapped__)),
     ):
-        assert asyncio.run(machine.prepare(setup, storage.url, storage.put(np.zeros(4, "u1")), dask_worker)) == 1.0
-        declared = {machine.MEMORY: 200, machine.GPU: 1, machine.GPU_MEMORY: 2**30}
+        probe, dask_worker.state.nthreads = storage.put(np.zeros(4, "u1")), 2
+        assert asyncio.run(machine.prepare(setup, storage.url, probe, "tested", dask_worker)) == 1.0
+        declared = {machine.MEMORY: 200, machine.GPU: 1, machine.GPU_MEMORY: 2**30, "tested": 2}
         dask_worker.set_resources.assert_awaited_once_with(**declared)
         resident, arguments = machine.Resident(setup, b"", storage.url, pack(runner, storage)), pack((job, {}), storage)
         on_gpu, failure = resident.call(replay, arguments)
