@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -19,17 +20,28 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import FrameType, TracebackType
 
+from solvent.runtime.errors import SolventError
+
 ROOT = Path(__file__).parents[2]
 """What holds `solvent`: the checkout, or site-packages."""
 PR_SET_PDEATHSIG = 1
 GRACE_SECONDS = 5.0
 NODE = "node"
 """The name of the child that the others talk to."""
+ANY_RPC_PORT = ("--rpc-port", "0", "--no-prometheus")
+"""Options for a node that must not compete for the default ports. `Child.wait_for_url` returns its address."""
+START_SECONDS = 120.0
+_RPC_LINE = re.compile(rb"^RPC +(http://\S+).*\n", re.MULTILINE)
+"""The line of a node's startup summary that has its URL. The newline shows that the line is complete."""
 
 INTERRUPTED = threading.Event()
 """Set when a signal asks the demo to stop. The exception alone can get lost: Python ignores one that is raised in a
 weak reference's callback, and every import runs some.
 """
+
+
+class StartFailed(SolventError):
+    """A node did not report its address."""
 
 
 def interrupt(number: int, frame: FrameType | None) -> None:
@@ -77,6 +89,8 @@ class Child:
         environment["PYTHONUNBUFFERED"] = "1"
         if log is not None:
             log.parent.mkdir(parents=True, exist_ok=True)
+        # A restarted child appends to the log, which still has the address of the earlier run.
+        self._log_start = log.stat().st_size if log is not None and log.exists() else 0
         with contextlib.nullcontext() if log is None else log.open("ab") as output:
             self.process = subprocess.Popen(
                 list(command),
@@ -91,6 +105,27 @@ class Child:
     @property
     def running(self) -> bool:
         return self.process.poll() is None
+
+    def read_url(self) -> str | None:
+        """Return the RPC URL that this node has written to its log file, or None if it has not yet."""
+        if self.log is None:
+            return None
+        line = _RPC_LINE.search(self.log.read_bytes()[self._log_start :])
+        return None if line is None else line[1].decode()
+
+    def wait_for_url(self, seconds: float = START_SECONDS) -> str:
+        """Wait until this node serves RPC, and return its URL.
+
+        :raises StartFailed: if the node exits, or does not report a URL within ``seconds``.
+        """
+        deadline = time.monotonic() + seconds
+        while (url := self.read_url()) is None:
+            if not self.running:
+                raise StartFailed(f"{self.name} exited with code {self.process.returncode}:\n{self.tail()}")
+            if time.monotonic() > deadline:
+                raise StartFailed(f"{self.name} did not start within {seconds:.0f} seconds:\n{self.tail()}")
+            time.sleep(0.05)
+        return url
 
     def signal(self, number: int) -> None:
         """Send a signal to the child's whole process group; a child that is gone already is fine."""
