@@ -24,6 +24,14 @@ def test_a_reserved_port_stays_bound_and_refuses_connections_between_servers() -
             socket.create_connection(address).close()
 
 
+def test_consecutive_ports_are_all_reserved() -> None:
+    first = reserve_port(3)
+    for port in range(first, first + 3):
+        with socket.socket() as other, pytest.raises(OSError, match="in use"):
+            other.bind(("127.0.0.1", port))
+        bind_socket("127.0.0.1", port).close()
+
+
 def test_a_restarted_child_reports_its_new_url(tmp_path: Path) -> None:
     for url in ("http://127.0.0.1:1", "http://127.0.0.1:2"):
         script = f"import signal; print('RPC      {url}'); signal.pause()"
