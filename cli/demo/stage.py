@@ -10,7 +10,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from solvent.cli.processes import INTERRUPTED, NODE, Child, Family, free_port
+from solvent.cli.processes import ANY_RPC_PORT, INTERRUPTED, NODE, Child, Family
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.errors import SolventError
@@ -49,7 +49,8 @@ class Stage:
     output: Path
     console: Console
     family: Family
-    port: int = field(default_factory=free_port)
+    url: str = ""
+    """The RPC URL of the node, once it has started."""
     timings: dict[str, float] = field(default_factory=dict)
     began: float = field(default_factory=time.monotonic)
 
@@ -57,14 +58,12 @@ class Stage:
         """Note the time since the last lap under a name."""
         self.timings[name] = time.monotonic() - self.began - sum(self.timings.values())
 
-    @property
-    def url(self) -> str:
-        return f"http://127.0.0.1:{self.port}"
-
     def start_node(self, *options: str) -> Client:
         """Start the chain and wait until it answers."""
         base = str(self.folder / "chain")
-        node = self.family.start(NODE, "dev", "--base-path", base, "--rpc-port", str(self.port), *options)
+        node = self.family.start(NODE, "dev", "--base-path", base, *ANY_RPC_PORT, *options)
+        self.wait("the node starts", lambda: node.read_url() is not None, node)
+        self.url = node.wait_for_url()
         client = Client(self.url, patience=1.0)
         self.wait("the node answers", lambda: _answers(client), node)
         return client
