@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from solvent.bench.network.cluster_processes import free_ports
+from solvent.cli.ports import reserve_port
 from solvent.cli.processes import Child, Family
 from solvent.client import Client
 from solvent.runtime.block import slot_of
@@ -20,7 +20,8 @@ from tests.support.waiting import until
 @pytest.mark.story
 @pytest.mark.parametrize("name", COMMITS)
 def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path: Path) -> None:
-    release, (old_rpc, new_rpc) = unpack_release(name, tmp_path / "release"), free_ports(2)
+    release = unpack_release(name, tmp_path / "release")
+    old_rpc, new_rpc = reserve_port(), reserve_port()
     main = "solvent.cli.main" if (release / "solvent" / "cli").exists() else "cli.main"
     program = f"import sys; sys.path.insert(0, {str(release)!r}); import {main} as m; print(m.__file__); m.main()"
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import random
 import shutil
-import socket
 import ssl
 import subprocess
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ from typing import Any
 import httpx
 import pytest
 
+from solvent.cli.ports import reserve_port
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
@@ -47,8 +47,7 @@ def public(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     settings = RpcSettings(RpcLimits(rate=RATE), trusted_proxies=(ip_network("127.0.0.1"),))
     with running_node(tmp_path / "node", rpc=settings) as (node, direct):
         assert direct.call("system_peers") == []
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
+        port = reserve_port()
         file = write_configuration(tmp_path, port, f"127.0.0.1:{node.rpc_port}")
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "fullchain.pem"))
         command = [str(NGINX), "-e", "stderr", "-c", str(file)]

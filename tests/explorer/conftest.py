@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from solvent.cli.processes import Child, free_port, solvent_command
+from solvent.cli.ports import reserve_port
+from solvent.cli.processes import Child, solvent_command
 from solvent.client import Client
 from tests.explorer.browser import DESKTOP, MISSING, Browser, is_available
 from tests.explorer.recorded import RecordedNode
@@ -54,7 +55,7 @@ class Chain:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.port = free_port()
+        self.port = reserve_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self.story = tell_story(folder)
         (self.base,) = folder.glob("run-*/chain")
@@ -62,7 +63,8 @@ class Chain:
         self.start()
 
     def start(self) -> None:
-        command = solvent_command("dev", "--base-path", str(self.base), "--rpc-port", str(self.port), "--quiet")
+        ports = ("--rpc-port", str(self.port), "--no-prometheus")
+        command = solvent_command("dev", "--base-path", str(self.base), *ports, "--quiet")
         self.node = Child("node", command, self.folder / "node.log")
         self.client = Client(self.url, patience=30.0)
         self.client.head()

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from solvent.cli.processes import free_port
+from solvent.cli.ports import reserve_port
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import balances
@@ -169,7 +169,7 @@ def test_the_page_of_the_guide_sends_money(client: Client, window: Browser, page
 
 
 def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(window: Browser, tmp_path: Path) -> None:
-    port = free_port()
+    port = reserve_port()
     with running_node(tmp_path, seal_seconds=0.1, rpc_port=port) as (_, client):
         window.base = client.url
         window.open()

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 import trio
 
+from solvent.cli.ports import reserve_port
 from solvent.p2p.addresses import Address, parse_address, unmapped
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.identify import confirm
@@ -29,17 +29,12 @@ async def until(is_so: Callable[[], object]) -> None:
             await trio.sleep(0.01)
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        return int(taken.getsockname()[1])
-
-
 @pytest.mark.trio
 async def test_peers_pass_on_a_public_address_only_if_a_node_answers_there(nursery: trio.Nursery) -> None:
-    hub, port = await start(nursery, 1), free_port()
+    hub, port = await start(nursery, 1), reserve_port()
     public = f"/ip4/127.0.0.7/tcp/{port}"
     honest = await start(nursery, 2, public, public=(public,))
-    wrong = await start(nursery, 3, public=(f"/ip4/127.0.0.8/tcp/{free_port()}",))
+    wrong = await start(nursery, 3, public=(f"/ip4/127.0.0.8/tcp/{reserve_port()}",))
     for host in (honest, wrong):
         await connect(host, hub)
     await until(lambda: len(hub.book.sample(8)) == 2)
@@ -49,7 +44,7 @@ async def test_peers_pass_on_a_public_address_only_if_a_node_answers_there(nurse
 
 @pytest.mark.trio
 async def test_a_forwarded_port_replaces_the_one_that_is_listened_on(nursery: trio.Nursery) -> None:
-    hub, node = await start(nursery, 1), await start(nursery, 2, public=(f"/ip4/127.0.0.1/tcp/{free_port()}",))
+    hub, node = await start(nursery, 1), await start(nursery, 2, public=(f"/ip4/127.0.0.1/tcp/{reserve_port()}",))
     await connect(node, hub)
     await until(lambda: hub.book.sample(8))
     assert hub.book.sample(8) == [node.addresses()[0]]

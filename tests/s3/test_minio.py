@@ -16,7 +16,7 @@ import fsspec
 import httpx
 import pytest
 
-from solvent.bench.network.cluster_processes import free_ports
+from solvent.cli.ports import reserve_port
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed
 from tests.support.node import dev_process
@@ -32,7 +32,7 @@ class Minio:
     """The server's process. Mutable."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.address = folder, f"127.0.0.1:{free_ports(1)[0]}"
+        self.folder, self.address = folder, f"127.0.0.1:{reserve_port()}"
         self.url = f"http://{self.address}"
         self.start()
 

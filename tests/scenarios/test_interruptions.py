@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import Family, free_port
+from solvent.cli.ports import reserve_port
+from solvent.cli.processes import Family
 from solvent.client import Client
 from solvent.ml.workers.common.session import Worker
 from solvent.ml.workers.solver import Solver
@@ -101,7 +102,7 @@ def test_a_chain_that_changes_forks_in_the_middle_of_a_dispute_ends_in_the_same_
 
 @pytest.mark.slow
 def test_both_sides_killed_and_the_node_restarted_in_the_middle_of_a_dispute(tmp_path: Path) -> None:
-    port = free_port()
+    port = reserve_port()
     with Family(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
         start_node(family, tmp_path, port)
         wait(lambda: answers(client))

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import re
 import shlex
-import socket
 import subprocess
 import threading
 import time
@@ -15,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import Family, free_port, solvent_command
+from solvent.cli.ports import reserve_port
+from solvent.cli.processes import Family, solvent_command
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -34,22 +33,12 @@ def tutorial(page: str) -> list[list[str]]:
     return [shlex.split(line)[1:] for line in lines]
 
 
-def free_port_range(count: int) -> int:
-    """Return the first of ``count`` consecutive free loopback ports."""
-    while True:
-        first = free_port()
-        with contextlib.suppress(OSError, OverflowError), contextlib.ExitStack() as probes:
-            for port in range(first, first + count):
-                probes.enter_context(socket.socket()).bind(("127.0.0.1", port))
-            return first
-
-
 class Terminals:
     """A reader's terminals: servers keep running, other commands run to their end."""
 
     def __init__(self, family: Family) -> None:
         self.family = family
-        self.port = free_port_range(3 * NODES)
+        self.port = reserve_port(3 * NODES)
         self.url = f"http://127.0.0.1:{self.port}"
 
     def run(self, arguments: list[str]) -> str:

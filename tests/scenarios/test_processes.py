@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import Child, Family, free_port, solvent_command
+from solvent.cli.ports import reserve_port
+from solvent.cli.processes import Child, Family, solvent_command
 from solvent.client import Client
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
@@ -68,12 +69,17 @@ def submit_long_task(client: Client, salt: int = 0) -> bytes:
 
 def start_node(family: Family, folder: Path, port: int, *options: str) -> Child:
     places = ("--base-path", str(folder / "chain"), "--rpc-port", str(port))
-    return family.start("node", "dev", *places, "--quiet", *options)
+    return family.start("node", "dev", *places, "--no-prometheus", "--quiet", *options)
+
+
+def connect_to_new_node(family: Family, folder: Path, *options: str, patience: float = 0.5) -> Client:
+    """Start a development node on a port of its choice, and return a client once it serves RPC."""
+    return Client(start_node(family, folder, 0, *options).wait_for_url(), patience=patience)
 
 
 @pytest.mark.story
 def test_a_solver_killed_in_training_and_a_restarted_node_cost_no_task(family: Family, tmp_path: Path) -> None:
-    port = free_port()
+    port = reserve_port()
     start_node(family, tmp_path, port)
     client = Client(f"http://127.0.0.1:{port}", patience=0.5)
     with client:
@@ -110,10 +116,7 @@ def tell_of_a_crash(client: Client, family: Family, tmp_path: Path, port: int) -
 @pytest.mark.slow
 def test_workers_killed_at_random_moments_cost_no_task(family: Family, tmp_path: Path) -> None:
     """Twelve times one of two workers is killed, wherever it is: fetching, training two tasks, uploading, replaying."""
-    port = free_port()
-    start_node(family, tmp_path, port)
-    with Client(f"http://127.0.0.1:{port}", patience=5.0) as client:
-        wait(lambda: answers(client))
+    with connect_to_new_node(family, tmp_path, patience=5.0) as client:
         common = ("--url", client.url, "--work-dir", str(tmp_path / "workers"), "--log-format", "json", "--jobs", "2")
 
         def start(role: str) -> Child:
@@ -140,13 +143,12 @@ def test_workers_killed_at_random_moments_cost_no_task(family: Family, tmp_path:
 
 
 def test_children_die_with_a_parent_that_is_killed(tmp_path: Path) -> None:
-    port = free_port()
     script = (
         "import sys, time\nfrom pathlib import Path\nfrom solvent.cli.processes import Family\n"
-        "child = Family(Path(sys.argv[1])).start('node', 'dev', '--tmp', '--rpc-port', sys.argv[2])\n"
+        "child = Family(Path(sys.argv[1])).start('node', 'dev', '--tmp', '--rpc-port', '0', '--no-prometheus')\n"
         "print(child.process.pid, flush=True)\ntime.sleep(600)"
     )
-    command = [*solvent_command()[:1], "-c", script, str(tmp_path), str(port)]
+    command = [*solvent_command()[:1], "-c", script, str(tmp_path)]
     parent = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     assert parent.stdout is not None
     with parent.stdout:

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import Child, Family, free_port
+from solvent.cli.processes import Child, Family
 from solvent.client import Client
 from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, proofs, reports, tasks
 from solvent.runtime.pallets.tasks import Task, task_id
-from tests.scenarios.test_processes import answers, wait
+from tests.scenarios.test_processes import connect_to_new_node, wait
 from tests.scenarios.tiny import Tiny, program_bytes, tolerant_task
 from tests.support.audit import require_sound_chain
 from tests.support.node import solvent
@@ -84,12 +84,9 @@ class Place:
 
 @pytest.fixture
 def place(tmp_path: Path) -> Iterator[Place]:
-    genesis, port = tmp_path / "genesis.json", free_port()
+    genesis = tmp_path / "genesis.json"
     genesis.write_text(json.dumps({**development_genesis(), "parameters": PARAMETERS}), encoding="utf-8")
-    with Family(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
-        options = ("--base-path", str(tmp_path / "chain"), "--rpc-port", str(port))
-        family.start("node", "dev", "--chain", str(genesis), *options)
-        wait(lambda: answers(client))
+    with Family(tmp_path / "logs") as family, connect_to_new_node(family, tmp_path, "--chain", str(genesis)) as client:
         yield Place(tmp_path, family, client)
     require_sound_chain(tmp_path / "chain")
 

@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
+from solvent.cli.processes import ANY_RPC_PORT
 from solvent.client import Client
 from solvent.runtime.block import slot_of
 from solvent.runtime.crypto import from_ss58
-from tests.support.network import Network, free_ports, running_network
+from tests.support.network import Network, running_network
 from tests.support.node import solvent
 
 SHORT = {"consensus": {"epoch_slots": 4, "era_sessions": 2}}
@@ -51,14 +52,13 @@ class Operator:
 
     def start_node(self, data: Path) -> Client:
         """A validator in that data directory; the first time its keystore is empty."""
-        port, rpc_port = free_ports(2)
         arguments = [
             "node", "--chain", str(self.genesis), "--base-path", str(data), "--validator",
-            "--password-file", str(self.folder / "session-password"), "--rpc-port", str(rpc_port),
-            "--listen-addr", f"/ip4/127.0.0.1/tcp/{port}", "--bootnodes", self.network.members[0].address,
+            "--password-file", str(self.folder / "session-password"), *ANY_RPC_PORT,
+            "--listen-addr", "/ip4/127.0.0.1/tcp/0", "--bootnodes", self.network.members[0].address,
         ]  # fmt: skip
-        self.network.family.start(data.name, *arguments)
-        return Client(f"http://127.0.0.1:{rpc_port}", patience=60.0)
+        node = self.network.family.start(data.name, *arguments)
+        return Client(node.wait_for_url(), patience=60.0)
 
     def rotate_key(self, node: Client) -> str:
         """Have a node make a session key, and announce it; its address."""

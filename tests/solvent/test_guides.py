@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import shlex
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from solvent.cli.processes import Family, free_port
+from solvent.cli.ports import reserve_port
+from solvent.cli.processes import Family
 from solvent.client import Client
 from solvent.errors import BadArgument, UnknownTask
 from solvent.following import follow_loss
@@ -92,16 +91,8 @@ def test_whoever_follows_a_task_that_is_not_there_is_told_so(client: Client) -> 
         list(follow_loss(client, "77" * 32))
 
 
-def free_pair() -> int:
-    """A free port whose successor is free too, for a test network of two nodes."""
-    while True:
-        port = free_port()
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port + 1)):
-            return port
-
-
 class Terminals:
-    """Runs a page's shell blocks. Nodes and workers keep running, as if each had its own terminal, on free ports."""
+    """Runs a page's shell blocks. Nodes and workers keep running, as if each had its own terminal."""
 
     def __init__(self, family: Family, client: Client, patches: pytest.MonkeyPatch) -> None:
         self.family, self.client, self.patches = family, client, patches
@@ -125,7 +116,9 @@ class Terminals:
         if "--rpc-port" not in arguments:
             arguments += ["--rpc-port", self.client.url.rpartition(":")[2]]
         if arguments[0] == "testnet":
-            arguments += ["--port", str(free_pair()), "--prometheus-port", str(free_pair())]
+            arguments += ["--port", str(reserve_port(2)), "--prometheus-port", str(reserve_port(2))]
+        elif "--no-prometheus" not in arguments:
+            arguments += ["--prometheus-port", "0"]
         node = self.family.start(arguments[0], *arguments)
         with Client(f"http://127.0.0.1:{arguments[arguments.index('--rpc-port') + 1]}", patience=0.5) as client:
             wait(lambda: answers(client) and client.finalized_number() > 0, log=node.tail)
@@ -147,11 +140,11 @@ def shell(line: str) -> str:
 
 @pytest.fixture
 def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Terminals]:
-    """A directory with the tutorial's own listing of ``examples/mnist.py``, and a free port for the chain."""
+    """A directory with the tutorial's own listing of ``examples/mnist.py``, and a reserved port for the chain."""
     [task_file] = [block for block in blocks(TUTORIAL, "python") if "def build" in block]
     (tmp_path / "examples").mkdir()
     (tmp_path / "examples" / "mnist.py").write_text(task_file, "utf-8")
-    port = free_pair()
+    port = reserve_port(2)  # a test network's validator takes the second
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
@@ -195,7 +188,7 @@ def test_the_tutorials_commands_catch_a_cheat(terminals: Terminals) -> None:
 @pytest.mark.story
 def test_the_tutorials_node_joins_a_network(terminals: Terminals) -> None:
     commands = "".join(blocks(ROOT / "docs" / "join-a-network.md", "sh")[-3:])  # those without Docker
-    ports = {"9950": str(free_port()), "30400": str(free_port())}
+    ports = {"9950": str(reserve_port()), "30400": str(reserve_port())}
     assert "1,000,005 SOLV" in terminals.run(re.sub("|".join(ports), lambda port: ports[port[0]], commands))
     assert os.environ["SOLVENT_URL"].endswith(ports["9950"])
 

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import free_port
+from solvent.cli.ports import reserve_port
 from solvent.client import Client
 from solvent.errors import NodeUnreachable, SubscriptionEnded, WaitTimedOut
 from tests.support.node import running_node
 
 
 def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(tmp_path: Path) -> None:
-    port = free_port()
+    port = reserve_port()
     settings = {"seal_seconds": 0.1, "rpc_port": port}
     with Client(f"http://127.0.0.1:{port}", patience=60.0) as client:
         with running_node(tmp_path, **settings):
@@ -47,7 +47,7 @@ def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(t
 
 
 def test_a_subscription_gives_up_when_the_node_stays_away(tmp_path: Path) -> None:
-    with running_node(tmp_path, seal_seconds=0.1) as (node, _):
+    with running_node(tmp_path, seal_seconds=0.1, rpc_port=reserve_port()) as (node, _):
         client = Client(f"http://127.0.0.1:{node.rpc_port}", patience=0.3)
         heads = client.subscribe("chain_subscribeNewHeads", reconnect=True)
     with pytest.raises(NodeUnreachable, match=r"after 0\.3 seconds"):

@@ -17,7 +17,7 @@ import httpx
 import pytest
 
 from solvent import remote
-from solvent.cli.processes import free_port
+from solvent.cli.ports import reserve_port
 from solvent.errors import FetchFailed
 from solvent.reach import Reach
 from solvent.remote import fetch_url
@@ -105,7 +105,7 @@ def cutting(port: int, after: int, then: Callable[[], None] = lambda: None) -> I
 @pytest.fixture(scope="module")
 def nginx(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, Path]]:
     """Its port, and the file behind /data."""
-    program, folder, port = need("nginx"), tmp_path_factory.mktemp("nginx"), free_port()
+    program, folder, port = need("nginx"), tmp_path_factory.mktemp("nginx"), reserve_port()
     (folder / "files").mkdir()
     (folder / "files" / "data").write_bytes(DATA)
     (folder / "nginx.conf").write_text(
@@ -143,7 +143,7 @@ def test_nginx_goes_on_with_a_transfer_unless_the_file_has_changed(nginx: tuple[
 
 def test_an_s3_server_gives_objects_and_no_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("s3fs")
-    program, ports = need("weed"), [free_port() for _ in range(8)]
+    program, ports = need("weed"), [reserve_port() for _ in range(8)]
     names = ("master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc")
     options = [f"-{name}={port}" for name, port in zip((*names, "s3.port", "s3.port.grpc"), ports, strict=True)]
     command = [program, "server", f"-dir={tmp_path}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", *options]
@@ -169,7 +169,7 @@ def test_an_s3_server_gives_objects_and_no_folders(tmp_path: Path, monkeypatch: 
 
 
 def test_an_ipfs_gateway_gives_files_by_whatever_name_it_is_asked(tmp_path: Path) -> None:
-    program, port, other = need("ipfs"), free_port(), free_port()
+    program, port, other = need("ipfs"), reserve_port(), reserve_port()
     home = {"IPFS_PATH": str(tmp_path / "ipfs"), "IPFS_TELEMETRY": "off"}
 
     def ipfs(*arguments: str) -> str:

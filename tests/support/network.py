@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import signal
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -13,28 +12,19 @@ from pathlib import Path
 from typing import Any
 
 from solvent.cli.node.testnet import Member, arguments_of, write_network
+from solvent.cli.ports import reserve_port
 from solvent.cli.processes import Family
 from solvent.client import Client, ClientError
 
 PATIENCE = 120.0
 
 
-def free_ports(count: int) -> list[int]:
-    """Ports of the loopback interface that nobody listens on, all different."""
-    with contextlib.ExitStack() as stack:
-        probes = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for probe in probes:
-            probe.bind(("127.0.0.1", 0))
-        return [int(probe.getsockname()[1]) for probe in probes]
-
-
 class Network:
     """Validators and one full node, the last. Mutable: nodes are killed and started again."""
 
     def __init__(self, folder: Path, validators: int, family: Family, parameters: dict[str, Any] | None = None) -> None:
-        ports = free_ports(2 * (validators + 1))
         self.folder, self.family = folder, family
-        pairs = list(zip(ports[::2], ports[1::2], strict=True))
+        pairs = [(reserve_port(), reserve_port()) for _ in range(validators + 1)]
         self.members = write_network(folder, pairs, parameters=parameters)
         self.clients = [Client(f"http://127.0.0.1:{member.rpc_port}", patience=PATIENCE) for member in self.members]
 

@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.families import solvent
+from solvent.cli.processes import ANY_RPC_PORT
 from solvent.cli.suri import read_secret
 from solvent.node.config import FAUCET_AMOUNT, FaucetConfig, development_genesis
 from solvent.node.keystore import development_signer
@@ -19,7 +20,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import balances, session, staking, system
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import newest_version
-from tests.support.network import free_ports, running_network
+from tests.support.network import running_network
 from tests.support.node import running_node
 
 FAUCET = FaucetConfig(development_signer("Ferdie"))
@@ -81,15 +82,16 @@ def test_without_proxies_a_worker_gets_its_accounts_key(tmp_path: Path, sealed_o
 @pytest.mark.story
 def test_a_node_joins_a_sealed_network_by_url_and_becomes_a_candidate(tmp_path: Path, sealed_only: None) -> None:
     with running_network(tmp_path, 1) as network:
-        invited, [port] = run(network.full.url, "invite"), free_ports(1)
+        invited = run(network.full.url, "invite")
         assert invited["hasKnownKeys"]
         (tmp_path / "password").write_text("secret\n")
         node = network.family.start(
             "newcomer", "node", "--join", invited["url"], "--base-path", str(tmp_path / "newcomer"), "--validator",
             "--password-file", str(tmp_path / "password"), "--listen-addr", "/ip4/127.0.0.1/tcp/0",
-            "--rpc-port", str(port), "--no-prometheus",
+            *ANY_RPC_PORT,
         )  # fmt: skip
-        url, client = f"http://127.0.0.1:{port}", network.full
+        url = node.wait_for_url()
+        client = network.full
         account = from_ss58(run(url, "setup", "validator", tmp_path / "validator.key")["account"])
         network.until(lambda: account in client.read(staking.CANDIDATES), "the candidacy reaches the founder")
         assert client.read(system.RUNTIME_VERSION) == int(

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import Child, Family, free_port
+from solvent.cli.processes import Child, Family
 from solvent.client import Client
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import disputes, system, tasks
-from tests.scenarios.test_processes import answers, start_node, wait
+from tests.scenarios.test_processes import answers, connect_to_new_node, wait
 from tests.scenarios.tiny import program_bytes, tiny_task
 
 pytestmark = pytest.mark.story
@@ -50,9 +50,7 @@ class Stage:
 @pytest.fixture
 def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    port = free_port()
-    with Family(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
-        start_node(family, tmp_path, port, "--block-time", "0.2")
+    with Family(tmp_path / "logs") as family, connect_to_new_node(family, tmp_path, "--block-time", "0.2") as client:
         wait(lambda: answers(client) and client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE)
         yield Stage(family, client, tmp_path)
 

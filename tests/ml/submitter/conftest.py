@@ -6,11 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from solvent.cli.processes import Family, free_port
-from solvent.client import Client
+from solvent.cli.processes import Family
 from solvent.ml.submitter import Submitter
 from solvent.runtime.pallets import workers
-from tests.scenarios.test_processes import answers, start_node, wait
+from tests.scenarios.test_processes import connect_to_new_node, wait
 
 
 @pytest.fixture(scope="module")
@@ -24,10 +23,9 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory, home: None) -> Iterator[str]:
     """A node beside which a solver and a verifier wait for work."""
-    folder, port = tmp_path_factory.mktemp("market"), free_port()
-    with Family(folder / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
-        start_node(family, folder, port, "--block-time", "0.2")  # nobody here is ever away
-        wait(lambda: answers(client))
+    folder = tmp_path_factory.mktemp("market")
+    fast_blocks = ("--block-time", "0.2")  # nobody here is ever away
+    with Family(folder / "logs") as family, connect_to_new_node(family, folder, *fast_blocks) as client:
         for role in ("solver", "verifier"):
             options = ("--url", client.url, "--work-dir", str(folder / "workers"))
             family.start(role, "worker", role, "--suri", f"//{role.title()}", *options)
