@@ -21,10 +21,11 @@ from typing import Any
 from urllib.error import HTTPError
 
 from solvent.bench.network.cluster import ClusterError
-from solvent.bench.network.cluster_processes import START_SECONDS, free_ports
+from solvent.bench.network.cluster_processes import START_SECONDS
 from solvent.bench.network.relay import Link, relaying
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.cli.node.testnet import arguments_of, write_network
+from solvent.cli.ports import reserve_port
 from solvent.cli.processes import Family
 from solvent.client import Client, ClientError
 from solvent.runtime.crypto import derive_seed
@@ -58,9 +59,10 @@ class Pair:
 @contextmanager
 def running_pair() -> Iterator[Pair]:
     """Two validators that have finalized a block. Raises `ClusterError`."""
-    ports, link = free_ports(6), Link()
+    ports = [(reserve_port(), reserve_port()) for _ in range(3)]
+    link = Link()
     with tempfile.TemporaryDirectory(prefix="solvent-bench-") as name, Family(Path(name) / "logs") as family:
-        first, second, _ = write_network(Path(name), list(zip(ports[::2], ports[1::2], strict=True)))
+        first, second, _ = write_network(Path(name), ports)
         with (
             relaying(first.port, link) as peer_port,
             relaying(first.rpc_port, link) as rpc_port,

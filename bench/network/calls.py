@@ -19,7 +19,8 @@ from typing import Any
 from prometheus_client.parser import text_string_to_metric_families
 
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.cli.processes import Child, Family, free_port
+from solvent.cli.ports import reserve_port
+from solvent.cli.processes import Child, Family
 from solvent.client import Client
 from solvent.ml.submitter import Submitter
 from solvent.runtime.errors import SolventError
@@ -55,9 +56,13 @@ def count_calls(port: int) -> Counter[str]:
 
 def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]:
     """Run the load with this installation's workers, or with those of another ``solvent`` executable."""
-    port, metrics = free_port(), free_port()
-    url = f"http://127.0.0.1:{port}"
-    with Family(folder / "logs") as family, Client(url, patience=120.0) as client:
+    metrics = reserve_port()  # a node does not report the port of its metrics
+    options = ("--base-path", str(folder / "chain"), "--rpc-port", "0", "--prometheus-port", str(metrics))
+    with (
+        Family(folder / "logs") as family,
+        Client(family.start("node", "node", "--chain", "dev", *options).wait_for_url(), patience=120.0) as client,
+    ):
+        url = client.url
 
         def until(is_so: Callable[[], object], what: str) -> None:
             deadline = time.monotonic() + PATIENCE
@@ -67,9 +72,6 @@ def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]
                     raise LoadStuck(f"gave up waiting until {what}:\n{logs}")
                 time.sleep(0.5)
 
-        ports = ("--rpc-port", str(port), "--prometheus-port", str(metrics))
-        family.start("node", "node", "--chain", "dev", "--base-path", str(folder / "chain"), *ports)
-        client.head()
         workers = [_start(family, role, url, folder, executable) for role in ("solver", "verifier")]
         until(lambda: all("rules declared" in one.tail() for one in workers), "the workers have registered")
         for worker in workers:

@@ -11,17 +11,17 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from solvent.bench.network.cluster import NODES, VALIDATORS, ClusterError, Sight
 from solvent.cli.node.testnet import arguments_of, write_network
+from solvent.cli.ports import reserve_port
 from solvent.cli.processes import Family
 from solvent.client import Client, ClientError
 from solvent.runtime.genesis import canonical_json
@@ -57,15 +57,6 @@ def move_into_own_network() -> None:
     ip("link", "set", "bridge", "up")
 
 
-def free_ports(count: int) -> list[int]:
-    """Ports of the loopback interface that nobody listens on, all different."""
-    with ExitStack() as stack:
-        probes = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for probe in probes:
-            probe.bind(("127.0.0.1", 0))
-        return [int(probe.getsockname()[1]) for probe in probes]
-
-
 class ProcessCluster:
     """Implements `solvent.bench.network.cluster.Cluster`. Mutable: nodes come and go."""
 
@@ -75,8 +66,8 @@ class ProcessCluster:
         self.can_cut = isolated
         self.poll_seconds = 0.1
         self.folder, self.family = folder, family
-        ports = [PORT, RPC_PORT] * len(NODES) if isolated else free_ports(2 * len(NODES))
-        members = write_network(folder, list(zip(ports[::2], ports[1::2], strict=True)))
+        ports = [(PORT, RPC_PORT) if isolated else (reserve_port(), reserve_port()) for _ in NODES]
+        members = write_network(folder, ports)
         _add_balances(folder / "genesis.json", balances)
         if isolated:
             members = [replace(one, host=f"{SUBNET}.{number}") for number, one in enumerate(members, start=11)]

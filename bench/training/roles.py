@@ -16,7 +16,8 @@ from typing import Any, NamedTuple
 from solvent.bench.processor import list_children, peak_bytes_of, seconds_of
 from solvent.bench.report import Progress
 from solvent.cli.node.workers import WORKERS
-from solvent.cli.processes import NODE, Family, die_with_parent, free_port, solvent_command
+from solvent.cli.ports import reserve_port
+from solvent.cli.processes import NODE, Family, die_with_parent, solvent_command
 from solvent.client import Client
 from solvent.ml.submitter.market import going_price
 from solvent.runtime.errors import SolventError
@@ -46,8 +47,9 @@ class Case:
         self.usage: dict[str, Usage] = {}
         self.environment = {"XDG_DATA_HOME": str(folder / "home"), "USE_HUB_KERNELS": "0"} | environment
         """What all its processes get besides this one's environment."""
-        self.url = f"http://127.0.0.1:{(port := free_port())}"
-        self.node = ("dev", "--base-path", str(folder / "chain"), "--rpc-port", str(port))
+        port = reserve_port()  # the URL goes into the environment before the node starts
+        self.url = f"http://127.0.0.1:{port}"
+        self.node = ("dev", "--base-path", str(folder / "chain"), "--rpc-port", str(port), "--no-prometheus")
 
     def execute(self, role: str, command: Sequence[str]) -> str:
         """Run a command to its end, add its usage to the role's, and return its output."""

@@ -20,7 +20,7 @@ from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.checkpoints import gpt2_layout, measure_parts, tabulate
 from solvent.bench.training.frozen import measure_frozen
 from solvent.blobs import root_of_file
-from solvent.cli.processes import Family, free_port
+from solvent.cli.processes import ANY_RPC_PORT, Family
 from solvent.client import Client
 from solvent.ml.training.checkpoints import CheckpointStore
 from solvent.ml.training.tensor_files import decode_state
@@ -104,10 +104,10 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Measure every size, on a development chain."""
     figures, rows, adapters = dict[str, Any](), [], []
     with tempfile.TemporaryDirectory() as made, Family(Path(made) / "logs") as family:
-        folder, port = Path(made), free_port()
-        places = ("--base-path", str(folder / "chain"), "--rpc-port", str(port))
-        node = family.start("node", "dev", *places, "--quiet").process.pid
-        with Client(f"http://127.0.0.1:{port}", patience=60.0) as client:
+        folder = Path(made)
+        child = family.start("node", "dev", "--base-path", str(folder / "chain"), *ANY_RPC_PORT, "--quiet")
+        node = child.process.pid
+        with Client(child.wait_for_url(), patience=60.0) as client:
             measure(client, node, ROWS, folder / "first")  # so that both programs have begun
             for label, parameters in list(SIZES.items())[: 1 if quick else None]:
                 progress(f"{label} parameters")
