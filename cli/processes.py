@@ -11,7 +11,6 @@ import ctypes
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -54,13 +53,6 @@ def solvent_command(*arguments: str) -> list[str]:
     """Return the command line that runs ``solvent`` with this interpreter and this source tree. With -P, modules in the
     working directory, such as a checkout without compiled kernels, do not take the place of installed ones."""
     return [sys.executable, "-P", "-c", "from solvent.cli.main import main; main()", *arguments]
-
-
-def free_port() -> int:
-    """A TCP port of the loopback interface that nothing listens on right now."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def die_with_parent() -> Callable[[], None] | None:

@@ -221,6 +221,27 @@ def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() 
     assert not wrong, "\n".join(wrong)
 
 
+def is_port_probe(node: ast.AST) -> bool:
+    """Whether this is a ``with`` block that ends by taking the port of a socket, which it then closes."""
+    if not isinstance(node, ast.With) or not isinstance(node.body[-1], (ast.Assign, ast.Return)):
+        return False
+    calls = [call for call in ast.walk(node.body[-1]) if isinstance(call, ast.Call)]
+    names = {ast.unparse(call.func).rpartition(".")[2] for call in calls}
+    return names - {"int", "str"} == {"getsockname"}
+
+
+def test_nothing_probes_for_an_unused_port() -> None:
+    """Another process can take such a port before its server starts."""
+    wrong = []
+    for package in (*ARROWS, "bench", "tests"):
+        for path in sorted((ROOT / package).rglob("*.py")):
+            text = path.read_text(encoding="utf-8")
+            if "getsockname" in text:  # parsing every file would take seconds
+                probes = filter(is_port_probe, ast.walk(ast.parse(text)))
+                wrong += [f"{path.relative_to(ROOT)}:{probe.lineno}" for probe in probes]
+    assert not wrong, "give the server port 0, or use solvent.cli.ports.reserve_port:\n" + "\n".join(wrong)
+
+
 def test_a_node_never_loads_torch_or_numpy() -> None:
     for package in ("runtime", "chain", "rpc", "node", "solvent"):
         for path, tree in sources(package):
