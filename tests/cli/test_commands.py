@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.client import tx
+from solvent.cli.ports import reserve_port
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import system
@@ -132,7 +133,7 @@ def test_a_terminal_without_unicode_is_no_reason_to_fail(url: str) -> None:
 
 @pytest.mark.extended
 def test_no_node_is_said_clearly() -> None:
-    done = solvent("query", "block", "--url", "http://127.0.0.1:9")
+    done = solvent("query", "block", "--url", f"http://127.0.0.1:{reserve_port()}")
     assert done.returncode == 1
     assert "solvent dev" in done.stderr
     assert "Traceback" not in done.stderr

@@ -55,7 +55,7 @@ def interrupted(module: str, *arguments: str, handler: str = "default_int_handle
         ("solvent.cli.node.dev", ("dev", "--tmp", "--rpc-port", "0")),
         ("plyvel", ("dev", "--tmp", "--rpc-port", "0")),
         ("trio", ("dev", "--tmp", "--rpc-port", "0")),
-        ("nacl", ("node", "--chain", "local", "--tmp", "--alice")),
+        ("nacl", ("node", "--chain", "local", "--tmp", "--alice", "--rpc-port", "0", "--port", "0")),
         ("libp2p", ("node", "--chain", "local", "--tmp", "--rpc-port", "0", "--port", "0")),
         ("mnemonic", ("key", "generate")),
     ],

@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
+from solvent.cli.ports import reserve_port
 from solvent.client import (
     BadAddress,
     BadAnswer,
@@ -193,7 +194,8 @@ def test_errors_of_the_node_come_typed(client: Client) -> None:
 
 
 def test_nobody_listening_is_said_clearly() -> None:
-    with Client("http://127.0.0.1:9", patience=0.0) as client, pytest.raises(NodeUnreachable, match="solvent dev"):
+    url = f"http://127.0.0.1:{reserve_port()}"
+    with Client(url, patience=0.0) as client, pytest.raises(NodeUnreachable, match="solvent dev"):
         client.head()
 
 

@@ -82,7 +82,8 @@ def poll_head(client: Client, number: int) -> None:
 @contextlib.contextmanager
 def dev_process(*arguments: str, **settings: Any) -> Iterator[tuple[subprocess.Popen[str], str]]:
     """``solvent dev`` as a process of its own, and its address; killed at the end if it still runs."""
-    command = [sys.executable, "-m", "solvent.cli.main", "dev", "--rpc-port", "0", *arguments]
+    ports = ("--rpc-port", "0", "--prometheus-port", "0")
+    command = [sys.executable, "-m", "solvent.cli.main", "dev", *ports, *arguments]
     environment = {**os.environ, "COLUMNS": "200"}
     process = subprocess.Popen(
         command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment, **settings

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from solvent.cli.ports import reserve_port
 from solvent.cli.worker import readiness
 from solvent.cli.worker.main import command
 from tests.support.node import dev_process
@@ -47,9 +48,10 @@ def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Pat
     assert found["money"]["do"].startswith("send it 500.1 SOLV or more (solvent tx transfer --from //Alice --to 5")
     _, found = look("--suri", "//Solver", "--url", url, "--bond", "1")
     assert found["money"]["do"] == "set --bond to 10 SOLV or more"
-    _, found = look("--url", "http://127.0.0.1:1")
+    nowhere = f"http://127.0.0.1:{reserve_port()}"
+    _, found = look("--url", nowhere)
     assert "`solvent key generate`" in found["key"]["do"]
-    assert found["node"]["found"] == "no node answers at http://127.0.0.1:1"
+    assert found["node"]["found"] == f"no node answers at {nowhere}"
 
 
 def test_a_busy_machine_fails_only_a_memory_limit_that_was_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,6 +16,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
+from solvent.cli.ports import reserve_port
 from solvent.cli.task.main import command
 from solvent.errors import NodeUnreachable
 from solvent.ml.submitter import Request, Submitter, run, snapshots
@@ -162,7 +163,7 @@ def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch
     monkeypatch.setattr("builtins.input", lambda question: "n")
     with pytest.raises(TooDear, match="nothing was submitted"):
         solvent.train(*call, steps=7)
-    monkeypatch.setenv("SOLVENT_URL", "http://127.0.0.1:1")
+    monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{reserve_port()}")
     with pytest.raises(NodeUnreachable, match="`solvent dev`"):
         solvent.train(*call, steps=7)
     assert len(me.tasks()) == before
