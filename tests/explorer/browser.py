@@ -15,6 +15,8 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 
+from solvent.cli.ports import reserve_port
+
 BROWSER, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 MISSING = "the browser tests need chromium and chromedriver: apt-get install chromium chromium-driver"
 PATIENCE_SECONDS = 20.0
@@ -46,7 +48,8 @@ class Browser:
             options.add_argument(argument)
         options.add_argument(f"--user-data-dir={profile}")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-        self.driver = webdriver.Chrome(service=Service(DRIVER), options=options)
+        service = Service(DRIVER, port=reserve_port())  # Selenium would probe for a port, which others could take
+        self.driver = webdriver.Chrome(service=service, options=options)
         self.base = ""
         self.resize(DESKTOP)
 
