@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
+import sys
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager
 from typing import Any
 
 import trio
@@ -55,18 +57,35 @@ class Notifee(INotifee):
     async def listen_close(self, network: Any, multiaddr: Any) -> None: ...
 
 
+@asynccontextmanager
+async def reserve(address: Address) -> AsyncIterator[Address]:
+    """Make sure that nobody listens there, and pick a port where none was given: the library does neither [4].
+
+    The port stays bound inside the context, so Linux gives it to nobody else before the library listens on it.
+
+    :raises AddressInUse: if another program listens there.
+    :raises AddressInvalid: if this machine cannot bind the address.
+    """
+    family = trio.socket.AF_INET6 if address.kind == "ip6" else trio.socket.AF_INET
+    with ExitStack() as sockets:
+        try:
+            reservation = sockets.enter_context(trio.socket.socket(family, trio.socket.SOCK_STREAM))
+            reservation.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)
+            await reservation.bind((address.host, address.port))
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                raise AddressInUse(f"{address} is already in use by another program") from None
+            raise AddressInvalid(f"{address}: {error.strerror}") from None
+        port = reservation.getsockname()[1]
+        if sys.platform != "linux":
+            reservation.close()  # other systems would not let the library bind the port too
+        yield Address(address.kind, address.host, port, "")
+
+
 async def probe(address: Address) -> Address:
-    """Make sure that nobody listens there, and pick a port where none was given: the library does neither [4]."""
-    try:
-        family = trio.socket.AF_INET6 if address.kind == "ip6" else trio.socket.AF_INET
-        with trio.socket.socket(family, trio.socket.SOCK_STREAM) as trial:
-            trial.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)
-            await trial.bind((address.host, address.port))
-            return Address(address.kind, address.host, trial.getsockname()[1], "")
-    except OSError as error:
-        if error.errno == errno.EADDRINUSE:
-            raise AddressInUse(f"{address} is already in use by another program") from None
-        raise AddressInvalid(f"{address}: {error.strerror}") from None
+    """Check an address as `reserve` does, without keeping its port."""
+    async with reserve(address) as reserved:
+        return reserved
 
 
 async def resolve(address: Address) -> list[Address]:
