@@ -10,6 +10,7 @@ The kernel queues megabytes for a busy socket, and a vote would wait behind all 
 from __future__ import annotations
 
 import socket
+import sys
 from contextlib import suppress
 from typing import Any
 
@@ -24,6 +25,8 @@ _READS_PER_TURN = 32
 _SMALLEST_BURST, _LARGEST_BURST = 32 * 1024, 320 * 1024
 _PERIOD_SECONDS, _BURSTS_PER_PERIOD = 0.1, 4
 _SOCKET_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
+_LINUX_TCP_NOTSENT_LOWAT = 25
+"""The option's number in ``linux/tcp.h``, which is the same on every architecture."""
 
 
 class QuickLock:
@@ -109,8 +112,18 @@ class Wire:
             self._limit_queue()
 
     def _limit_queue(self) -> None:
-        with suppress(OSError, trio.ClosedResourceError):  # the socket is closed, or the system lacks the option
-            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, self.burst)
+        option = _get_queue_option()
+        if option is None:
+            return
+        with suppress(OSError, trio.ClosedResourceError):  # the socket is closed, or the kernel lacks the option
+            self._socket.setsockopt(socket.IPPROTO_TCP, option, self.burst)
+
+
+def _get_queue_option() -> int | None:
+    """Return the number of the socket option ``TCP_NOTSENT_LOWAT``, or None if it is unknown on this system."""
+    # Python has the name only if the headers that it was built with do. Those of conda-forge's builds are too old.
+    default = _LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else None
+    return getattr(socket, "TCP_NOTSENT_LOWAT", default)
 
 
 def _cut(buffer: bytearray, start: int, end: int) -> bytes:

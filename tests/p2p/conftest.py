@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from typing import Any
 
 import trio
 
@@ -65,6 +66,14 @@ async def connect(first: Host, second: Host) -> None:
     await first.dial(second.addresses()[0])
     for host in (first, second):
         await next_event(host, PeerConnected)
+
+
+def get_muxer(host: Host) -> Any:
+    """Return the multiplexer of a socket host's only connection."""
+    assert isinstance(host, SocketHost)
+    assert host._engine is not None
+    (connection,) = host._engine.host.get_network().get_connections()
+    return connection.muxed_conn
 
 
 async def until_delivered(sender: Host, receiver: Host, topic: str, data: bytes) -> Incoming:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 from collections.abc import AsyncGenerator
 from random import Random
 from types import SimpleNamespace
@@ -16,7 +17,9 @@ from trio.testing import MockClock
 from solvent.p2p.interface import Host, PeerId, RequestRefused
 from solvent.p2p.wire import Wire
 
-from .conftest import connect, hosts
+from .conftest import connect, get_muxer, hosts
+
+TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
 
 
 class FakeSocket:
@@ -64,8 +67,27 @@ async def test_the_send_queue_is_long_only_while_the_link_is_fast(autojump_clock
         for _ in range(200):
             await wire.write(bytes(60_000))
             await trio.sleep(60_000 / rate)
-        queued.append(stream.options[socket.TCP_NOTSENT_LOWAT] / rate)
+        queued.append(stream.options[TCP_NOTSENT_LOWAT] / rate)
     assert all(0.005 < seconds < 0.02 for seconds in queued)
+
+
+@pytest.mark.trio
+async def test_nodes_connect_and_limit_the_queue_if_python_lacks_the_option(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)  # as in conda-forge's builds
+    async with hosts("socket") as make:
+        first = await make(1)
+        await connect(first, await make(2))
+        wire = get_muxer(first).wire
+        assert wire._socket.getsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT) == wire.burst
+
+
+def test_the_number_that_linux_gives_the_option_is_not_used_elsewhere(monkeypatch: pytest.MonkeyPatch) -> None:
+    stream = FakeSocket(0)
+    with monkeypatch.context() as patch:
+        patch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+        patch.setattr(sys, "platform", "freebsd14")
+        open_wire(stream)
+    assert not stream.options
 
 
 @pytest.mark.extended
