@@ -63,6 +63,7 @@ from libp2p.transport.upgrader import TransportUpgrader
 from multiaddr import Multiaddr
 
 from solvent.p2p.addresses import unmapped
+from solvent.p2p.failures import FailureLog
 from solvent.p2p.interface import Limits, PeerId
 from solvent.p2p.places import Places
 from solvent.p2p.wire import QuickLock, Wire
@@ -99,13 +100,15 @@ class Guard:
         self.limits, self.is_welcome, self.on_violation = limits, is_welcome, on_violation
         self.on_mismatch = on_mismatch
         self.places = Places(limits)
+        self.failures = FailureLog()
 
 
 class _Inspector:
     """A secured connection whose incoming Yamux frames are checked before the multiplexer acts on them [6]. Mutable."""
 
-    def __init__(self, connection: Any, limits: Limits) -> None:
+    def __init__(self, connection: Any, limits: Limits, on_error: Callable[[Exception], None]) -> None:
         self._connection, self._limits = connection, limits
+        self._on_error = on_error
         self._header = bytearray()
         self._body_left = 0
         self._allowance = 2 * limits.stream_rate
@@ -117,7 +120,15 @@ class _Inspector:
         return getattr(self._connection, name)
 
     async def read(self, size: int | None = None) -> bytes:
-        data: bytes = await self._connection.read(size)
+        try:
+            data: bytes = await self._connection.read(size)
+            self._check_frames(data)
+        except Exception as error:
+            self._on_error(error)  # the library catches it, and ends the connection without passing it on
+            raise
+        return data
+
+    def _check_frames(self, data: bytes) -> None:
         at = 0
         while at < len(data):
             if self._body_left:
@@ -130,7 +141,6 @@ class _Inspector:
                     self._check(*_HEADER.unpack(self._header))
                     self._header.clear()
             at += step
-        return data
 
     def _check(self, version: int, kind: int, flags: int, number: int, length: int) -> None:
         muxer = self.muxer
@@ -208,7 +218,7 @@ class GuardedYamux(Yamux):
 
     def __init__(self, connection: Any, peer: ID, guard: Guard) -> None:
         self.wire = Wire(connection)
-        self._inspector = _Inspector(self.wire, guard.limits)
+        self._inspector = _Inspector(self.wire, guard.limits, self._on_error)
         super().__init__(self._inspector, peer, is_initiator=connection.is_initiator)  # type: ignore[arg-type]
         self._inspector.muxer = self
         self._guard = guard
@@ -223,13 +233,16 @@ class GuardedYamux(Yamux):
         try:
             await super().start()
         except Exception as error:
-            _log.debug("connection to %s: %r", self.peer_id, error)
+            self._on_error(error)
         finally:
             if self._inspector.violation:
                 self._guard.on_violation(self.peer_id.to_base58(), self._inspector.violation)
             if not self.event_closed.is_set():
                 with trio.move_on_after(_CLEANUP_SECONDS, shield=True):
                     await self._cleanup_on_error()
+
+    def _on_error(self, error: Exception) -> None:
+        self._guard.failures.report(f"the connection to {self.peer_id}", error)
 
     async def handle_incoming(self) -> None:
         """Read frames until the connection ends, while another task writes the replies to them [15]."""
@@ -391,12 +404,20 @@ class GuardedSwarm(Swarm):
                 else:
                     await muxed.abort()  # type: ignore[attr-defined]
         except Exception as error:
-            _log.debug("inbound connection: %r", error)
+            self._guard.failures.report("an inbound connection", error)
         finally:
             if place is not None:
                 self._guard.places.release(place)
             with trio.move_on_after(_CLEANUP_SECONDS, shield=True):
                 await connection.close()
+
+    async def upgrade_outbound_raw_conn(self, raw_conn: Any, peer_id: ID, pre_scope: Any = None) -> Any:
+        """Run the handshake of a dialled connection, and report its error, which the library's dialler hides."""
+        try:
+            return await super().upgrade_outbound_raw_conn(raw_conn, peer_id, pre_scope)
+        except Exception as error:
+            self._guard.failures.report(f"the connection to {peer_id}", error)
+            raise
 
     async def add_conn(self, muxed_conn: Any, direction: str = "unknown") -> Any:
         """Let a connection in, unless its peer is banned."""

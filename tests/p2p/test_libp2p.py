@@ -46,7 +46,7 @@ OVERRIDDEN = [
     (_ThriftyStream, yamux.YamuxStream, ("_auto_tune_and_send_window_update", "write", "reset")),
     (_GuardedMuxer, muxer_multistream.MuxerMultistream, ("new_conn",)),
     (_NoDialling, AutoConnector, ("run_background_task", "maybe_connect", "record_disconnect")),
-    (GuardedSwarm, Swarm, ("_handle_inbound_connection", "add_conn")),
+    (GuardedSwarm, Swarm, ("_handle_inbound_connection", "upgrade_outbound_raw_conn", "add_conn")),
     (GuardedHost, BasicHost, ("_schedule_identify", "_swarm_stream_handler")),
     (
         GuardedRouter,
