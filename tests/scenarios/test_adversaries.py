@@ -127,9 +127,12 @@ def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(theatre: Thea
 @pytest.mark.slow
 def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(theatre: Theatre) -> None:
     outcome = theatre.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
-    stake = outcome.slashes[FAMILY[SOLVER]]
-    assert outcome.rewards[FAMILY[WHISTLEBLOWER]] == outcome.rewards["Whistleblower"] == stake // 4
-    assert outcome.loss > 3 * stake // 4
+    solver_stake = outcome.slashes[FAMILY[SOLVER]]
+    verifier_stake = outcome.slashes[FAMILY[VERIFIER]]
+    # Both whistleblowers refute the proof and the verifier's pass, and each of two winners gets a quarter of a stake.
+    share = solver_stake // 4 + verifier_stake // 4
+    assert outcome.rewards == {FAMILY[WHISTLEBLOWER]: share, "Whistleblower": share}
+    assert outcome.loss > 3 * (solver_stake + verifier_stake) // 4
 
 
 @pytest.mark.extended
