@@ -2,7 +2,8 @@
 """Seal the draft runtime, so that users get it. Run it as ``./run seal``, then commit what it has changed.
 
 It archives every module of ``runtime/`` that is not shared (`solvent.runtime.releases.SHARED`), enters the digest, sets
-the package's version to the release that nodes ask for, heads the changelog with it, and records the public surface.
+the package's version to the release that nodes ask for, heads the changelog with it, and records the results of
+the shared modules (``tests/compat/vectors.py``) and the public API (``tests/compat/surface.py``).
 The same sources give the same digest on every machine. If a step fails, all files stay as they were.
 """
 
@@ -117,15 +118,22 @@ def seal() -> None:
     files = {ROOT / name: edited(ROOT / name, pattern, release) for name, pattern in VERSION_LINES.items()}
     files[listing] = edited(listing, r"(?ms)^(DIGESTS = \{.*?\n)(?=\})", f'    {version}: "{digest}",\n')
     before = {path: path.read_bytes() for path in files}
+    records = [ROOT / "tests/compat/data" / release / name for name in ("vectors.json", "surface.json.xz")]
+    created = [archive_path(version), *(path for path in records if not path.exists())]
     try:
         for path, data in (*files.items(), (archive_path(version), pack(sources))):
             path.write_bytes(data)
         check = f"from solvent.chain.rules import executive_of; executive_of({version})"
-        for arguments in (["-c", check], ["-m", "tests.compat.surface", "--record", release]):
+        for arguments in (
+            ["-c", check],
+            ["-m", "tests.compat.vectors", release],
+            ["-m", "tests.compat.surface", "--record", release],
+        ):
             if subprocess.run([sys.executable, *arguments], cwd=ROOT, check=False).returncode:
                 raise CannotSeal(f"python {' '.join(arguments)} failed: see above")
     except BaseException:
-        archive_path(version).unlink(missing_ok=True)
+        for path in created:
+            path.unlink(missing_ok=True)
         for path, data in before.items():
             path.write_bytes(data)
         raise
