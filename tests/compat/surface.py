@@ -5,7 +5,7 @@
 
 A surface has five parts, each a table by name, and `breaks.py` has a rule for each:
 
-- ``python``: what `solvent` and the documented modules offer. A callable is its parameters, an exception its ancestors.
+- ``python``: the public names (`public_names.py`). A callable is its parameters, an exception its ancestors.
 - ``methods``: the parameters of each RPC method and of each function of the JavaScript package, in order.
 - ``takes``: what commands, RPC methods and genesis files accept, as JSON schemas.
 - ``gives``: what RPC methods answer, as JSON schemas.
@@ -29,13 +29,13 @@ from collections.abc import Iterable, Iterator
 from importlib import import_module
 from itertools import count
 from pathlib import Path
-from symtable import symtable
-from types import ModuleType, UnionType
+from types import UnionType
 from typing import Any, get_args, get_origin
 from unittest.mock import MagicMock
 
 import click
 
+from tests.compat.public_names import find_public_names
 from tests.compat.sources import find_javascript, find_settings
 
 Surface = dict[str, dict[str, Any]]
@@ -45,16 +45,6 @@ Fact = tuple[str, str, Any]
 DATA = Path(__file__).parent / "data"
 """A folder for each release, named by its version."""
 SURFACE_FILE = "surface.json.xz"
-DOCUMENTED = ("block", "codec", "crypto", "errors", "genesis", "merkle", "pallets", "parameters", "state", "trees")
-FOR_SUBMITTERS = {
-    "solvent.ml.submitter": (),
-    "solvent.ml.submitter.errors": (),
-    "solvent.ml.capture.initial": ("Normal", "Uniform"),
-    "solvent.ml.workloads.together": ("Division", "train_together"),
-    "solvent.ml.workloads.workload": ("Round",),
-    "solvent.examples.mnist": ("build",),
-}
-"""Modules that the guides use, and which of their names; all that they offer where none is listed."""
 ENCODING = (
     "runtime.registry", "runtime.vm.program", "chain.messages", "chain.store", "chain.warp", "ml.bundle",
     "ml.artifacts",
@@ -65,14 +55,14 @@ OF_THE_MACHINE = "solvent simulate --jobs"
 
 
 def read_surface(python: Iterable[str] = ()) -> Surface:
-    """All of it; of Python the given names as far as they exist, else every public one."""
+    """All of it; of Python the given names as far as they exist, else every public or released one."""
     surface: Surface = {part: {} for part in ("python", "methods", "takes", "gives", "exact")}
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)  # for modules that have moved
         for read in READERS:
             for part, name, said in read():
                 surface[part][name] = said
-        for name in python or public_names():
+        for name in python or sorted({*find_public_names(), *released_names()}):
             try:
                 surface["python"][name] = describe(pkgutil.resolve_name(name))
             except (ImportError, AttributeError):
@@ -81,35 +71,6 @@ def read_surface(python: Iterable[str] = ()) -> Surface:
 
 
 # --- Python
-
-
-def public_names() -> Iterator[str]:
-    """What the documented modules define or export, such as ``solvent.client:Client.call``."""
-    sdk = import_module("solvent")
-    names = ["solvent", *(f"solvent.{one.name}" for one in pkgutil.iter_modules(sdk.__path__) if not one.ispkg)]
-    names.remove("solvent.moved")  # tests/test_moved.py checks what it is for
-    for module in (import_module(f"solvent.runtime.{name}") for name in DOCUMENTED):
-        names.append(module.__name__)
-        if hasattr(module, "__path__"):
-            names += [one.name for one in pkgutil.walk_packages(module.__path__, module.__name__ + ".")]
-    for module in map(import_module, [*names, *FOR_SUBMITTERS]):
-        for name in FOR_SUBMITTERS.get(module.__name__) or offered_by(module):
-            yield f"{module.__name__}:{name}"
-            value = getattr(module, name)
-            if inspect.isclass(value):
-                own = {each for base in value.__mro__ if base.__module__.startswith("solvent") for each in vars(base)}
-                yield from (f"{module.__name__}:{name}.{each}" for each in sorted(own) if not each.startswith("_"))
-
-
-def offered_by(module: ModuleType) -> list[str]:
-    """What a module exports, or else defines: an import that it needs itself is no promise. A pallet's package
-    imports only in order to export."""
-    if hasattr(module, "__all__"):
-        return list(module.__all__)
-    is_package = hasattr(module, "__path__") and module.__name__.startswith("solvent.runtime.pallets.")
-    symbols = symtable(inspect.getsource(module), module.__name__, "exec").get_symbols()
-    defined = (one.get_name() for one in symbols if one.is_assigned() or (is_package and one.is_imported()))
-    return [name for name in defined if not name.startswith("_") and hasattr(module, name)]
 
 
 def describe(value: Any) -> str | list[str] | None:
@@ -321,6 +282,11 @@ def find_releases(file: str) -> list[str]:
 
 def load_surface(version: str) -> Surface:
     return json.loads(lzma.decompress((DATA / version / SURFACE_FILE).read_bytes()))
+
+
+def released_names() -> set[str]:
+    """The Python names that any release has offered. They stay public, whether the API reference lists them or not."""
+    return {name for version in find_releases(SURFACE_FILE) for name in load_surface(version)["python"]}
 
 
 def main() -> None:

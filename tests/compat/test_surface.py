@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import pkgutil
 import re
+import shutil
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from solvent.runtime.pallets import balances, tasks
+from solvent.runtime.registry import PALLETS
 from tests.compat import surface as surfaces
 from tests.compat.breaks import find_breaks
+from tests.compat.public_names import find_listed, find_pallet_items
 from tests.compat.sources import read_declaration
 from tests.compat.surface import SURFACE_FILE, Surface, find_releases, load_surface, read_surface, signature
 
@@ -36,6 +42,74 @@ def test_a_release_records_its_whole_surface_once(tmp_path: Path, monkeypatch: p
     assert {"task file setting EPOCHS", "JavaScript export Client"} <= recorded["exact"].keys()
     with pytest.raises(SystemExit, match="2"):
         surfaces.main()
+
+
+@pytest.mark.extended
+def test_the_next_release_records_new_names_only_if_they_are_listed_or_pallet_items(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shutil.copytree(surfaces.DATA / "0.4.0", tmp_path / "0.4.0")
+    monkeypatch.setattr(surfaces, "DATA", tmp_path)
+    sdk, client = import_module("solvent"), import_module("solvent.client")
+    monkeypatch.setattr(client.Client, "new_method", lambda self, tip=0: None, raising=False)
+    for module in (sdk, client, balances):
+        monkeypatch.setattr(module, "new_helper", lambda: None, raising=False)
+        monkeypatch.setattr(module, "__all__", ["new_helper", *getattr(module, "__all__", ())], raising=False)
+    monkeypatch.setattr(balances, "NewError", type("NewError", (Exception,), {}), raising=False)
+    monkeypatch.setitem(balances.PALLET.errors, "NewError", balances.NewError)
+    balances.__all__.append("NewError")
+    monkeypatch.setattr("sys.argv", ["surface", "--record", "9.0.0"])
+    surfaces.main()
+    recorded = load_surface("9.0.0")["python"]
+    assert recorded["solvent.client:Client.new_method"] == "(self, tip=None)"
+    assert "solvent:Client.new_method" in recorded
+    assert "solvent.runtime.pallets.balances:NewError" in recorded
+    assert not [name for name in recorded if name.endswith("new_helper")]
+    assert recorded.keys() >= load_surface("0.4.0")["python"].keys()
+
+
+@pytest.mark.parametrize(
+    ("entry", "listed"),
+    [
+        ("::: solvent.runtime.seals", ["seals:validate_seal"]),
+        ("::: solvent.runtime.seals.validate_seal", ["seals:validate_seal"]),
+        (
+            "::: solvent.runtime.block.Call",
+            ["block:Call", "block:Call.arguments", "block:Call.name", "block:Call.pallet"],
+        ),
+        ("::: solvent.runtime.block.Call\n    options:\n      members: false", ["block:Call"]),
+        ("::: solvent.runtime.block.Era\n    options:\n      members: [birth]", ["block:Era", "block:Era.birth"]),
+        (
+            "::: solvent.runtime.block\n    options:\n      members: [Seal, slot_of]",
+            ["block:Seal", "block:Seal.signature", "block:slot_of"],
+        ),
+        (
+            '::: solvent.runtime.block\n    options:\n      filters: ["^Era", "^death$"]',
+            ["block:Era", "block:Era.death"],
+        ),
+        ("Prose about `solvent.runtime.seals.validate_seal`.", []),
+    ],
+)
+def test_an_entry_of_the_reference_lists_the_names_that_the_site_shows(entry: str, listed: list[str]) -> None:
+    assert sorted(find_listed(f"# Title\n\n{entry}\n")) == [f"solvent.runtime.{name}" for name in listed]
+
+
+@pytest.mark.parametrize("option", ["inherited_members: true", "members:\n        - Seal", "members: [Missing]"])
+def test_an_entry_that_cannot_be_read_is_an_error(option: str) -> None:
+    with pytest.raises(ValueError, match=r"solvent\.runtime\.block"):
+        list(find_listed(f"::: solvent.runtime.block\n    options:\n      {option}\n"))
+
+
+@pytest.mark.extended
+def test_a_pallets_calls_events_errors_and_storage_are_public_and_its_functions_are_not() -> None:
+    names = set(find_pallet_items())
+    public = [pkgutil.resolve_name(name) for name in names]
+    for pallet in PALLETS:
+        calls = [call.arguments for call in (pallet.calls | pallet.inherents).values()]
+        for item in (*calls, *pallet.events.values(), *pallet.errors.values()):
+            assert item in public, f"{item} has no public name"
+    assert {f"{tasks.__name__}:TASKS", f"{balances.__name__}:Transfer"} <= names
+    assert not {f"{tasks.__name__}.storage:TASKS", f"{tasks.__name__}:require_task"} & names
 
 
 def test_typescript_members_are_read_with_their_parameters() -> None:
