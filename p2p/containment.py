@@ -8,7 +8,7 @@ Comments in ``p2p/`` cite the library's bugs by these numbers, in brackets:
 1. An exception in a stream handler cancels everything: `GuardedHost._swarm_stream_handler`, `GuardedYamux.start`.
 2. Non-text names, bad gossip frames and bad keys crash the node: as 1, and `GuardedPubsub` reads frames itself.
 3. Inbound connection slots leak: `GuardedSwarm._handle_inbound_connection`, `solvent.p2p.places`.
-4. Listening silently fails or shares a port: `solvent.p2p.engine.probe`.
+4. Listening silently fails or shares a port: `solvent.p2p.engine.reserve`.
 5. A cancelled write corrupts the encrypted session: `GuardedYamux._write_whole` writes whole frames, within 20 s.
 6. Windows and stream counts are not enforced: `_Inspector` checks each frame before the multiplexer.
 7. The multiplexer class is ignored: `_GuardedMuxer`.

@@ -82,12 +82,6 @@ async def reserve(address: Address) -> AsyncIterator[Address]:
         yield Address(address.kind, address.host, port, "")
 
 
-async def probe(address: Address) -> Address:
-    """Check an address as `reserve` does, without keeping its port."""
-    async with reserve(address) as reserved:
-        return reserved
-
-
 async def resolve(address: Address) -> list[Address]:
     """Return an address as IP addresses: itself, or what its name stands for; none when nobody knows the name."""
     if address.kind != "dns":

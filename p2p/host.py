@@ -25,7 +25,7 @@ from solvent.p2p.base_host import BaseHost, now_milliseconds
 from solvent.p2p.containment import Guard, GuardedHost, create_keys, protocol_name
 from solvent.p2p.dial_back import DialBack
 from solvent.p2p.discovery import ASK_SECONDS, PeerExchange
-from solvent.p2p.engine import Engine, Notifee, close_host, first_error, probe, resolve
+from solvent.p2p.engine import Engine, Notifee, close_host, first_error, reserve, resolve
 from solvent.p2p.identify import PACED, PARTING_SECONDS, STRANGER_MILLISECONDS, confirm, is_alive, read_identity
 from solvent.p2p.interface import (
     AddressInUse,
@@ -126,7 +126,7 @@ class SocketHost(BaseHost):
         started = False
         while True:
             try:
-                async with self._built() as engine:
+                async with reserve(self._listen) as self._listen, self._built() as engine:
                     self._engine = engine
                     if not started:
                         started = True
@@ -146,7 +146,6 @@ class SocketHost(BaseHost):
     @asynccontextmanager
     async def _built(self) -> AsyncIterator[Engine]:
         """Build the library's objects, run them, and take them down in an order that frees every socket."""
-        self._listen = await probe(self._listen)
         guard = Guard(self._limits, self._is_welcome, self._on_violation, self._on_mismatch)
         host = GuardedHost(self._keys, guard, (*self._public, str(self._listen)))
         topics = tuple(f"{self._prefix}/{topic}" for topic in self._topics)
