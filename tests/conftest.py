@@ -8,17 +8,14 @@ from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, settings
 
 from solvent.ml import progress
 from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
-from tests.support import warm
+from tests.support import seeds, warm
 
-settings.register_profile("solvent", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("solvent")  # how fast a machine is decides about no test
-
+seeds.seed_hypothesis()
 
 os.environ.setdefault(DRAFT_VARIABLE, "1")  # tests run the code in runtime/, unless they ask for `sealed_only`
 os.environ.setdefault(DRAFT_NAME_VARIABLE, "tests")  # or an edit of a comment in runtime/ would change every draw
@@ -38,6 +35,28 @@ def pytest_configure(config: pytest.Config) -> None:
     )
     if config.getoption("numprocesses"):
         os.environ.setdefault("OMP_NUM_THREADS", "1")  # idle threads of PyTorch spin on the cores of other workers
+
+
+def pytest_collectstart(collector: pytest.Collector) -> None:
+    """Seed what a module draws when it is imported."""
+    seeds.seed_generators(collector.nodeid)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any]) -> None:
+    """Seed each fixture by its own name: a shared one must not depend on which test asks for it first."""
+    seeds.seed_generators(fixturedef.argname)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    # Not for each fixture: two tests on one chain would then draw the same salt, and so the same task id.
+    seeds.seed_submitter(item.name)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    seeds.seed_generators(item.name)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import random
 import runpy
 import subprocess
 import sys
@@ -13,6 +14,8 @@ from collections.abc import Mapping
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
+
+from tests.support.seeds import seed_generators, seed_submitter
 
 DEVNULL, PIPE = subprocess.DEVNULL, subprocess.PIPE
 _PROCESSES = multiprocessing.get_context("forkserver")
@@ -25,7 +28,7 @@ def run(command: list[str], *, env: Mapping[str, str] | None = None, **_: Any) -
     assert command[:2] == [sys.executable, "-m"]
     with tempfile.TemporaryDirectory() as folder:
         paths = [Path(folder) / name for name in ("out", "err")]
-        process = _PROCESSES.Process(target=_run, args=(command[2:], dict(env or os.environ), paths))
+        process = _PROCESSES.Process(target=_run, args=(command[2:], dict(env or os.environ), paths, _draw_seed()))
         process.start()
         process.join()
         out, err = (path.read_text("utf-8") for path in paths)
@@ -38,7 +41,7 @@ class Popen:
     def __init__(self, command: list[str], *, env: Mapping[str, str], **_: Any) -> None:
         assert command[:2] == [sys.executable, "-m"]
         reader, writer = _PROCESSES.Pipe(duplex=False)
-        self._process = _PROCESSES.Process(target=_run_into, args=(command[2:], dict(env), writer))
+        self._process = _PROCESSES.Process(target=_run_into, args=(command[2:], dict(env), writer, _draw_seed()))
         with reader, writer:
             self._process.start()
             self.stderr = os.fdopen(os.dup(reader.fileno()), errors="replace")
@@ -53,12 +56,19 @@ class Popen:
         self.returncode = self._process.exitcode
 
 
-def _run_into(arguments: list[str], environment: dict[str, str], stderr: Connection) -> None:
+def _draw_seed() -> str:
+    """Return a seed that differs for each process of a test, and is the same in each run."""
+    return random.randbytes(8).hex()
+
+
+def _run_into(arguments: list[str], environment: dict[str, str], stderr: Connection, seed: str) -> None:
     os.dup2(stderr.fileno(), 2)
-    _run(arguments, environment, [Path(os.devnull)])
+    _run(arguments, environment, [Path(os.devnull)], seed)
 
 
-def _run(arguments: list[str], environment: dict[str, str], paths: list[Path]) -> None:
+def _run(arguments: list[str], environment: dict[str, str], paths: list[Path], seed: str) -> None:
+    seed_generators(seed)
+    seed_submitter(seed)
     os.environ.clear()
     os.environ.update(environment)
     for number, path in enumerate(paths, 1):
