@@ -75,8 +75,8 @@ class Released:
                 worker.wait()
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(1200)
+@pytest.mark.story
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
 @pytest.mark.parametrize("release_name", COMMITS)
 def test_released_workers_train_and_audit_under_todays_rules(tmp_path: Path, release_name: str, mode: str) -> None:

@@ -20,7 +20,7 @@ from tests.support.network import running_network
 ALICE, BOB = derive_seed("//Alice"), public_key(derive_seed("//Bob"))
 
 
-@pytest.mark.slow
+@pytest.mark.story
 def test_four_validators_finalize_what_a_full_node_was_given_and_one_comes_back_from_a_crash(tmp_path: Path) -> None:
     with running_network(tmp_path, validators=4) as network:
         network.until(lambda: network.all_final(1), "the first block is final on every node")

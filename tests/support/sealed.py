@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637"}
+COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637", "0.4.0": "194f409"}
 
 
 def unpack_release(name: str, folder: Path, *paths: str) -> Path:
