@@ -24,6 +24,7 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, task_id
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.audit import require_sound_chain
+from tests.support.packages import hide_other_packages
 
 STEPS, INTERVAL = 30_000, 2_000
 
@@ -167,8 +168,10 @@ def test_children_die_with_a_parent_that_is_killed(tmp_path: Path) -> None:
 
 @pytest.mark.story
 def test_the_demo_tells_the_whole_story(tmp_path: Path) -> None:
-    command = solvent_command("demo", "--json", "--steps", "40", "--output", str(tmp_path))
-    done = subprocess.run(command, capture_output=True, text=True, timeout=280, check=False)
+    """With only the packages that `./run demo` installs."""
+    command = solvent_command("demo", "--json", "--output", str(tmp_path))
+    environment = hide_other_packages("solvent[ml]", tmp_path / "site")
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=280, check=False)
     assert done.returncode == 0, done.stderr[-4000:]
     document = json.loads(done.stdout)
     assert [task["status"] for task in document["tasks"]] == ["settled", "settled"]
