@@ -149,6 +149,7 @@ def test_an_s3_server_gives_objects_and_no_folders(tmp_path: Path, monkeypatch: 
     command = [program, "server", f"-dir={tmp_path}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", *options]
     everybody = {"identities": [{"name": "anonymous", "actions": ["Admin", "Read", "List", "Write"]}]}
     (tmp_path / "everybody.json").write_text(json.dumps(everybody))
+    command += ["-master.telemetry=false", "-s3.port.iceberg=0"]  # that catalog would take a fixed port
     command.append(f"-s3.config={tmp_path / 'everybody.json'}")
     url = f"http://127.0.0.1:{ports[6]}"
     monkeypatch.setattr(remote, "S3_PIECE_BYTES", 300_000)
