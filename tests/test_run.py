@@ -4,18 +4,27 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import sys
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from packaging.specifiers import SpecifierSet
 
 ROOT = Path(__file__).resolve().parent.parent
-TOOLS = ("sh", "env", "dirname", "grep", "sed", "awk", "df", "uname", "xargs", "echo", "mv")
+TOOLS = ("sh", "env", "dirname", "grep", "sed", "awk", "df", "xargs", "echo", "mv")
+PYTHON = f"""case "$*" in
+  --version) echo "Python 3.MINOR.0";;
+  *machine*) exit "${{NO_WHEELS:-0}}";;
+  *version_info*) exec {sys.executable} -IS -c "import sys; sys.version_info = (3, MINOR, 0); $2";;
+esac"""
 COMMANDS = {
     "id": "echo ${USER_ID:-0}",
+    "uname": 'case "$1" in -s) echo "${SYSTEM:-Linux}";; *) echo x86_64;; esac',
     "make": 'echo "make $* with ${PYTHON:-}"',
     "gcc": '[ "$2" != c++ ] || exit "${NO_LEVELDB:-0}"',
-    "python3": 'case "$2" in *machine*) exit "${NO_WHEELS:-0}";; *) exit "${OLD_PYTHON:-0}";; esac',
+    "python3": PYTHON.replace("MINOR", "${PYTHON3_MINOR:-11}"),
     "apt-get": 'case "$*" in *" install "*) mv "$HOME"/packages/* "$HOME/commands";; esac; echo "apt-get $*"',
     "sudo": '[ "$1" != -n ] || shift; exec "$@"',
 }
@@ -73,6 +82,39 @@ def test_the_second_time_it_starts_at_once(run: Run, tmp_path: Path) -> None:
     assert run("demo") == (0, "make demo with \n")
 
 
+@pytest.mark.parametrize("target", ["test", "test-all", "install", "check", "docs"])
+def test_the_tools_are_installed_after_the_demo_and_only_after_asking(run: Run, tmp_path: Path, target: str) -> None:
+    assert "tools" not in run("demo")[1]
+    (tmp_path / "clone" / ".venv").mkdir()
+    (tmp_path / "clone" / ".venv" / ".installed").touch()
+    code, said = run(target)
+    assert (code, "development tools" in said, "PyTorch" in said) == (1, True, False), said
+    (tmp_path / "clone" / ".venv" / ".installed-dev").touch()
+    assert run(target) == (0, f"make {target} with \n")
+
+
+@pytest.mark.parametrize("minor", range(10, 16))
+def test_it_accepts_exactly_the_pythons_that_the_package_admits(run: Run, minor: int) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    is_admitted = f"3.{minor}" in SpecifierSet(project["requires-python"])
+    code, said = run("demo", "--yes", PYTHON="python3", PYTHON3_MINOR=str(minor))
+    assert (code == 0, "needs Python 3.11 to 3.13" not in said) == (is_admitted, is_admitted), said
+
+
+def test_python_3_14_is_skipped_for_an_older_one_or_refused_with_the_reason(run: Run, tmp_path: Path) -> None:
+    code, said = run("demo", "--yes", PYTHON3_MINOR="14")
+    assert (code, "python3 is Python 3.14.0" in said, "coincurve" in said, "apt-get" in said) == (1, True, True, False)
+    older = tmp_path / "commands" / "python3.13"
+    older.write_text(f"#!/bin/sh\n{PYTHON.replace('MINOR', '13')}\n")
+    older.chmod(0o755)
+    assert run("demo", "--yes", PYTHON3_MINOR="14")[1].endswith("make demo with python3.13\n")
+
+
+def test_on_macos_it_points_to_docker(run: Run) -> None:
+    code, said = run("demo", "--yes", lacks="gcc apt-get", SYSTEM="Darwin")
+    assert (code, "docker compose up" in said, "Debian" in said) == (1, True, False), said
+
+
 @pytest.mark.parametrize(
     ("lacks", "settings", "words"),
     [
@@ -80,7 +122,7 @@ def test_the_second_time_it_starts_at_once(run: Run, tmp_path: Path) -> None:
         ("make", {}, "./run demo --yes"),
         ("make sudo", {"USER_ID": "1000"}, "as root:\n    apt-get update && apt-get install make\n"),
         ("gcc apt-get", {}, ": gcc libc6-dev libgmp-dev\n"),
-        ("", {"OLD_PYTHON": "1", "USER_ID": "1000"}, "python3.11 python3.11-venv python3.11-dev\n"),
+        ("", {"PYTHON3_MINOR": "10", "USER_ID": "1000"}, "python3.11 python3.11-venv python3.11-dev\n"),
         ("python3 apt-get", {}, "python3 python3-venv python3-dev\n"),
         ("", {"NO_WHEELS": "1", "NO_LEVELDB": "1"}, "into this system: g++ libleveldb-dev\n"),
     ],
