@@ -16,7 +16,6 @@ HERE = Path(__file__).resolve().parent
 STRICT = ("--strict", "--target", "es2022", "--module", "nodenext", "--lib", "es2022,dom")
 
 
-@pytest.mark.slow
 def test_a_typescript_program_compiles_and_sends_money(tmp_path: Path) -> None:
     npm, node = shutil.which("npm"), shutil.which("node")
     if npm is None or node is None:

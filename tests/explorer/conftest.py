@@ -23,6 +23,15 @@ STEPS = 40
 DEMO_SECONDS = 240.0
 
 
+@pytest.hookimpl(tryfirst=True)  # before pytest-xdist reads the groups
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Keep the tests of each chain in one process, so that parallel runs build the chain only once."""
+    for item in items:
+        for fixture in ("one_chain", "guarded_story"):
+            if fixture in item.fixturenames:
+                item.add_marker(pytest.mark.xdist_group(fixture))
+
+
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Say loudly that nothing was tested where there is no browser."""
     skipped = [report for report in terminalreporter.stats.get("skipped", []) if MISSING in str(report.longrepr)]

@@ -20,7 +20,7 @@ from solvent.runtime.pallets import balances
 from tests.explorer.browser import Browser
 from tests.support.node import running_node
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = (ROOT / "docs" / "javascript.md").read_text("utf-8")

@@ -14,7 +14,7 @@ from tests.explorer.browser import PHONE, Browser
 from tests.explorer.test_sending import fill, said
 from tests.support.node import running_node
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 NEWCOMER = development_signer("Newcomer").public
 

@@ -14,7 +14,7 @@ from tests.explorer.test_rare import HOSTILE, U64_MAX
 from tests.governance.assembly import Assembly
 from tests.support.chain import account
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module")

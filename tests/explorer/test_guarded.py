@@ -10,7 +10,7 @@ from tests.rpc.story import GuardedStory
 from tests.scenarios.market import HOLDERS
 from tests.support.chain import account
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 NO_SOCKET = "WebSocket connection to"
 

@@ -13,7 +13,7 @@ from solvent.amounts import show_amount
 from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode, Refused
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 EXPECTED = (NO_SOCKET,)
 HOSTILE = '<img src=x onerror="document.title=1">"\'><script>document.title=2</script>\u202eevil\u0000\u2066'

@@ -10,7 +10,7 @@ from selenium.webdriver.common.keys import Keys
 from tests.explorer.browser import PHONE, Browser
 from tests.explorer.conftest import Chain
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture

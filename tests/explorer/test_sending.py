@@ -17,7 +17,7 @@ from solvent.runtime.pallets.governance import Change
 from tests.explorer.browser import PHONE, Browser
 from tests.support.node import running_node
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 LOWER_FEE = SetParameters("fees", (Change("base", 50_000),))
 ALICE, BOB = public_key(derive_seed("//Alice")), public_key(derive_seed("//Bob"))

@@ -16,7 +16,7 @@ from solvent.client import Client
 from solvent.websocket import WebSocket
 from tests.support.node import running_node
 
-CLIENTS = Path(__file__).resolve().parents[2] / "clients"
+CLIENTS = Path(__file__).resolve().parent
 """Which JavaScript packages, in exact versions."""
 SCRIPT = """
 import { RequestManager, HTTPTransport, WebSocketTransport, Client } from "@open-rpc/client-js";
@@ -54,7 +54,6 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
         yield client
 
 
-@pytest.mark.extended
 def test_jsonrpcclient_understands_results_errors_and_batches_over_http(client: Client) -> None:
     answer = httpx.post(client.url, json=jsonrpcclient.request("system_name")).json()
     assert jsonrpcclient.parse(answer).result == "solvent"
@@ -76,7 +75,6 @@ def test_jsonrpcclient_understands_the_same_over_a_websocket(client: Client) -> 
     assert answer.result == "0x" + client.genesis_hash().hex()
 
 
-@pytest.mark.slow
 def test_open_rpc_client_js_speaks_to_a_node_over_http_and_websocket(client: Client, tmp_path: Path) -> None:
     npm, node = shutil.which("npm"), shutil.which("node")
     if npm is None or node is None:
