@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.test_architecture import ARROWS, ROOT, by_folder
+from tests.test_ci import get_folder
 
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
@@ -26,6 +27,8 @@ WHOLE_TASKS = {
 
 def fast_tests(path: Path) -> list[str]:
     """The test functions of a file that `make test` runs, all or some of their cases."""
+    if get_folder(path) != "tests":
+        return []
     tree = ast.parse(path.read_text(encoding="utf-8"))
     for node in tree.body:
         is_mark = isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "pytestmark"
