@@ -3,9 +3,10 @@
 #   docker build --target worker -t solvent-worker .   a worker, with PyTorch for the CPU
 #   docker build --target worker-gpu -t solvent-worker-gpu .   a worker for NVIDIA GPUs; run it with --gpus all
 
+# pip compiles fastecdsa against GMP. On aarch64 it also compiles plyvel, which is C++, against LevelDB.
 FROM python:3.11-slim-bookworm AS tools
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends gcc libc6-dev libgmp-dev \
+    && apt-get install -y --no-install-recommends gcc g++ libc6-dev libgmp-dev libleveldb-dev \
     && rm -rf /var/lib/apt/lists/*
 RUN python -m venv /opt/solvent
 ENV PATH=/opt/solvent/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
@@ -54,9 +55,10 @@ COPY . .
 RUN SOLVENT_WITHOUT_KERNELS=1 pip install --no-deps --no-build-isolation --prefix /package .
 COPY --from=kernels /kernels /package/lib/python3.11/site-packages
 
+# The shared libraries of what `tools` compiles.
 FROM python:3.11-slim-bookworm AS base
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends libgmp10 \
+    && apt-get install -y --no-install-recommends libgmp10 libleveldb1d \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --create-home --uid 1000 solvent \
     && install --directory --owner solvent --group solvent /data /keys /worker
