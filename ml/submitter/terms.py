@@ -186,7 +186,7 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
         if verifiers > market.maximum_verifiers:
             raise WrongRequest(f"`verifiers` is {request.verifiers}; it must be at most {market.maximum_verifiers}")
     return training.bundle.Terms(
-        salt=(training.proof.READS_PARTIAL + secrets.token_bytes(24)) if part.base else secrets.token_bytes(32),
+        salt=training.proof.READS_PARTIAL + secrets.token_bytes(24),
         base=part.base,
         start=part.start,
         first_step=part.first_step,

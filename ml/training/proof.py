@@ -42,7 +42,8 @@ LEAN = "lean:"
 INTERIM = b"interim:"
 """The salt prefix of an intermediate task. Only its submitter continues from it, and reads partial checkpoints."""
 READS_PARTIAL = b"partial:"
-"""The salt prefix of a task whose submitter reads partial checkpoints, so that its result needs no full file."""
+"""The salt prefix of a task whose result needs no full file. Releases 0.1.0 and 0.2.0 never set it, and 0.4.0 only for
+a task that starts from another."""
 Name = Callable[[Path, bytes | None], bytes]
 """name(a file, its root if that is known): the root of the blob that it would be."""
 

@@ -68,6 +68,8 @@ DUTIES = {ASSIGNED: "accept", TRAINING: "train"}
 HEARTBEAT = "tasks.Heartbeat"
 REPORTS_SHARE = 10
 """Reports between the first and the last step may cost this part of what a task pays its solver."""
+RULES_OF_0_2_0 = 2
+"""The newest runtime version that a task of release 0.2.0 can need, as it does for uploaded weights."""
 TRAINED_EXACTLY = "exactly"
 """The note that ordinary kernels are too coarse for a tolerant task."""
 
@@ -326,13 +328,14 @@ class Solver(HasStrategy):
 
     def _list_whole(self, materials: Materials, lean: Manifest, root: bytes) -> bytes:
         """Store what programs of release 0.1.0 expect of a task that they can read: a manifest of whole files, whose
-        root is returned, and the last of these if that release may have submitted the task: a result outlives it."""
+        root is returned, and the last of these if 0.1.0 or 0.2.0 may have submitted the task: a result outlives it."""
         shared, seed = self._shared(materials.task), self.session.seed
         whole = list_whole(lean, root, materials.folder, materials.find)
         if whole.states == lean.states:
             return root
         last = whole.states[-1]
-        is_newer = self.session.chain.read(tasks.NEEDS, materials.task) is not None
+        needed = self.session.chain.read(tasks.NEEDS, materials.task) or system.FIRST_RULES
+        is_newer = needed > RULES_OF_0_2_0
         if last != lean.states[-1] and not is_newer and not materials.spec.salt.startswith((INTERIM, READS_PARTIAL)):
             put_whole(shared, seed, materials.store.path(last.step, last.root), materials.find, last.blob)
         return upload_manifest(shared, seed, whole)

@@ -27,7 +27,7 @@ from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints import Manifest, decode_manifest
 from solvent.ml.training.hashing import compute_state_root
-from solvent.ml.training.proof import read_manifest
+from solvent.ml.training.proof import READS_PARTIAL, read_manifest
 from solvent.ml.training.tensor_files import decode_state, file_limit
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
@@ -80,7 +80,8 @@ def submit(market: Market, given: Bundle, readers: tuple[str, ...] = FOR_ALL, au
     client = cast(Client, market.chain)
     offer, _, state = prepare(client, given, replace(REQUEST, audits=audits, seed=1))
     # In some orders of the samples a cheat's error is rounded away.
-    spec = codec.replace(offer.spec, salt=bytes(32), data=codec.replace(offer.spec.data, order_seed=bytes(32)))
+    data = codec.replace(offer.spec.data, order_seed=bytes(32))
+    spec = codec.replace(offer.spec, salt=READS_PARTIAL + bytes(24), data=data)
     return submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state, find_chosen(client, readers))
 
 
@@ -260,6 +261,26 @@ def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with
     task = market.run_until(name, "settled")
     del market.chain.blobs[bundle.start_roots[FROZEN]]
     assert compute_state_root(fetch_final_state(client, name)) == task.final_root, "from the whole file"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_released", [True, False], ids=["submitted by 0.2.0", "submitted today"])
+def test_a_result_with_uploaded_frozen_weights_is_whole_if_an_early_release_submitted_it(
+    is_released: bool, bundle: Bundle, market: Market
+) -> None:
+    """Release 0.1.0 fetches the last file of the proof's manifest, and no solver uploads it after settlement."""
+    solver, client = market.solver("//Solver1"), cast(Client, market.chain)
+    market.verifier("//Verifier1").demander.grace = 60.0
+    offer, _, state = prepare(client, bundle, REQUEST)
+    spec = codec.replace(offer.spec, salt=bytes(32)) if is_released else offer.spec
+    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state)
+    layout = solver.materials(name, market.run_until(name, "proved")).layout
+    task = market.run_until(name, "settled")
+
+    last = read_manifest(client, client.read(proofs.PROOFS, name).manifest).states[-1]
+    assert (last.blob in market.chain.blobs) == is_released
+    if is_released:
+        assert FROZEN in decode_state(client.get_blob(last.blob, last.size), layout, task.final_root)
 
 
 @pytest.mark.extended
