@@ -11,14 +11,15 @@ from typing import Any
 
 import numpy as np
 import torch
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, default_collate
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples import hugging_face, tables
 from solvent.ml.samples.hugging_face import is_hugging_face, is_stored
 from solvent.ml.samples.parts import as_array, build_fields, field_names
 from solvent.ml.samples.paths import load_pair, load_path
-from solvent.ml.samples.torch_data import read_samples
+from solvent.ml.samples.released_loaders import as_released
+from solvent.ml.samples.torch_data import has_fixed_samples, read_samples
 from solvent.ml.training.data import DataMalformed, Dataset
 from solvent.runtime.errors import SolventError
 
@@ -49,6 +50,8 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
     if tables.is_frame(train) and not is_hugging_face(train):
         held_out = None if test is None else tables.frame_columns(test, target)
         return agreeing(*tables.build_parts(tables.frame_columns(train, target), held_out, target))
+    if isinstance(test, DataLoader) and test.collate_fn is not default_collate and not has_fixed_samples(test):
+        train, test = as_released(train, test)  # the held-out samples may be padded to several lengths
     lacks_test = test is None or (isinstance(test, Mapping) and not test)
     return agreeing(as_dataset(train), None if lacks_test else as_dataset(test))
 
