@@ -21,11 +21,13 @@ from solvent.cli.output import print_json, print_table, say
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import BATCH_SIZE, COUNT, JSON, OUTPUT_FILE, STEPS, ExistingPath
 from solvent.cli.task.report import relative, say_compiled
+from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.continuing import Start, choose_course
 from solvent.ml.submitter.files import capture, open_task
 from solvent.ml.submitter.market import ADVICE, describe_refusals, load_of
+from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.terms import USUAL_STEPS, USUAL_TOLERANCE
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.pallets import system
@@ -137,7 +139,11 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     start = shared.take(Start, options)
     open_backend(device, threads)  # report a missing device before compiling
     with opened(program, steps=steps, batch_size=batch_size, archive=options) as given:
-        bundle, course = choose_course(url, given, start)
+        bundle = given
+        if isinstance(start.continues, bytes):
+            with Client(url) as client:
+                bundle = match_base(client, start, given, plan_recompile(program, steps, batch_size), given.folder)
+        bundle, course = choose_course(url, bundle, start)
         began, losses = time.perf_counter(), list[float]()
         ends = {end for end in (*bundle.update_ends, course.last_step) if course.first_step < end <= course.last_step}
         done = count(course.first_step + 1)

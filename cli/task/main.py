@@ -27,6 +27,7 @@ from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.names import read_note, require_public_name
 from solvent.ml.submitter.private import KeyWatch, find_chosen, find_lacking
+from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.submitter import limit_of, secure_model
@@ -49,7 +50,9 @@ def estimate(file: Path | str, url: str, as_json: bool, **options: Any) -> None:
     """Show what training FILE would cost. Nothing is paid. FILE may be the URL of a compiled folder."""
     request = take_request(options, file)
     with opened(file, reach=request.hosting.reach, **options) as given, Client(url) as client:
-        offer, chosen = make_offer(client, given, request), find_chosen(client, request.readers)
+        recompile = plan_recompile(file, options["steps"], options["batch_size"])
+        bundle = match_base(client, request.start, given, recompile, given.folder)
+        offer, chosen = make_offer(client, bundle, request), find_chosen(client, request.readers)
         if as_json:
             print_json(estimate_document(offer, chosen))
         else:

@@ -31,12 +31,14 @@ __getattr__ = forward(__name__)
 def capture_file(  # noqa: PLR0913 - one for each option of the program
     path: Path, folder: Path, steps: int | None = None, batch_size: int | None = None, settings: Settings | None = None,
     shards: int = 1, figures: Mapping[str, Any] | None = None, on_warning: Callable[[str], None] | None = None,
+    is_released: bool = False,
 ) -> None:  # fmt: skip
     """Run a task file, capture its model, and write the bundle to ``folder``.
 
     ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
     (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
-    go to ``on_warning``, or are logged. Raises `TaskFileError` or the errors of the capture.
+    go to ``on_warning``, or are logged. If it ``is_released``, a loader is read as release 0.2.0 did. Raises
+    `TaskFileError` or the errors of the capture.
     """
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
@@ -49,7 +51,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
                 f"{path} defines its own loss, optimizer and data; these options apply only to .pt2 and .onnx archives"
             )
         else:
-            config = from_task_file(path, on_warning, steps, batch_size, constants)
+            config = from_task_file(path, on_warning, steps, batch_size, constants, is_released)
         compile_task(config, folder, shards)
 
 
@@ -77,6 +79,7 @@ def main() -> None:
     parser.add_argument(
         "--report-progress", action="store_true", help="report progress to the parent process on stderr"
     )
+    parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
     given = parser.parse_args()
     sys.path.append(str(given.file.resolve().parent))  # for the user's modules beside it
     try:
@@ -84,7 +87,7 @@ def main() -> None:
         figures = read_figures(given.figures)
         sizes = given.steps, given.batch_size
         with reporting(report_to_parent) if given.report_progress else nullcontext():
-            capture_file(given.file, given.folder, *sizes, settings, given.shards, figures, warn_parent)
+            capture_file(given.file, given.folder, *sizes, settings, given.shards, figures, warn_parent, given.released)
     except SolventError as error:
         fail(str(error))
     except SystemExit as error:

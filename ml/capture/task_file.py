@@ -37,6 +37,7 @@ from solvent.ml.capture.trace.step_arguments import find_all
 from solvent.ml.capture.trace.wrappers import seeing_through, unwrap, widen
 from solvent.ml.capture.validate.model_checks import _has_weights, validate_built
 from solvent.ml.progress import stage
+from solvent.ml.samples.released_loaders import as_released, count_released
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
 
 RECORDING_SEED = 0
@@ -50,10 +51,10 @@ NO_DATA_WARNING = (
 
 def from_task_file(
     path: Path, warn: Callable[[str], None], steps: int | None = None, batch_size: int | None = None,
-    constants: Mapping[str, Any] | None = None,
+    constants: Mapping[str, Any] | None = None, is_released: bool = False,
 ) -> TrainingConfig:  # fmt: skip
     """Run a task file, load its data and build its model. ``steps``, ``batch_size`` and ``constants`` replace the
-    file's own. Raises `TaskFileError`, and whatever the file raises."""
+    file's own; ``is_released`` is as in `from_settings`. Raises `TaskFileError`, and whatever the file raises."""
     constants = {**(constants or {}), **({"STEPS": steps} if steps else {})}
     with stage(f"running {path.name}"), seeing_through():
         namespace = run_with(path, constants) if constants else runpy.run_path(str(path))
@@ -61,11 +62,11 @@ def from_task_file(
     if not callable(file.names.get("build")):
         raise TaskFileError(f"{path} has no function build() -> (model, loss, optimizer); see examples/mnist.py")
     may_loop = may_build_trainer(path) and not callable(file.names.get("step", namespace.get("step")))
-    if may_loop and (config := _from_trainer(file, warn, steps, batch_size)):
+    if may_loop and not is_released and (config := _from_trainer(file, warn, steps, batch_size)):
         return config
     if "DATA" not in file.names:
         warn(NO_DATA_WARNING)
-    return from_settings(file.names, path.parent, steps, batch_size, file.read_built)
+    return from_settings(file.names, path.parent, steps, batch_size, file.read_built, is_released)
 
 
 def _from_trainer(
@@ -96,16 +97,20 @@ def _from_trainer(
 
 def from_settings(
     names: Mapping[str, Any], beside: Path, steps: int | None = None, batch_size: int | None = None,
-    read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
+    read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None, is_released: bool = False,
 ) -> TrainingConfig:  # fmt: skip
     """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
-    completes the settings from what ``build`` returns and the fields of the data."""
+    completes the settings from what ``build`` returns and the fields of the data. If the training ``is_released``,
+    the loader's samples are shuffled instead of recorded, as release 0.2.0 did, and not compared with PyTorch."""
     with stage("loading the data"):
         source = call_source(names.get("DATA", "mnist"))
         batch_size = batch_size or (whole_number(names, "BATCH_SIZE", 1) if "BATCH_SIZE" in names else None)
         epochs = whole_number(names, "EPOCHS", 1) if not steps and "EPOCHS" in names else None
         steps = None if epochs else steps or whole_number(names, "STEPS", DEFAULT_STEPS)
-        if recorded := record_source(source, batch_size, steps, epochs, RECORDING_SEED):
+        if is_released:
+            batch_size = batch_size or find_batch_size(source)
+            source = _read_as_released(source)
+        if not is_released and (recorded := record_source(source, batch_size, steps, epochs, RECORDING_SEED)):
             steps, epoch, fields, configure = recorded.steps, recorded.epoch, recorded.fields, recorded.configure
         else:
             batch_size = batch_size or find_batch_size(source) or DEFAULT_BATCH_SIZE
@@ -134,9 +139,17 @@ def from_settings(
         mapped=is_set(names, "MAPPED"),
         quick_gelu=is_set(names, "QUICK_GELU"),
         matmul=names.get("SOLVENT_MATMUL", "float32"),
-        compare=bool(names.get("COMPARE", True)),
+        compare=bool(names.get("COMPARE", True)) and not is_released,
         source_file=names.get("__file__"),
     )
+
+
+def _read_as_released(source: Any) -> tuple[Any, ...]:
+    """Return (train, test) as 0.2.0 read a loader. Raises `TaskFileError` for what it refused, such as a stream."""
+    train, test = split_source(source)
+    if not count_released(train):
+        raise TaskFileError("release 0.2.0 could not train on this DATA")
+    return tuple(as_released(train, test))
 
 
 def _as_supervised(built: Any) -> Supervised:

@@ -6,16 +6,27 @@ It shuffled the samples of any loader. A ``collate_fn`` got each sample together
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Sized
 from typing import Any
 
 import numpy as np
-from torch.utils.data import DataLoader, default_collate
+from torch.utils.data import DataLoader, RandomSampler, SequentialSampler, SubsetRandomSampler, default_collate
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples.collating import Collated
 from solvent.ml.samples.parts import Array, parts_of
 from solvent.ml.samples.torch_data import unwrap_loader
+
+
+def count_released(loader: Any) -> int:
+    """Return the number of samples that 0.2.0 read from a loader; 0 if it refused the loader, or this is none."""
+    if not isinstance(loader, DataLoader) or loader.batch_size is None or not isinstance(loader.dataset, Sized):
+        return 0
+    sampler = loader.sampler
+    if type(sampler) is SubsetRandomSampler:
+        return len(sampler)
+    is_shuffle = isinstance(sampler, RandomSampler) and not sampler.replacement
+    return len(loader.dataset) if is_shuffle or isinstance(sampler, SequentialSampler) else 0
 
 
 def as_released(*splits: Any) -> list[Any]:

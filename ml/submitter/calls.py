@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence, Sized
+from collections.abc import Mapping, Sequence
 from contextlib import closing, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
@@ -22,6 +22,7 @@ from solvent.ml.capture.optim.carried import Carried, carrying
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.samples.recording import seeded
+from solvent.ml.samples.released_loaders import count_released
 from solvent.ml.submitter.continuing import FRESH, Start, choose_start
 from solvent.ml.submitter.errors import DoesNotFit, NoResult, PartFailed, WrongRequest
 from solvent.ml.submitter.events import Display, TaskProgress
@@ -36,8 +37,9 @@ from solvent.ml.submitter.optimizer_state import (
 )
 from solvent.ml.submitter.origins import Origin, RecordingSeed, remember_advanced, remember_result
 from solvent.ml.submitter.plan import Single, Stops
+from solvent.ml.submitter.released import find_released_base, resumes_released
 from solvent.ml.submitter.results import Trained
-from solvent.ml.submitter.reuse import Call, Wanted, list_released
+from solvent.ml.submitter.reuse import Call, Wanted, has_restarted, list_released
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.terms import Request
 from solvent.ml.submitter.waiting import Waiting
@@ -111,21 +113,35 @@ class TrainingCall:
     def open_released(
         self, setup: Setup, objects: Sequence[Any], settings: Mapping[str, Any]
     ) -> tuple[Setup, Run] | None:
-        """Return the setup and run of this call if 0.2.0 has paid for it, which did not record loaders."""
+        """Return the setup and run of this call if 0.2.0, which did not record loaders, has paid for it or for the task
+        that it continues."""
         loader: Any = setup.config.given.data if setup.config.given and setup.config.arrangement else None
-        if self.advances or not isinstance(getattr(loader, "sampler", None), Sized):
+        samples = count_released(loader)
+        if self.advances or not samples:
             return None
-        if not (paid := list_released(self.payer.client, len(loader.sampler), self._own_name)):
+        start = self.payer.request.start
+        paid = list_released(self.payer.client, samples, self._own_name)
+        base = find_released_base(self.payer.client, start)
+        if not paid and base is None:
             return None
+        label = type(self.model).__name__
         try:
             with seeded(self.seed.value):
                 released = Setup.of(*objects, is_released=True, **settings)
-            wanted = self._want(released, type(self.model).__name__)
+            wanted = self._want(released, label)
         except Exception:  # whatever the user's code raises: then 0.2.0 could not train this either
             return None
-        if wanted.known is None or wanted.known.task not in paid:
+        if paid and wanted.known is not None and wanted.known.task in paid:
+            if base is None:  # else another name would be shuffled too
+                print(SHUFFLED)
+            return released, wanted.open(self.payer.most, {})
+        if base is None or wanted.call.given.record.data_root != base.data.root:
             return None
-        print(SHUFFLED)
+        # Release 0.4.0 started such a schedule again, on the recorded batches. What it paid for is not paid again.
+        if has_restarted(start.base) and replace(self, folder=self.folder / "recorded")._want(setup, label).is_paid:
+            return None
+        if not resumes_released(wanted.call.given, start, base):
+            return None
         return released, wanted.open(self.payer.most, {})
 
     def _want(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Wanted:

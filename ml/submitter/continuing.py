@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import BlobFailed, Client
 from solvent.half_names import find_halves
 from solvent.ml import training
+from solvent.ml.capture.process import warn
 from solvent.ml.submitter.errors import DoesNotFit, StartMissing, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.results import MODEL, fetch_final_state
@@ -66,6 +67,10 @@ class Start:
 
 
 FRESH = Start()
+STARTS_AGAIN = (
+    "It ended at step {done:,} of {whole:,}, but this training has other samples, another schedule or another program, "
+    "so its schedule starts at step 0. --first-step, or first_step, chooses the step."
+)
 
 
 class Part(NamedTuple):
@@ -146,8 +151,11 @@ def choose_part(client: Client, bundle: Bundle, start: Start) -> Part:
         return Part(b"", bundle.start_root, first, last - first, None)
     task = _settled(client, base)
     done = task.spec.first_step + task.spec.steps
-    if start.continues is not None and first is None and done < whole and resumes(bundle, base, task.spec):
-        first = done
+    if start.continues is not None and first is None:
+        if done < whole and resumes(bundle, base, task.spec):
+            first = done
+        elif done < task.spec.scalar_rows:
+            warn(f"task 0x{base.hex()}", STARTS_AGAIN.format(done=done, whole=task.spec.scalar_rows))
     first, last = choose_steps(whole, replace(start, first_step=first))
     seeds = (task.spec.seed, task.spec.data.order_seed) if first else None
     return Part(base, task.final_root, first, last - first, seeds)

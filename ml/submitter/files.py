@@ -7,8 +7,9 @@ import importlib.util
 import json
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
@@ -107,12 +108,13 @@ def tasks_folder() -> Path:
     return data_path("tasks")
 
 
-def capture(
+def capture(  # noqa: PLR0913 - one for each option of the subprocess
     file: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
-    archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (),
+    archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (), is_released: bool = False,
 ) -> Bundle:  # fmt: skip
     """Compile a task file or archive (with its `Settings`, ``archive``) in a subprocess, for one of ``shards`` shards.
-    ``figures`` are overrides such as lr=0.001. Raises `CaptureFailed`."""
+    ``figures`` are overrides such as lr=0.001. If it ``is_released``, a loader is read as release 0.2.0 did. Raises
+    `CaptureFailed`."""
     for library in ("torch", "numpy"):
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
@@ -122,6 +124,7 @@ def capture(
     command += ["--batch-size", str(batch_size)] if batch_size else []
     command += ["--shards", str(shards)] if shards > 1 else []
     command += [word for figure in figures for word in ("--set", figure)]
+    command += ["--released"] if is_released else []
     said = {name: value for name, value in (archive or {}).items() if value is not None}
     command += ["--archive", json.dumps(said)] if said else []
     if (reason := run_capture(file, command)) is not None:
@@ -168,6 +171,11 @@ def compile_into(
         _copy_bundle(bundle, folder, "note.json", "fingerprint.json")
         write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
     return training.bundle.Bundle.open(folder)
+
+
+def as_compiled(bundle: Bundle) -> Callable[[Path, int, Sequence[str]], Bundle]:
+    """Return the source from which a run takes a bundle as it is, without matching it with a continued task."""
+    return partial(compile_into, bundle, PUBLIC_ONLY, None, None)
 
 
 def settle_folder(compiled: Bundle, chosen: Bundle) -> None:

@@ -21,7 +21,7 @@ from solvent.ml.submitter.agreeing import agree
 from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, starts_alike
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.submitter.files import kept_bundle, tasks_folder
+from solvent.ml.submitter.files import as_compiled, kept_bundle, tasks_folder
 from solvent.ml.submitter.journal import Journal, find_run
 from solvent.ml.submitter.names import Note, is_public, read_notes, read_record
 from solvent.ml.submitter.plan import Single, Stops
@@ -32,6 +32,7 @@ from solvent.ml.submitter.submitter import start_with_max_fee
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.start_weights import describe_weights
+from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
@@ -204,6 +205,12 @@ def list_released(client: Client, samples: int, name: str | None) -> set[bytes]:
     return found
 
 
+def has_restarted(base: bytes | None) -> bool:
+    """Return whether a call on this machine has started from the task ``base`` on recorded batches."""
+    specs = (spec_in(note) for _, note in read_notes() if note.spec)
+    return any(spec.base == base and spec.data.order_seed == RECORDED_ORDER for spec in specs)
+
+
 def _name_by_run(task: bytes, note: Note) -> Note:
     """Return the note of a call's first part under the name of the whole call."""
     is_first = note.training and note.name.endswith(".1") and (found := read_fingerprint(task)) and found.stops
@@ -260,6 +267,11 @@ class Wanted:
                 )
         return None
 
+    @property
+    def is_paid(self) -> bool:
+        """Whether an earlier call's task has a result or may still get one. Raises as `known`."""
+        return self.known is not None and self._find_alive(self.known.task) is not None
+
     def _replay(self, task: bytes, note: Note) -> Verdict:
         """Return the programs' verdict. If they give none, the user decides by passing the task's id as the name."""
         verdict = self.call.replay(task, note)
@@ -298,7 +310,7 @@ class Wanted:
         plan = self.call.plan
         if found and (folder := find_run(found[0])) and read_plan(Journal.read(folder)) == plan:
             return _reopen(Run.open(folder, seed, client), most)
-        run = Run.create(seed, client, self.call.given, plan, self.request, self.name)
+        run = Run.create(seed, client, as_compiled(self.call.given), plan, self.request, self.name)
         if known or self.is_named:  # a later call looks for this very name
             run.journal.name = known.note.name if known else self.name
         write_fingerprint(run.builder.bundle.folder, self.call.fingerprint)  # each task's folder gets a copy

@@ -29,6 +29,7 @@ from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import NodeUnreachable, WaitTimedOut
 from solvent.keys import account_of, seed_of
+from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import Budget
 from solvent.ml.submitter.builder import Compile, Quote, make_builder
@@ -50,6 +51,7 @@ from solvent.ml.submitter.market import find_value
 from solvent.ml.submitter.names import Note, claim_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
+from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
 from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapshot
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
@@ -158,8 +160,9 @@ class Run:
         if isinstance(source, str) and is_url(source):
             request = replace(request, hosting=replace(request.hosting, folder=source))
         request = patiently(client, partial(with_limit, client, request))
-        reach = request.hosting.reach
-        compile_for = source if callable(source) else partial(compile_into, source, reach, steps, batch_size)
+        compile_for = (
+            source if callable(source) else partial(_compile_source, client, request, source, steps, batch_size)
+        )
         compile_for = partial(_compile_for_network, client, request, compile_for)
         with ExitStack() as undo:
             name, lock = patiently(client, partial(claim_name, name or suggest_name(source), client))
@@ -499,6 +502,24 @@ class Run:
         if last and self.plan.is_scored and not any(math.isfinite(one.loss or 0) for one in last):
             spec = take_snapshot(self.client, last[0].task).task.spec
             raise PartFailed("the training diverged (the loss is not finite): lower the learning rate", spec)
+
+
+def _compile_source(  # noqa: PLR0913 - the arguments of `Run.create`, and those of `Compile`
+    client: Client,
+    request: Request,
+    source: Source | TrainingConfig,
+    steps: int | None,
+    batch_size: int | None,
+    folder: Path,
+    shards: int,
+    overrides: Sequence[str],
+) -> Bundle:
+    """Compile a source into a run's folder, in the form that resumes the task which ``request`` continues."""
+    given = compile_into(source, request.hosting.reach, steps, batch_size, folder, shards, overrides)
+    if not isinstance(source, str | Path | training.bundle.Bundle):  # 0.2.0 had no `TrainingConfig`
+        return given
+    recompile = plan_recompile(source, steps, batch_size, *overrides)
+    return patiently(client, partial(match_base, client, request.start, given, recompile, folder))
 
 
 def _compile_for_network(

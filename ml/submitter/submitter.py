@@ -14,12 +14,15 @@ from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import WaitTimedOut
 from solvent.keys import account_of, seed_of
+from solvent.ml import training
+from solvent.ml.submitter.builder import Compile
 from solvent.ml.submitter.continuing import is_same_course, resumes
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.files import kept_bundle, open_task
+from solvent.ml.submitter.files import as_compiled, kept_bundle, open_task
 from solvent.ml.submitter.names import find_task, read_note, require_public_name
 from solvent.ml.submitter.plan import Parts, Rule, Score, Single
 from solvent.ml.submitter.private import KeyWatch
+from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.results import Trained, fetch_end, fetch_trained
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, take_snapshot
@@ -31,6 +34,7 @@ from solvent.runtime.pallets import tasks
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.files import Source
+    from solvent.ml.submitter.released import Recompile
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Tensors
 
@@ -107,6 +111,8 @@ class Submitter:
         self.seed = seed_of(secret) if isinstance(secret, str) else require_seed(secret)
         self.client, self._is_mine = (Client(node), True) if isinstance(node, str) else (node, False)
         self._folder = tempfile.TemporaryDirectory(prefix="solvent-", ignore_cleanup_errors=True)
+        self._recompile: dict[Path, Recompile] = {}
+        """How to compile the task files again, by the folders of the bundles that `compile` made of them."""
 
     def close(self) -> None:
         """Close the connection, and delete what was compiled but not submitted."""
@@ -128,11 +134,28 @@ class Submitter:
         ``steps`` and ``batch_size`` override the file's, and ``reach`` is the policy for a ``source`` that is a URL.
         Raises `CaptureFailed`, or `AlreadyCompiled` if a compiled task is given overrides.
         """
-        return open_task(source, Path(tempfile.mkdtemp(dir=self._folder.name)), steps, batch_size, reach=reach)
+        bundle = open_task(source, self._make_folder(), steps, batch_size, reach=reach)
+        if recompile := plan_recompile(source, steps, batch_size):
+            self._recompile[bundle.folder] = recompile
+        return bundle
+
+    def _make_folder(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self._folder.name))
+
+    def _match_base(self, bundle: Bundle, request: Request) -> Bundle:
+        """Return a bundle in the form that resumes the task which ``request`` continues."""
+        return match_base(self.client, request.start, bundle, self._recompile.get(bundle.folder), self._make_folder())
+
+    def _as_continued(self, source: Source, request: Request) -> Source | Compile:
+        """Match a result of `compile` with the continued task. A run does that itself for every other source."""
+        if not isinstance(source, training.bundle.Bundle) or source.folder not in self._recompile:
+            return source
+        return as_compiled(self._match_base(source, request))
 
     def price(self, source: Source, request: Request = USUAL) -> Offer:
         """Price a task without paying; ``estimate.escrow`` is the maximum, in nano-SOLV. Raises as `submit`."""
-        return make_offer(self.client, self.compile(source, reach=request.hosting.reach), request)
+        bundle = self.compile(source, reach=request.hosting.reach)
+        return make_offer(self.client, self._match_base(bundle, request), request)
 
     def submit(
         self, source: Source, request: Request = USUAL, max_fee: int | None = None, name: str = ""
@@ -153,7 +176,7 @@ class Submitter:
         """
         if name:
             require_public_name(self.client, name)
-        run = Run.create(self.seed, self.client, source, SINGLE, request, name)
+        run = Run.create(self.seed, self.client, self._as_continued(source, request), SINGLE, request, name)
         start_with_max_fee(run, max_fee, public=name)
         return SubmittedTask(run.submit_round()[0], self)
 
@@ -165,7 +188,7 @@ class Submitter:
         A part is submitted only when the loop asks for it, so leaving the loop stops payments. To resume, give the
         latest part as `Start.continues`. Raises as `submit`, and `NotMeasurable` or `PartFailed`.
         """
-        run = create_in_parts(self.seed, self.client, source, Parts(part, rule), request)
+        run = create_in_parts(self.seed, self.client, self._as_continued(source, request), Parts(part, rule), request)
         start_with_max_fee(run, max_fee)
         return (
             TrainedPart(SubmittedTask(one.task, self), run.trained(one), one.score, run.journal.paid)
@@ -198,7 +221,7 @@ def secure_model(
 
 
 def create_in_parts(
-    seed: bytes, client: Client, source: Source, plan: Parts, request: Request, steps: int | None = None,
+    seed: bytes, client: Client, source: Source | Compile, plan: Parts, request: Request, steps: int | None = None,
     batch_size: int | None = None,
 ) -> Run:  # fmt: skip
     """Create a run in parts. A part of the same schedule that it continues, settled or not, is its first task."""
