@@ -1,0 +1,32 @@
+"""`solvent.train` leaves every tensor in its dtype, as a PyTorch loop does. Release 0.2.0 returned float32."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import torch
+from torch import nn, optim
+
+import solvent
+from tests.support.notebook import Notebook
+
+
+@pytest.mark.extended
+def test_a_model_of_mixed_precision_is_trained_and_keeps_its_dtypes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    torch.manual_seed(0)
+    x = torch.randn(16, 6)
+    frozen = nn.Linear(6, 5).half().requires_grad_(False)
+    model = nn.Sequential(frozen, nn.BatchNorm1d(5).half(), nn.Linear(5, 4).bfloat16(), nn.Linear(4, 3))
+    before = {name: tensor.clone() for name, tensor in model.state_dict().items()}
+    optimizer = optim.SGD(model[1:].parameters(), lr=0.1)
+
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        solvent.train(model, nn.CrossEntropyLoss(), optimizer, (x, x[:, :3].argmax(1)), steps=2, **notebook.terms)
+
+    after = model.state_dict()
+    assert {name: after[name].dtype for name in before} == {name: tensor.dtype for name, tensor in before.items()}
+    assert not torch.equal(after["2.weight"], before["2.weight"])
