@@ -6,6 +6,7 @@ It runs in a new environment, so it uses only the standard library.
 from __future__ import annotations
 
 import argparse
+import compileall
 import os
 import shutil
 import subprocess
@@ -13,6 +14,10 @@ import sys
 import sysconfig
 import time
 import tomllib
+import warnings
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from importlib.util import cache_from_source
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -65,6 +70,15 @@ def run_logged(command: list[str], log_start: int) -> bool:
                 show_status(f"  {lines[-1].strip()}" if lines else "")
 
 
+def compile_bytecode() -> None:
+    """Compile the installed modules that have no bytecode, on all cores. pip would use only one."""
+    sources = Path(sysconfig.get_path("purelib")).rglob("*.py")
+    missing = [source for source in sources if not Path(cache_from_source(str(source))).exists()]
+    # Like pip, ignore errors and warnings: some packages ship invalid examples.
+    with ProcessPoolExecutor(initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
+        list(pool.map(partial(compileall.compile_file, quiet=2), missing, chunksize=50))
+
+
 def install(title: str, pip_arguments: list[str]) -> bool:
     """Run ``pip install`` with the tested versions, and return whether it succeeded."""
     print(f"Installing {title} ...", flush=True)
@@ -73,8 +87,8 @@ def install(title: str, pip_arguments: list[str]) -> bool:
     pip = [sys.executable, "-u", "-m", "pip", "install", "--disable-pip-version-check", "--no-compile"]
     succeeded = run_logged([*pip, "--constraint", "constraints.txt", *pip_arguments], log_start)
     if succeeded:
-        # pip compiles bytecode on one core only. Like pip, ignore failures: some packages ship invalid examples.
-        run_logged([sys.executable, "-m", "compileall", "-qq", "-j", "0", sysconfig.get_path("purelib")], log_start)
+        show_status("  Compiling bytecode")
+        compile_bytecode()
     show_status("")
     if succeeded:
         print(f"  done in {time.monotonic() - began:.0f} s", flush=True)
