@@ -8,6 +8,9 @@ from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
+from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
+from hypothesis.internal.constants_ast import Constants
 
 from solvent.ml import progress
 from solvent.ml.capture import process
@@ -15,7 +18,16 @@ from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
 
-seeds.seed_hypothesis()
+# The same examples in every run, however fast the machine is.
+settings.register_profile(
+    "solvent", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("solvent")
+# Hypothesis also draws from the literals of all imported modules, which depend on the tests that ran before. It has no
+# setting for that; test_seeds.py notices if this replacement stops working.
+NO_CONSTANTS = Constants()
+providers._get_local_constants = lambda: NO_CONSTANTS
+
 
 os.environ.setdefault(DRAFT_VARIABLE, "1")  # tests run the code in runtime/, unless they ask for `sealed_only`
 os.environ.setdefault(DRAFT_NAME_VARIABLE, "tests")  # or an edit of a comment in runtime/ would change every draw
@@ -98,5 +110,7 @@ def _warm_captures() -> Iterator[None]:
     """A capture that a test asks for has its own process, but imports nothing again."""
     with pytest.MonkeyPatch.context() as patches:
         patches.setattr(process, "subprocess", warm)
+        # A process has one fork server. If a benchmark chose its modules, each later capture would import PyTorch.
+        patches.setattr("multiprocessing.forkserver.set_forkserver_preload", lambda modules: None)
         patches.setattr(progress, "PATIENCE", float("inf"))  # what is printed must not depend on the machine's speed
         yield

@@ -8,9 +8,6 @@ from types import SimpleNamespace
 
 import numpy as np
 import torch
-from hypothesis import HealthCheck, settings
-from hypothesis.internal.conjecture import providers
-from hypothesis.internal.constants_ast import Constants
 
 from solvent.ml.submitter import run, terms
 
@@ -29,16 +26,3 @@ def seed_submitter(name: str) -> None:
     secrets = SimpleNamespace(randbits=generator.getrandbits, token_bytes=generator.randbytes)
     run.secrets = secrets
     terms.secrets = secrets
-
-
-def seed_hypothesis() -> None:
-    """Make Hypothesis generate the same examples in every run, and ignore the machine's speed."""
-    settings.register_profile(
-        "solvent", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]
-    )
-    settings.load_profile("solvent")
-    # Hypothesis also draws from the literals of all imported modules, and so depends on which tests ran before.
-    # It has no setting for that.
-    assert hasattr(providers, "_get_local_constants")
-    no_constants = Constants()
-    providers._get_local_constants = lambda: no_constants
