@@ -63,7 +63,7 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any]) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     # Not for each fixture: two tests on one chain would then draw the same salt, and so the same task id.
-    seeds.seed_submitter(item.name)
+    seeds.seed_secrets(item.name)
 
 
 @pytest.hookimpl(tryfirst=True)

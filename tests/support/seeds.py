@@ -9,7 +9,9 @@ from types import SimpleNamespace
 import numpy as np
 import torch
 
-from solvent.ml.submitter import run, terms
+from solvent.ml.submitter import run, submission, terms
+from solvent.ml.workers import caution
+from solvent.ml.workers.audit import withheld
 
 
 def seed_generators(name: str) -> None:
@@ -20,9 +22,11 @@ def seed_generators(name: str) -> None:
     torch.default_generator.manual_seed(seed)  # torch.manual_seed also records a stack trace for CUDA, which is slow
 
 
-def seed_submitter(name: str) -> None:
-    """Seed what a submitter in this process draws unless it is given a seed: weights, sample order and salt."""
+def seed_secrets(name: str) -> None:
+    """Seed what submitters and workers in this process take from `secrets`: weights, sample order, salts and noise."""
     generator = random.Random(name)
-    secrets = SimpleNamespace(randbits=generator.getrandbits, token_bytes=generator.randbytes)
-    run.secrets = secrets
-    terms.secrets = secrets
+    secrets = SimpleNamespace(
+        randbits=generator.getrandbits, randbelow=generator.randrange, token_bytes=generator.randbytes
+    )
+    for module in (run, submission, terms, caution, withheld):
+        module.secrets = secrets

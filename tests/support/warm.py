@@ -15,7 +15,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
-from tests.support.seeds import seed_generators, seed_submitter
+from tests.support.seeds import seed_generators, seed_secrets
 
 DEVNULL, PIPE = subprocess.DEVNULL, subprocess.PIPE
 _PROCESSES = multiprocessing.get_context("forkserver")
@@ -68,7 +68,7 @@ def _run_into(arguments: list[str], environment: dict[str, str], stderr: Connect
 
 def _run(arguments: list[str], environment: dict[str, str], paths: list[Path], seed: str) -> None:
     seed_generators(seed)
-    seed_submitter(seed)
+    seed_secrets(seed)
     os.environ.clear()
     os.environ.update(environment)
     for number, path in enumerate(paths, 1):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import secrets
 from types import SimpleNamespace
 
 import numpy as np
@@ -45,7 +44,7 @@ def cautious(ordinary: TorchRunner, task: Task, tau_max: int) -> CautiousLearner
 def test_one_small_tensor_that_is_too_far_off_ends_training_with_ordinary_kernels(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(secrets, "randbelow", lambda bound: 0)
+    monkeypatch.setattr(solvent.ml.workers.caution.secrets, "randbelow", lambda bound: 0)
     torch.manual_seed(3)
     task = perceptron()
     ordinary = Skewed(task.checked, task.job, task.inputs, "fp32")
@@ -62,7 +61,7 @@ def test_one_small_tensor_that_is_too_far_off_ends_training_with_ordinary_kernel
 def test_after_a_segment_that_came_near_to_the_tolerance_the_next_one_is_judged_too(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(secrets, "randbelow", lambda bound: 1)
+    monkeypatch.setattr(solvent.ml.workers.caution.secrets, "randbelow", lambda bound: 1)
     distances = iter((PARTS // 3, PARTS // 5))
 
     def judge(*_: object) -> Judgement:
