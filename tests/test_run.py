@@ -110,6 +110,16 @@ def test_python_3_14_is_skipped_for_an_older_one_or_refused_with_the_reason(run:
     assert run("demo", "--yes", PYTHON3_MINOR="14")[1].endswith("make demo with python3.13\n")
 
 
+def test_the_python_of_an_existing_environment_suffices(run: Run, tmp_path: Path) -> None:
+    python = tmp_path / "clone" / ".venv" / "bin" / "python"
+    python.parent.mkdir(parents=True)
+    python.write_text(f"#!/bin/sh\n{PYTHON.replace('MINOR', '11')}\n")
+    python.chmod(0o755)
+    (tmp_path / "clone" / ".venv" / ".installed").touch()
+    code, said = run("test", "--yes", PYTHON3_MINOR="14")
+    assert (code, "apt-get" in said) == (0, False), said
+
+
 def test_on_macos_it_points_to_docker(run: Run) -> None:
     code, said = run("demo", "--yes", lacks="gcc apt-get", SYSTEM="Darwin")
     assert (code, "docker compose up" in said, "Debian" in said) == (1, True, False), said
