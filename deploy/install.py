@@ -23,6 +23,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 LOG = Path(sys.prefix) / "install.log"
 LINES_SHOWN_ON_FAILURE = 25
+ADVICE = """If it says 'Retrying', check the network. A conflict with a constraint usually means that the index does not
+offer the version in constraints.txt. The same command resumes the installation."""
 OWN_EXTRAS = "solvent["
 
 
@@ -95,7 +97,7 @@ def install(title: str, pip_arguments: list[str]) -> bool:
     else:
         print(*read_log(log_start)[-LINES_SHOWN_ON_FAILURE:], sep="\n", file=sys.stderr)
         print(f"\nCould not install {title}. All of pip's output is in {os.path.relpath(LOG)}.", file=sys.stderr)
-        print("If it says 'Retrying', check the network. The same command resumes the installation.", file=sys.stderr)
+        print(ADVICE, file=sys.stderr)
     return succeeded
 
 
