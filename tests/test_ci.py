@@ -32,9 +32,11 @@ echo "$1" >>build/started
 echo "output of $1"
 echo "SKIPPED [1] a test of $1"
 [ "$1" != "$INTERRUPT" ] || { kill -TERM "$(cat build/pid)"; exec tail -f /dev/null; }
+[ "$1" != "$EDIT" ] || echo >edited
+[ "$1" != "$RUN_AGAIN" ] || bash .ci/run first 2>build/refusal
 [ "$1" != "$FAIL" ]
 """
-TOOLS = "bash sh awk cat cut dirname git grep mkdir nproc rm sed sha256sum tail wc xargs"
+TOOLS = "bash sh awk cat cut dirname flock git grep mkdir nproc rm sed sha256sum tail wc xargs"
 
 
 def list_selections() -> list[tuple[str, str, str]]:
@@ -73,7 +75,10 @@ def test_every_test_belongs_to_exactly_one_step() -> None:
 @pytest.mark.extended
 def test_other_tests_import_nothing_that_only_install_all_brings() -> None:
     """CI installs everything at once, and would not notice that `./run test` fails for a user."""
-    libraries = "transformers|peft|trl|accelerate|sentence_transformers|lightning|tensorboard|dask|distributed|mkdocs"
+    libraries = (
+        "transformers|tokenizers|peft|trl|accelerate|sentence_transformers|sklearn|scipy|lightning|tensorboard|"
+        "dask|distributed|tornado|mkdocs"
+    )
     wrong = []
     for path in sorted((ROOT / "tests").rglob("*.py")):
         text = path.read_text("utf-8")
@@ -130,6 +135,7 @@ def test_the_full_run_adds_steps_and_names_what_it_could_not_run(checkout: Check
     code, started, _ = checkout.run("--full")
     assert (code, started) == (0, ["install", "first", "second", "long"])
     assert "neither MinIO nor conda" in checkout.output
+    assert "steps not run: 1" in checkout.output
     assert "long: SKIPPED [1] a test of long" in checkout.output
 
 
@@ -137,6 +143,19 @@ def test_named_steps_run_alone_and_an_unknown_name_is_refused(checkout: Checkout
     assert checkout.run("long second")[:2] == (0, ["install", "second", "long"])
     assert "Not selected: first s3" in checkout.output
     assert checkout.run("third") == (2, [], {})
+    assert checkout.run("s3") == (1, ["install"], {"install": "passed", "s3": "not run"})
+
+
+def test_a_second_run_cannot_replace_the_results_of_a_running_one(checkout: Checkout) -> None:
+    code, started, table = checkout.run(FAIL="first", RUN_AGAIN="second")
+    assert (code, started, table["first"]) == (1, ["install", "first", "second"], "FAILED")
+    assert "still running" in (checkout.folder / "build/refusal").read_text()
+
+
+def test_a_run_during_which_the_sources_changed_is_not_resumed(checkout: Checkout) -> None:
+    checkout.run(EDIT="first")
+    (checkout.folder / "edited").unlink()
+    assert checkout.run("--resume")[1] == ["install", "first", "second"]
 
 
 def test_nothing_runs_after_a_failed_installation(checkout: Checkout) -> None:
@@ -144,6 +163,7 @@ def test_nothing_runs_after_a_failed_installation(checkout: Checkout) -> None:
     assert (code, started, table["first"]) == (1, ["install"], "unfinished")
 
 
+@pytest.mark.extended
 def test_an_interrupted_run_resumes_only_on_request_and_on_the_same_sources(checkout: Checkout) -> None:
     code, _, table = checkout.run("--full", INTERRUPT="second")
     assert (code, table["first"], table["second"]) == (130, "passed", "unfinished")
