@@ -232,7 +232,7 @@ def tell_tale(stage: Stage, story: str, steps: int) -> tuple[dict[str, Any], str
     client, bundle = prepare(stage, steps, tale.cast, node_options(stage.folder, tale))
     act, chronicle = play(stage, client, bundle, tale)
     stage.lap("task")
-    record = next((one for one in read_disputes(client, act.name) if one.verdict is not None), None)
+    record = choose_dispute(read_disputes(client, act.name))
     if record is not None:
         show_dispute(stage, record)
     show_act(stage, act)
@@ -247,6 +247,18 @@ def tell_votes(stage: Stage) -> tuple[dict[str, Any], str]:
     told = play(stage)
     with Client(stage.url) as client:
         return {"tasks": [], "dispute": None, "whistleblower": [], **told, "chain": read_chain(client)}, "governance"
+
+
+def choose_dispute(records: Sequence[DisputeRecord]) -> DisputeRecord | None:
+    """Return the decided dispute to show. One that was played to the end shows more than a timeout does."""
+    timed_out = None
+    for record in records:
+        if record.verdict is None:
+            continue
+        if record.verdict.reason != "silence":
+            return record
+        timed_out = timed_out or record
+    return timed_out
 
 
 def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()) -> tuple[Client, Any]:
