@@ -136,7 +136,14 @@ def test_nginx_goes_on_with_a_transfer_unless_the_file_has_changed(nginx: tuple[
     with cutting(port, LIMIT // 2) as site:
         assert fetch_url(site + "data", LIMIT, Reach(allowed=(site,))) == DATA
     other = DATA[::-1]
-    with cutting(port, LIMIT // 2, lambda: bool(file.write_bytes(other)) and None) as site:
+
+    def change() -> None:
+        # nginx makes its ETag of the size and the modification time in seconds.
+        later = file.stat().st_mtime + 10
+        file.write_bytes(other)
+        os.utime(file, (later, later))
+
+    with cutting(port, LIMIT // 2, change) as site:
         assert fetch_url(site + "data", LIMIT, Reach(allowed=(site,))) == other
     file.write_bytes(DATA)
 
