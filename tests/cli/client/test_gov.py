@@ -19,7 +19,7 @@ from solvent.runtime.pallets import democracy
 from solvent.runtime.releases.versions import draft_version
 from tests.governance.assembly import Assembly
 from tests.support.chain import account
-from tests.support.node import dev_process, solvent
+from tests.support.node import dev_process, poll_head, solvent
 
 ALICE = ("--from", "//Alice")
 
@@ -27,6 +27,8 @@ ALICE = ("--from", "//Alice")
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
     with dev_process("--tmp", "--quiet", "--block-time", "0.3") as (_, address):
+        with Client(address) as client:
+            poll_head(client, 1)  # governance starts with the first block
         yield address
 
 
