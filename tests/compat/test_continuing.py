@@ -26,6 +26,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.releases.versions import newest_version
 from tests.support.notebook import Notebook
 from tests.support.sealed import unpack_release
 
@@ -87,7 +88,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
-    with closing(Notebook(tmp_path, monkeypatch)) as opened:
+    with closing(Notebook(tmp_path, monkeypatch, newest_version())) as opened:
         yield opened
 
 
