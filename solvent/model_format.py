@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import zlib
 from base64 import b85decode, b85encode
 from collections.abc import Collection, Iterable, Mapping
@@ -28,6 +29,17 @@ PREFIX, DIGITS = "saved as ", 4
 PIECE = MAX_NAME - len(PREFIX) - DIGITS
 MAX_ENCODED, MAX_JSON = 64 * 1024, 4 * 1024 * 1024
 """The most characters of an encoded format, and the most bytes that it may expand to."""
+MAX_COMPANIONS = 64
+COMPANION_PATH = re.compile(
+    r"(?:\w[\w-]{0,63}/){0,2}\w[\w.-]{0,63}\.(?:json|txt|jinja|model|spm|tiktoken|codes|bpe|tokenizer)", re.ASCII
+)
+"""The paths that a companion may have. No suffix is that of code, a pickle or weights. A folder's name has no dot, so
+it is neither ``..`` nor a file's name."""
+RESERVED_PATH = re.compile(
+    r"(?:generation_)?config\.json|certificate\.json|(?:.*/)?adapter_config\.json|.*\.index\..*", re.IGNORECASE
+)
+"""The paths that have another meaning in a model's folder, or that make a loader read other weights."""
+SHA256_HEX = re.compile(r"[0-9a-f]{64}")
 
 
 @dataclass(frozen=True)
@@ -42,6 +54,9 @@ class ModelFormat:
     """For each tensor in the file of ``save_pretrained``, its name in the model. Empty for the whole ``state_dict``."""
     files: dict[str, str] = field(default_factory=dict)
     """The text of each configuration file."""
+    companions: dict[str, str] = field(default_factory=dict)
+    """The SHA-256, in hex, of each file of the tokenizer, the processor or a Sentence Transformer, by its relative
+    POSIX path. Empty if the task fixed none, as private tasks and those of release 0.4.0."""
 
     def select_state_dict(self, tensors: Mapping[str, Value]) -> dict[str, Value]:
         """Return those of a model's tensors that are in its ``state_dict``."""
@@ -62,7 +77,12 @@ class ModelFormat:
 
     def encode(self) -> str:
         """Return the format as printable ASCII."""
-        return b85encode(zlib.compress(json.dumps(asdict(self), sort_keys=True).encode(), 9)).decode()
+        fields = asdict(self)
+        companions = fields.pop("companions")
+        # Release 0.4.0 refuses a field that it does not know, but ignores whatever follows the first zlib stream.
+        streams = [fields, {"companions": companions}] if companions else [fields]
+        compressed = (zlib.compress(json.dumps(stream, sort_keys=True).encode(), 9) for stream in streams)
+        return b85encode(b"".join(compressed)).decode()
 
 
 PLAIN = ModelFormat("")
@@ -80,18 +100,41 @@ def digest_names(names: Iterable[str]) -> str:
     return hashlib.blake2b(json.dumps(sorted(names)).encode(), digest_size=8).hexdigest()
 
 
+def is_companion_path(path: str) -> bool:
+    """Return whether a task may fix a file with this relative POSIX path beside its model."""
+    return bool(COMPANION_PATH.fullmatch(path)) and not RESERVED_PATH.fullmatch(path)
+
+
+def are_valid_companions(companions: Mapping[str, str]) -> bool:
+    """Return whether a task may fix these digests: their files can be written safely, on any file system."""
+    if len(companions) > MAX_COMPANIONS or len({path.lower() for path in companions}) < len(companions):
+        return False
+    return all(is_companion_path(path) and SHA256_HEX.fullmatch(digest) for path, digest in companions.items())
+
+
 def decode_format(text: str) -> ModelFormat | None:
     """Decode a format from any source; None if it is malformed, or names other files than a model's."""
     try:
-        found = ModelFormat(**json.loads(zlib.decompressobj().decompress(b85decode(text), MAX_JSON)))
-        if not (type(found.transient) is list and type(found.saved) is type(found.files) is dict):
+        fields, rest = _read_stream(b85decode(text))
+        companions = _read_stream(rest)[0]["companions"] if rest else {}
+        decoded = ModelFormat(**fields, companions=companions)
+        mappings = (decoded.saved, decoded.files, decoded.companions)
+        if type(decoded.transient) is not list or any(type(mapping) is not dict for mapping in mappings):
             return None
-        texts: list[Any] = [found.model, *found.transient, *found.saved, *found.saved.values(), *found.files.values()]
+        texts = [decoded.model, *decoded.transient]
+        for mapping in mappings:
+            texts += [*mapping, *mapping.values()]
         "".join(texts).encode()  # raises unless all are valid strings
-    except (ValueError, TypeError, RecursionError, zlib.error):
+    except (ValueError, TypeError, KeyError, RecursionError, zlib.error):
         return None
-    is_known = found.weights_file in (MODEL_FILE, ADAPTER_FILE) and found.files.keys() <= set(CONFIG_FILES)
-    return found if is_known else None
+    is_known = decoded.weights_file in (MODEL_FILE, ADAPTER_FILE) and decoded.files.keys() <= set(CONFIG_FILES)
+    return decoded if is_known and are_valid_companions(decoded.companions) else None
+
+
+def _read_stream(data: bytes) -> tuple[Any, bytes]:
+    """Return the JSON value in the first zlib stream of ``data``, and the bytes that follow that stream."""
+    stream = zlib.decompressobj()
+    return json.loads(stream.decompress(data, MAX_JSON)), stream.unused_data
 
 
 def read_format(init: bytes) -> ModelFormat | None:
