@@ -8,7 +8,9 @@ from contextlib import contextmanager
 
 import click
 
+from solvent.cli.output import say
 from solvent.runtime.errors import SolventError
+from solvent.terminal import printable
 
 NAME_PASSWORD_FILE = "put the password in a file and pass it with --password-file"
 
@@ -24,17 +26,17 @@ def _answered_or(instead: str) -> Iterator[None]:
     except click.Abort:
         if sys.stdin.isatty():  # a person has broken off
             raise
-        click.echo(err=True)
+        say(err=True)
         raise Unanswered(f"cannot prompt without a terminal: {instead}") from None
 
 
 def ask_unseen(what: str, instead: str, is_new: bool = False) -> str:
     """Prompt for a hidden line, twice if ``is_new``. Raises `Unanswered` with the advice ``instead``."""
     with _answered_or(instead):
-        return str(click.prompt(what, hide_input=True, confirmation_prompt=is_new))
+        return str(click.prompt(printable(what), hide_input=True, confirmation_prompt=is_new))
 
 
 def confirm(question: str, instead: str) -> bool:
     """Ask a yes/no question. Raises `Unanswered` with the advice ``instead``."""
     with _answered_or(instead):
-        return click.confirm(question)
+        return click.confirm(printable(question))

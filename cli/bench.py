@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from solvent.bench.report import Progress, Report, machine_line, silent
-from solvent.cli.output import AMOUNT, console, fail, print_json, print_table
+from solvent.cli.output import AMOUNT, Styled, fail, print_json, print_table, say
 from solvent.runtime.pallets.system import RULES_VERSION
 from solvent.runtime.releases import DIGESTS
 
@@ -34,20 +34,20 @@ def measure(name: str, quick: bool, as_json: bool, is_long: bool = False, **opti
 
     With ``is_long``, progress is shown on stderr even under ``--json``.
     """
-    progress: Progress = silent if as_json else lambda line: console.print(line, style="dim", markup=False)
+    progress: Progress = silent if as_json else lambda line: say(Styled(line, "dim"))
     if as_json and is_long:
-        progress = partial(click.echo, err=True)
+        progress = partial(say, err=True)
     report = importlib.import_module(f"solvent.bench.{name}").run(quick, progress, **options)
     assert isinstance(report, Report)
     if as_json:
         print_json(report.to_document())
         return report
     for table in report.tables:
-        console.print()
+        say()
         print_table(table.title, table.columns, table.rows)
-    console.print()
+    say()
     for remark in (*report.remarks, machine_line(report.machine)):
-        console.print(remark, markup=False, soft_wrap=True)
+        say(remark)
     return report
 
 

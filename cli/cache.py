@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.markup import escape
 
 from solvent.cli.options import parse_size
 from solvent.cli.output import print_json, print_table, say
@@ -52,7 +51,7 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
     rows = [
         [
             one["kind"], f"{one['files']:,}", _show(one["bytes"]), _show(one["needed"]),
-            "--max-disk" if one["limit"] is None else _show(one["limit"]), escape(one["folder"]),
+            "--max-disk" if one["limit"] is None else _show(one["limit"]), one["folder"],
         ]
         for one in caches
     ]  # fmt: skip

@@ -7,9 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from rich.markup import escape
-
-from solvent.cli.output import print_json, say
+from solvent.cli.output import Styled, print_json, say
 from solvent.runtime.errors import SolventError
 
 
@@ -61,7 +59,7 @@ def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
         if not as_json:
             colour = {"ok": "green", "wrong": "red"}.get(one.verdict, "dim")
             text = f"{one.found}: {one.advice}" if one.advice else one.found
-            say(f"[{colour}]{one.verdict:<6}[/{colour}]{one.name:<9}{escape(text)}")
+            say((Styled(f"{one.verdict:<6}", colour), f"{one.name:<9}{text}"))
     is_good = all(one.is_good for one in found)
     if as_json:
         print_json({"ok": is_good, "checks": [one.document() for one in found]})

@@ -7,10 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from rich.console import Console
-from rich.panel import Panel
-from rich.table import Table
-
+from solvent.cli.output import Line, Printer, Styled
 from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.dispute.records import Evidence, Verdict
@@ -165,24 +162,22 @@ def as_number(bits: str, opcode: str = "", place: int | None = None) -> str:
 as_float = as_number  # the released name
 
 
-def print_moves(console: Console, record: DisputeRecord, names: Names) -> None:
+def print_moves(printer: Printer, record: DisputeRecord, names: Names) -> None:
     """Print every move of a dispute."""
-    table = Table(box=None, header_style="bold", pad_edge=False)
-    for column in (">#", "who", "move", "next tree", ">leaves", ">height", ">node", ">bytes", ">block"):
-        table.add_column(column.removeprefix(">"), justify="right" if column.startswith(">") else "left")
+    rows: list[list[Line]] = []
     parties = {"challenger": record.dispute.challenger, "defender": record.dispute.defender}
     for number, move in enumerate(record.moves, 1):
         who = names.get(parties[move.mover], move.mover)
         style = "cyan" if move.mover == "challenger" else "yellow"
         places = [str(move.width), str(move.height), str(move.index), str(move.bytes), str(move.block)]
-        table.add_row(str(number), f"[{style}]{who}[/{style}]", move.kind, move.level, *places)
-    console.print(table)
+        rows.append([str(number), Styled(who, style), move.kind, move.level, *places])
+    printer.table("", (">#", "who", "move", "next tree", ">leaves", ">height", ">node", ">bytes", ">block"), rows)
 
 
-def print_leaf(console: Console, evidence: Evidence, names: tuple[str, str]) -> None:
+def print_leaf(printer: Printer, evidence: Evidence, names: tuple[str, str]) -> None:
     """Print a dispute's final scalar operation. ``names`` are (defender, challenger)."""
     what = f"step {evidence.step}, value {evidence.value} ({evidence.operator}), element {evidence.element}"
-    lines = [f"{what}, operation {evidence.operation}:", f"  {evidence.opcode}"]
+    lines: list[Line] = [f"{what}, operation {evidence.operation}:", f"  {evidence.opcode}"]
     for place, bits in enumerate(evidence.operands):
         lines.append(f"    {'operand':<18} {bits}  {as_number(bits, evidence.opcode, place)}")
     is_of_operand = evidence.operand and evidence.claimed in evidence.operands  # and not of the result
@@ -191,7 +186,7 @@ def print_leaf(console: Console, evidence: Evidence, names: tuple[str, str]) -> 
         ("red", f"{names[0]} claims", evidence.claimed),
         ("green", "the chain computes", evidence.computed),
     ):
-        lines.append(f"    [{style}]{who:<18} {bits}  {as_number(bits, evidence.opcode, at)}[/{style}]")
+        lines.append(Styled(f"    {who:<18} {bits}  {as_number(bits, evidence.opcode, at)}", style))
     which = "in dispute" if evidence.claimed == evidence.computed else "that differs"
     title = f"{len(evidence.log)} scalar operations executed by the chain; the one {which}"
-    console.print(Panel("\n".join(lines), title=title, title_align="left", expand=False))
+    printer.panel(title, lines)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from solvent.cli.output import fail, print_json, print_table
+from solvent.cli.output import fail, print_json, print_table, say
 
 SOURCE = Path(__file__).parents[1] / "examples"
 EXAMPLES = {
@@ -54,9 +54,9 @@ def command(names: tuple[str, ...], out: Path, only_list: bool, force: bool, as_
     print_table("", columns, [[file[column] for column in columns] for file in files])
     if only_list:
         return
-    click.echo(f"Folder: {out.absolute()}")
+    say(f"Folder: {out.absolute()}")
     if any(file["status"] == KEPT for file in files):
-        click.echo("Kept files differ from the originals; --force replaces them, --out chooses another folder.")
+        say("Kept files differ from the originals; --force replaces them, --out chooses another folder.")
 
 
 def copy(source: Path, target: Path, force: bool) -> str:

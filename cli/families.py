@@ -17,6 +17,7 @@ from solvent.cli.paths import KEYSTORE_VARIABLE
 from solvent.node import VERSION
 from solvent.runtime.errors import SolventError
 from solvent.runtime.releases import DRAFT_VARIABLE
+from solvent.terminal import printable_message
 
 FAMILIES = {
     "dev": ("node.dev", "Run a single-node development chain."),
@@ -87,6 +88,15 @@ class Families(click.Group):
         summarize_subcommands(command)
         return command
 
+    def invoke(self, ctx: click.Context) -> object:
+        try:
+            return super().invoke(ctx)
+        except click.ClickException as error:
+            # Click prints these itself. A group without arguments raises its help as an error.
+            if not isinstance(error, click.exceptions.NoArgsIsHelpError):
+                error.message = printable_message(error.message)
+            raise
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -156,11 +166,9 @@ def run() -> None:
     try:
         solvent(prog_name="solvent")
     except SolventError as error:
-        click.echo(f"Error: {error}", err=True)
-        sys.exit(1)
+        sys.exit(printable_message(f"Error: {error}"))
     except ModuleNotFoundError as error:
         advice = ADVICE.get((error.name or "").partition(".")[0])
         if advice is None:
             raise
-        click.echo(f"Error: this command {advice} (Missing module: {error.name}.)", err=True)
-        sys.exit(1)
+        sys.exit(f"Error: this command {advice} (Missing module: {error.name}.)")

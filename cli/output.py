@@ -1,18 +1,25 @@
 """Command-line output (text, tables, JSON and errors) and the argument types for amounts, accounts and hashes.
 
+Commands print only through this module. It treats every string as text, never as markup, and escapes its control
+characters, line breaks included. Pass several lines as several arguments, and use `Styled` for emphasis.
+
 A command exits with 0 on success, with 1 and one line on stderr on failure, and with 2 on wrong usage.
 """
 
 from __future__ import annotations
 
-import json
 import sys
-from collections.abc import Sequence
-from typing import Any, NoReturn
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import IO, Any, NoReturn, TypeVar
 
 import click
 from rich.console import Console
+from rich.panel import Panel
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 from rich.table import Table
+from rich.text import Text
 
 from solvent.amounts import format_amount as format_amount
 from solvent.amounts import show_amount as show_amount
@@ -20,42 +27,150 @@ from solvent.outcomes import describe_failure as describe_failure
 from solvent.runtime.crypto import derive_seed, from_ss58, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.parameters import TOKEN
+from solvent.terminal import printable, printable_document, printable_json, printable_message
 
-console = Console(highlight=False, width=None if sys.stdout.isatty() else 240)
+T = TypeVar("T")
+MARGIN_WIDTH = 10
+
+
+@dataclass(frozen=True)
+class Styled:
+    """Text in one of rich's styles, such as ``bold``, ``dim`` or ``red``."""
+
+    text: str
+    style: str
+
+
+Line = str | Styled | tuple[str | Styled, ...]
+"""A line or a table's cell. The parts of a tuple are joined without spaces."""
+
+
+def _render(line: Line) -> Text:
+    rendered = Text()
+    for part in line if isinstance(line, tuple) else (line,):
+        if isinstance(part, Styled):
+            rendered.append(printable(part.text), part.style)
+        else:
+            rendered.append(printable(part))
+    return rendered
+
+
+class Printer:
+    """Prints lines, tables and progress to ``file``, or else to the current stdout or stderr."""
+
+    def __init__(
+        self, file: IO[str] | None = None, *, stderr: bool = False, width: int | None = None, quiet: bool = False
+    ) -> None:
+        self._console = Console(file=file, stderr=stderr, width=width, quiet=quiet, highlight=False)
+
+    @property
+    def file(self) -> IO[str]:
+        return self._console.file
+
+    @property
+    def quiet(self) -> bool:
+        return self._console.quiet
+
+    def say(self, *lines: Line) -> None:
+        """Print lines without wrapping them, so that ids can be copied from them."""
+        self._console.print(Text("\n").join(map(_render, lines)), soft_wrap=True)
+
+    def narrate(self, *paragraphs: Line, margin: str | None = None) -> None:
+        """Print paragraphs, wrapped between words, with ``margin`` in a column to their left."""
+        text = Text("\n").join(map(_render, paragraphs))
+        if margin is None:
+            self._console.print(text)
+            return
+        grid = Table.grid(padding=(0, 2))
+        grid.add_column(width=MARGIN_WIDTH, style="dim")
+        grid.add_column()
+        grid.add_row(_render(margin), text)
+        self._console.print(grid)
+
+    def print(self, text: str = "", **_: Any) -> None:
+        self.say(*text.split("\n"))
+
+    def heading(self, title: str) -> None:
+        """Print a title with a rule across the terminal."""
+        self._console.rule(_render(Styled(title, "bold")), align="left")
+
+    def table(self, title: str, columns: Sequence[str], rows: Sequence[Sequence[Line]]) -> None:
+        """Print a table; columns whose name starts with ``>`` are right-aligned."""
+        caption = _render(Styled(title, "table.title")) if title else None
+        table = Table(title=caption, title_justify="left", header_style="bold", box=None, pad_edge=False)
+        for column in columns:
+            header = _render(column.removeprefix(">"))
+            table.add_column(header, justify="right" if column.startswith(">") else "left", overflow="fold")
+        for row in rows:
+            table.add_row(*map(_render, row))
+        self._console.print(table)
+
+    def panel(self, title: str, lines: Sequence[Line]) -> None:
+        """Print lines in a frame."""
+        body = Text("\n").join(map(_render, lines))
+        self._console.print(Panel(body, title=_render(title), title_align="left", expand=False))
+
+    @contextmanager
+    def spinner(self, text: str) -> Iterator[None]:
+        """Show ``text`` with a spinner while the block runs, on a terminal."""
+        with self._console.status(_render(text)):
+            yield
+
+
+STDOUT = Printer(width=None if sys.stdout.isatty() else 240)
 """Output to a pipe or a file is wide, so that ids are not wrapped."""
+STDERR = Printer(stderr=True)
+console = STDOUT
 
 
-def fail(message: str) -> NoReturn:
-    """End with one line on stderr and exit code 1."""
-    click.echo(f"Error: {message}", err=True)
-    sys.exit(1)
+def say(*lines: Line, err: bool = False) -> None:
+    """Print lines without wrapping them, on stdout, or on stderr with ``err``."""
+    (STDERR if err else STDOUT).say(*lines)
+
+
+def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[Line]]) -> None:
+    """Print a table on stdout; columns whose name starts with ``>`` are right-aligned."""
+    STDOUT.table(title, columns, rows)
+
+
+def print_json(document: Any, indent: int | None = 2) -> None:
+    """Print one JSON document on stdout; on one line if ``indent`` is None."""
+    click.echo(printable_json(document, indent))
+
+
+def print_document(text: str) -> None:
+    """Print a file's content, such as CSV or Markdown, on stdout. Its line breaks are kept."""
+    click.echo(printable_document(text), nl=False)
 
 
 def warn(message: str) -> None:
     """Print a warning on stderr."""
-    click.echo(f"Warning: {message}", err=True)
+    click.echo(printable_message(f"Warning: {message}"), err=True)
 
 
-def print_json(document: Any) -> None:
-    """Write one JSON document to stdout."""
-    click.echo(json.dumps(document, indent=2, ensure_ascii=False))
+def fail(message: str, *advice: str) -> NoReturn:
+    """Print an error and any lines of ``advice`` on stderr, and exit with 1."""
+    click.echo(printable_message(f"Error: {message}"), err=True)
+    for line in advice:
+        click.echo(printable(line), err=True)
+    sys.exit(1)
 
 
-def say(text: str) -> None:
-    """Print a line without wrapping it, so that ids can be copied from it."""
-    console.print(text, soft_wrap=True)
+@contextmanager
+def progress_bar(title: str, total: int) -> Iterator[Callable[[int], None]]:
+    """Show a bar on stderr, if that is a terminal. Yields a function that takes how much of ``total`` is done."""
+    columns = (TextColumn("{task.description}", markup=False), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    with Progress(*columns, console=Console(stderr=True), disable=not sys.stderr.isatty()) as progress:
+        bar = progress.add_task(printable(title), total=total)
+        yield lambda done: progress.update(bar, completed=done)
 
 
-def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[str]], console: Console = console) -> None:
-    """Write a table; columns whose name starts with ``>`` are right-aligned."""
-    table = Table(title=title or None, title_justify="left", header_style="bold", box=None, pad_edge=False)
-    for column in columns:
-        table.add_column(
-            column.removeprefix(">"), justify="right" if column.startswith(">") else "left", overflow="fold"
-        )
-    for row in rows:
-        table.add_row(*row)
-    console.print(table)
+def with_progress_bar(title: str, items: Iterable[T], total: int) -> Iterator[T]:
+    """Yield ``total`` items under a `progress_bar`."""
+    with progress_bar(title, total) as advance:
+        for done, item in enumerate(items, 1):
+            yield item
+            advance(done)
 
 
 class AmountType(click.ParamType[int]):

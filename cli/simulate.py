@@ -48,7 +48,7 @@ def command(seeds: int, first: int, slots: int, harsh: bool, jobs: int) -> None:
         for seed, report in zip(chosen, pool.map(run_seed, chosen, [slots] * seeds, [harsh] * seeds), strict=True):
             if isinstance(report, str):
                 failed += 1
-                say(f"FAILED {report}")
+                say(*f"FAILED {report}".splitlines())
                 continue
             reports.append(report)
             say(

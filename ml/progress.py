@@ -17,6 +17,8 @@ from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import Protocol
 
+from solvent.terminal import printable
+
 PATIENCE = 1.0
 """Seconds that a stage lasts before it is shown."""
 INTERVAL = 0.1
@@ -154,12 +156,12 @@ class _Display:
             return
         progress, began = self._current
         if self._rewrites and (self._width or now - began >= PATIENCE):
-            line = f"{progress} ({now - began:.0f} s)"[: shutil.get_terminal_size().columns - 1]
+            line = printable(f"{progress} ({now - began:.0f} s)")[: shutil.get_terminal_size().columns - 1]
             self._width = max(self._width, len(line))
             self._write("\r" + line.ljust(self._width))
         elif now - began >= PATIENCE and now - self._printed.get(progress.stage, -math.inf) >= REPEAT_SECONDS:
             self._printed[progress.stage] = now
-            self._write(f"{progress} ...\n")
+            self._write(printable(f"{progress} ...") + "\n")
 
     def _write(self, text: str) -> None:
         with suppress(OSError, ValueError):  # a closed terminal or stream must not end the work

@@ -10,11 +10,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import cast
 
-from rich.console import Console
-
 from solvent.bench.report import Progress
 from solvent.cli.demo.stage import SOLVER, VERIFIER, WHISTLEBLOWER, Stage, StoryFailed
 from solvent.cli.demo.story import cheated_act, findings, make_terms, submit
+from solvent.cli.output import Printer
 from solvent.cli.processes import NODE, Family
 from solvent.client import Client
 from solvent.ml.submitter.files import capture
@@ -80,7 +79,7 @@ def run_market(
 ) -> tuple[MarketRun, dict[str, MarketRun], DisputeRun]:
     """Train one task of so many steps, a short one in each of `MODES`, then catch a cheat. Raises `StoryFailed`."""
     with Family(folder / "logs") as family:
-        stage = Stage(folder, folder, Console(quiet=True), family)
+        stage = Stage(folder, folder, Printer(quiet=True), family)
         progress("capturing the model, starting a chain and three workers")
         bundle = capture(EXAMPLE, folder / "bundle", steps, BATCH)
         with stage.start_node() as client:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from solvent.cli.chains import CHAIN_HELP, load_chain
-from solvent.cli.output import fail
+from solvent.cli.output import fail, print_document, say
 from solvent.node.networks import compute_genesis_hash
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import build_parameters, canonical_json, expand_parameters, raw_genesis
@@ -30,13 +30,13 @@ def command(chain: str, raw: bool) -> None:
         if not genesis["authorities"]:
             if raw:
                 fail(f"{chain} is a template without authorities, so it has no state yet")
-            click.echo(canonical_json(genesis), nl=False)
-            click.echo("This is a template: add authorities and balances before you start a node with it.", err=True)
+            print_document(canonical_json(genesis))
+            say("This is a template: add authorities and balances before you start a node with it.", err=True)
             return
     try:
         hash_ = compute_genesis_hash(genesis)
         document = raw_genesis(genesis) if raw else genesis
     except SolventError as error:
         fail(f"{chain}: {error}")
-    click.echo(canonical_json(document), nl=False)
-    click.echo(f"Genesis 0x{hash_.hex()}", err=True)
+    print_document(canonical_json(document))
+    say(f"Genesis 0x{hash_.hex()}", err=True)

@@ -10,8 +10,8 @@ import click
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.maintenance import check_block, check_state
-from solvent.cli.chains import chain_options, describe_blocks, existing_chain, progress_bar, tell_of_defect
-from solvent.cli.output import fail, print_json, say, show_amount
+from solvent.cli.chains import chain_options, describe_blocks, existing_chain, tell_of_defect
+from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar
 
 
 def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
@@ -44,10 +44,10 @@ def command(chain: str | None, base_path: Path | None, block: str, invariants: b
     BLOCK is a height, a hash, or a range FIRST..LAST. The node must be stopped. If a block's parent state was pruned,
     check it with export-blocks and import-blocks into another directory.
     """
-    with existing_chain(chain, base_path) as ledger, progress_bar() as bar:
+    with existing_chain(chain, base_path) as ledger:
         hashes = list(parse_blocks(ledger, block))
         documents = []
-        for hash_ in bar.track(hashes, description="Checking"):
+        for hash_ in with_progress_bar("Checking", hashes, len(hashes)):
             started = time.perf_counter()
             layer = check_block(ledger, hash_)
             milliseconds = round((time.perf_counter() - started) * 1000, 1)

@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from solvent.chain.archive import ArchiveHead, export_blocks, write_block, write_head
-from solvent.cli.chains import chain_options, describe_blocks, existing_chain, progress_bar
-from solvent.cli.output import fail, say
+from solvent.cli.chains import chain_options, describe_blocks, existing_chain
+from solvent.cli.output import fail, say, with_progress_bar
 
 
 @click.command(name="export-blocks")
@@ -42,9 +42,9 @@ def command(
         proven = 0
         unfinished = file.with_name(f".{file.name}.{os.getpid()}.new")
         try:
-            with unfinished.open("wb") as output, progress_bar() as bar:
+            with unfinished.open("wb") as output:
                 write_head(output, ArchiveHead(ledger.genesis_hash, start, end), not binary)
-                for data in bar.track(export_blocks(ledger, start, end), end - start + 1, description="Exporting"):
+                for data in with_progress_bar("Exporting", export_blocks(ledger, start, end), end - start + 1):
                     write_block(output, data, not binary)
                     proven = data.block.header.number if data.justification else proven
                 output.flush()

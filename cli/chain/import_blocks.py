@@ -13,8 +13,8 @@ from solvent.chain.effects import Commit, ReportDefect
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.slots import is_primary
 from solvent.chain.store import Store
-from solvent.cli.chains import chain_options, data_of, load_chain, progress_bar, tell_of_defect
-from solvent.cli.output import fail, say
+from solvent.cli.chains import chain_options, data_of, load_chain, tell_of_defect
+from solvent.cli.output import fail, progress_bar, say
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.errors import SolventError
 
@@ -54,10 +54,10 @@ def import_file(ledger: Ledger, database: Database, file: Path) -> None:
     head = contents.head
     start = ledger.head_number
     left_to_network = 0
-    with file.open("rb") as source, progress_bar() as bar:
+    total = contents.last - head.first + 1
+    with file.open("rb") as source, progress_bar("Importing", total) as advance:
         _, blocks = read_archive(source)
-        task = bar.add_task("Importing", total=contents.last - head.first + 1)
-        for _ in range(head.first, contents.last + 1):
+        for count in range(1, total + 1):
             data = next(blocks)
             effects = job.take(data, time.time())
             if effects is None:
@@ -69,7 +69,7 @@ def import_file(ledger: Ledger, database: Database, file: Path) -> None:
                         database.write(batch, sync=data.justification != b"")
                     case ReportDefect(block, defect):
                         tell_of_defect(block, defect)
-            bar.advance(task)
+            advance(count)
     database.write({}, sync=True)
     if start >= head.first:
         say(f"Resumed after block {start}, which was already imported")

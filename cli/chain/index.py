@@ -6,13 +6,12 @@ import shutil
 from pathlib import Path
 
 import click
-from rich.progress import Progress
 
 from solvent.chain.db import Database
 from solvent.chain.ledger import Ledger
 from solvent.chain.store import Store
 from solvent.cli.chains import miss_chain
-from solvent.cli.output import console, fail, say
+from solvent.cli.output import fail, progress_bar, say
 from solvent.cli.paths import default_base_path
 from solvent.rpc.index.follower import Indexes
 from solvent.runtime.errors import SolventError
@@ -41,10 +40,9 @@ def rebuild(base_path: Path | None, chain: str) -> None:
             shutil.rmtree(folder / "index", ignore_errors=True)
             indexes = Indexes(folder / "index", ledger)
             try:
-                with Progress(console=console, transient=True) as progress:
-                    bar = progress.add_task("Indexing", total=ledger.head_number)
+                with progress_bar("Indexing", ledger.head_number) as advance:
                     while indexes.advance():
-                        progress.update(bar, completed=indexes.cursor.number)
+                        advance(indexes.cursor.number)
             finally:
                 indexes.close()
     except (SolventError, OSError) as error:

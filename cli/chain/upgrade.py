@@ -16,9 +16,9 @@ from solvent.chain.ledger import Ledger
 from solvent.chain.slots import is_primary
 from solvent.chain.store import Store
 from solvent.chain.trial import BlockTrial, next_version, recent_blocks, try_block, try_migration
-from solvent.cli.chains import chain_options, data_of, miss_chain, progress_bar
+from solvent.cli.chains import chain_options, data_of, miss_chain
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import fail, print_json, say, show_amount
+from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar
 from solvent.client import Client
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.errors import SolventError
@@ -61,7 +61,7 @@ def command(
         if keep is not None:
             raise click.UsageError("--keep requires --try")
         if base_path is not None:
-            click.echo(f"--base-path is ignored without --try; querying the node at {url}", err=True)
+            say(f"--base-path is ignored without --try; querying the node at {url}", err=True)
         with Client(url, patience=2.0) as client:
             show_rules(client.call("system_rules"), as_json)
         return
@@ -105,13 +105,13 @@ def try_rules(folder: Path, copy: Path, count: int, is_kept: bool) -> dict[str, 
     copy_database(folder / "db", copy / "db")
     if is_kept and (folder / "blobs").is_dir():
         shutil.copytree(folder / "blobs", copy / "blobs")
-    with Database(copy / "db", create=False) as database, progress_bar() as bar:
+    with Database(copy / "db", create=False) as database:
         store = Store(database, DEVELOPMENT_WINDOW)
         ledger = Ledger(store, is_primary)
         version = next_version(ledger)
         migrated = try_migration(ledger)
         hashes = recent_blocks(ledger, count)
-        trials = [try_block(ledger, hash_, version) for hash_ in bar.track(hashes, description="Trying")]
+        trials = [try_block(ledger, hash_, version) for hash_ in with_progress_bar("Trying", hashes, len(hashes))]
         if is_kept and not is_released(version):
             store.allow_draft(version)
         return describe(ledger.head_number, version, migrated, trials)

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.client.governing import Clock, decide, events_of, plain
+from solvent.cli.client.governing import Clock, decide, events_of
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import combine, gather
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, say, show_amount
@@ -70,7 +70,7 @@ def bring(sending: Sending, way: Way, decision: Decision) -> None:
     if shown["problem"]:
         fail(f"invalid proposal: {shown['problem']}")
     if not sending.as_json:
-        say(f"Proposes {plain(shown['summary'])}")
+        say(f"Proposes {shown['summary']}")
         if isinstance(decision, Pay) and has < total(decision):
             say(f"The treasury has only {show_amount(has, 'down')}; it pays each part when it has enough")
     if way.by_council:

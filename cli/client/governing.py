@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, TypeVar
 
-from rich.markup import escape
-
 from solvent.cli.client.tx import Sending
 from solvent.cli.output import fail, format_amount, say, show_amount
 from solvent.client import Client, Outcome
@@ -55,14 +53,9 @@ def share(parts: int) -> str:
     return f"{parts / 10**7:.1f}%"
 
 
-def plain(text: str) -> str:
-    """Make untrusted on-chain text safe to print: one line, without control characters or markup."""
-    return escape("".join(one if one.isprintable() else " " for one in text))
-
-
 def summary(found: dict[str, Any]) -> str:
     """Describe what a proposal or a referendum would do."""
-    return plain(found["decision"]["summary"])
+    return str(found["decision"]["summary"])
 
 
 def events_of(outcome: Outcome | None, kind: type[E]) -> Iterator[E]:
@@ -109,7 +102,7 @@ def tell_motion(client: Client, motion: dict[str, Any]) -> None:
         for one in client.call("governance_treasury")["payments"]:
             if one["number"] == motion["request"]:
                 pay = one["pay"]
-                what += f", {format_amount(int(pay['amount']))} to {pay['to']} for: {plain(pay['purpose'])}"
+                what += f", {format_amount(int(pay['amount']))} to {pay['to']} for: {pay['purpose']}"
     say(f"Motion {motion['number']}, ends {Clock(client).until(motion['end'])}: {what}")
     how = f"{len(motion['ayes'])} for, {len(motion['nays'])} against, {motion['needed']} needed"
     say(f"  {how}; members vote with solvent gov speak {motion['number']} yes|no")

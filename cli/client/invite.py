@@ -6,7 +6,7 @@ import click
 
 from solvent.cli.node.invitation import Invitation, InvitationType, fetch_genesis, parse_invitation
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import print_json, warn
+from solvent.cli.output import print_json, say, warn
 from solvent.client import Client
 from solvent.node.networks import compute_genesis_hash, describe_known_keys
 
@@ -34,4 +34,4 @@ def command(public_url: Invitation | None, url: str, as_json: bool) -> None:
     if as_json:
         print_json({"url": str(invitation), "genesisHash": "0x" + hash_.hex(), "hasKnownKeys": bool(danger)})
     else:
-        click.echo(invitation)
+        say(invitation)

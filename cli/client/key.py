@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from solvent.cli.asking import NAME_PASSWORD_FILE, ask_unseen
-from solvent.cli.output import console, print_json
+from solvent.cli.output import print_json, say
 from solvent.cli.paths import default_keystore
 from solvent.cli.suri import ask_secret
 from solvent.keys import DEFAULT_WORDS, WORD_COUNTS, generate_mnemonic, seed_from_mnemonic
@@ -69,7 +69,7 @@ def generate(words: str, as_json: bool) -> None:
     seed = seed_from_mnemonic(mnemonic)
     _print({"mnemonic": mnemonic, "seed": "0x" + seed.hex(), **_describe(public_key(seed))}, as_json)
     if not as_json:
-        click.echo(BACKUP)
+        say(*BACKUP.splitlines())
 
 
 @command.command()
@@ -107,7 +107,7 @@ def insert(suri: str | None, keystore: Path | None, password_file: Path | None, 
     address = Keystore(folder).insert(seed, read_new_password(password_file))
     _print({**_describe(public_key(seed)), "file": str(folder / f"{address}.json")}, as_json)
     if not as_json:
-        click.echo(f"Use the address in place of the secret, as in: solvent worker check --suri {address}")
+        say(f"Use the address in place of the secret, as in: solvent worker check --suri {address}")
 
 
 @command.command(name="list")
@@ -120,9 +120,9 @@ def list_(keystore: Path | None, as_json: bool) -> None:
     if as_json:
         print_json(addresses)
     elif not addresses:
-        click.echo(f"No keys in {folder}; add one with solvent key insert.", err=True)
+        say(f"No keys in {folder}; add one with solvent key insert.", err=True)
     for address in () if as_json else addresses:
-        console.print(address, soft_wrap=True)
+        say(address)
 
 
 def _parse_public(text: str) -> bytes:
@@ -144,4 +144,4 @@ def _print(document: dict[str, str], as_json: bool) -> None:
         print_json(document)
     else:
         for name, value in document.items():
-            console.print(f"{LABELS[name]:<10} {value}", soft_wrap=True)
+            say(f"{LABELS[name]:<10} {value}")

@@ -11,7 +11,7 @@ import click
 
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount
+from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount, warn
 from solvent.cli.suri import read_secret
 from solvent.client import Client
 from solvent.errors import BadArgument
@@ -124,7 +124,7 @@ def _write_own_key(path: Path, seed: bytes, reason: str) -> None:
         _write_secret(path, f"0x{seed.hex()}")
     elif read_secret(f"@{path}") != seed:
         fail(f"{path} exists and holds another secret; choose another --out")
-    click.echo(f"Warning: {reason}. {path} holds that key, and no cap applies.", err=True)
+    warn(f"{reason}. {path} holds that key, and no cap applies.")
 
 
 def _write_secret(path: Path, text: str) -> None:

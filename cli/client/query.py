@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from typing import Any
 
@@ -87,7 +86,7 @@ def block(url: str, as_json: bool, block: str | None) -> None:
         return
     header = found["block"]["header"]
     say(f"Block {int(header['number'], 16)}  {hash_}")
-    say(f"parent {header['parentHash']}\nstate  {header['stateRoot']}")
+    say(f"parent {header['parentHash']}", f"state  {header['stateRoot']}")
     rows = [
         (str(index), f"{call['pallet']}.{call['call']}", call["signer"] or "", result(receipt), fee(receipt))
         for index, (call, receipt) in enumerate(zip(found["block"]["calls"], outcome["receipts"], strict=True))
@@ -330,12 +329,12 @@ def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
         entry = None
         for entry in entries:
             if as_json:
-                click.echo(json.dumps(entry))
+                print_json(entry, indent=None)
                 continue
             loss = f"step {entry['step']}, loss {entry['loss']}" if entry["kind"] == "heartbeat" else ""
             say(f"{int(entry['block'], 16):>7}  {entry['attempt']}  {entry['kind']:<18} {loss}")
     if entry is None:
-        click.echo(f"This node has no events of task 0x{task.hex()}; check the id and --url.", err=True)
+        say(f"This node has no events of task 0x{task.hex()}; check the id and --url.", err=True)
 
 
 @command.command()

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import print_json
+from solvent.cli.output import print_document, print_json
 from solvent.client import Client
 from solvent.node.config import VERSION
 from solvent.rpc.declarations import render_declarations, render_tables
@@ -67,7 +67,7 @@ def document(openrpc: bool, checkout: Path | None) -> None:
     elif openrpc:
         print_json(build_document(TABLE, VERSION))
     else:
-        click.echo(render_markdown(TABLE), nl=False)
+        print_document(render_markdown(TABLE))
 
 
 def generated_files() -> dict[str, str]:

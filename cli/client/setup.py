@@ -97,11 +97,11 @@ class Setup:
         if as_json:
             print_json({"account": to_ss58(self.account)})
         else:
-            say(f"Account  {to_ss58(self.account)}\nNext     {advice}")
+            say(f"Account  {to_ss58(self.account)}", f"Next     {advice}")
 
 
 def _report(text: str) -> None:
-    click.echo(text, err=True)
+    say(text, err=True)
 
 
 def _open_key(path: Path) -> bytes:

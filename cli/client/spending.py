@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from solvent.cli.client.deciding import payment_of
-from solvent.cli.client.governing import Clock, decide, events_of, plain
+from solvent.cli.client.governing import Clock, decide, events_of
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, format_amount, print_json, print_table, say, show_amount
@@ -43,7 +43,7 @@ def treasury(url: str, as_json: bool) -> None:
             format_amount(int(one["pay"]["amount"])),
             show_amount(int(one["paid"])),
             one["pay"]["to"],
-            plain(one["pay"]["purpose"]),
+            one["pay"]["purpose"],
         )
         for one in found["payments"]
     ]

@@ -15,10 +15,9 @@ from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 import click
-from rich.console import Console
 
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
-from solvent.cli.output import print_json, print_table, show_amount
+from solvent.cli.output import Printer, Styled, print_json, print_table, show_amount
 from solvent.cli.processes import INTERRUPTED, ROOT, Family, interrupt
 from solvent.cli.task.report import print_payments, task_document
 from solvent.client import Client
@@ -82,7 +81,7 @@ def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, kee
     if not story:
         print_table("", ["scenario", "what happens"], list(STORIES.items()))
         return
-    console = Console(stderr=as_json, highlight=False)
+    printer = Printer(stderr=as_json)
     INTERRUPTED.clear()
     signal.signal(signal.SIGTERM, interrupt)
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:  # a shell's background job ignores it
@@ -91,12 +90,12 @@ def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, kee
         if story != VOTED:
             require_writable(output)
         with workplace(keep) as folder:
-            document = tell(console, folder, output, story, steps, stay, keep is not None)
+            document = tell(printer, folder, output, story, steps, stay, keep is not None)
     except SolventError as error:
-        report_failure(console, error, as_json)
+        report_failure(printer, error, as_json)
         sys.exit(1)
     except KeyboardInterrupt:
-        console.print("\nStopped; every process of the demo has ended.")
+        printer.narrate("", "Stopped; every process of the demo has ended.")
         if as_json:
             print_json({"ok": False, "error": "interrupted", "log": ""})
         sys.exit(130)
@@ -129,24 +128,24 @@ def workplace(keep: Path | None) -> Iterator[Path]:
         yield Path(folder)
 
 
-def report_failure(console: Console, error: SolventError, as_json: bool) -> None:
+def report_failure(printer: Printer, error: SolventError, as_json: bool) -> None:
     """Print the error, and the end of the responsible process's log."""
     log = getattr(error, "log", "")
-    console.print(f"[red]The demo failed:[/red] {error}", markup=True)
+    printer.narrate((Styled("The demo failed:", "red"), f" {error}"))
     if log:
-        console.print(f"\nThe end of that process's log:\n{log}", markup=False)
+        printer.say("", "The end of that process's log:", *log.splitlines())
     if as_json:
         print_json({"ok": False, "error": str(error), "log": log})
 
 
 def tell(
-    console: Console, folder: Path, output: Path, story: str, steps: int, stay: bool, kept: bool
+    printer: Printer, folder: Path, output: Path, story: str, steps: int, stay: bool, kept: bool
 ) -> dict[str, Any]:
     """Run a scenario and return its JSON document. Raises `SolventError` if a step fails."""
     from solvent.cli.demo.stage import Stage
 
     with Family(folder / "logs") as family:
-        stage = Stage(folder, output, console, family)
+        stage = Stage(folder, output, printer, family)
         if story == VOTED:
             document, place = tell_votes(stage)
         else:
@@ -157,13 +156,13 @@ def tell(
         timings = {name: round(seconds, 2) for name, seconds in stage.timings.items()}
         document = {"ok": True, "story": story, **document, "timings": timings}
         if stay:
-            wait_for_visitor(console, stage.url, place)
+            wait_for_visitor(printer, stage.url, place)
     if document["tasks"]:
         document["certificate"] = check_certificate(stage, document["chain"]["genesis"])
     height = document["chain"]["height"]
-    console.print(f"\nDone in {stage.timings['total']:.0f} seconds, {height} blocks, every process stopped.")
+    printer.narrate("", f"Done in {stage.timings['total']:.0f} seconds, {height} blocks, every process stopped.")
     if kept:
-        console.print(f"Chain and logs are in {folder}")
+        printer.narrate(f"Chain and logs are in {folder}")
     return document
 
 
@@ -183,16 +182,16 @@ def check_certificate(stage: Stage, genesis: str) -> dict[str, Any]:
 
     folder = stage.output / CERTIFIED
     verified = verify_folder(folder, bytes.fromhex(genesis.removeprefix("0x")))
-    stage.console.rule("[bold]The certificate, verified with the chain stopped", align="left")
+    stage.printer.heading("The certificate, verified with the chain stopped")
     command = f"solvent verify {quote(str(folder))} --genesis {genesis}"
-    stage.console.print(f"$ {command}\n{verify.format_findings(verified.findings)}", markup=False, soft_wrap=True)
+    stage.printer.say(f"$ {command}", *verify.format_findings(verified.findings).split("\n"))
     return {"folder": str(folder), **verify.build_document(verified)}
 
 
-def wait_for_visitor(console: Console, url: str, place: str) -> None:
+def wait_for_visitor(printer: Printer, url: str, place: str) -> None:
     """Keep the chain for its explorer, until Ctrl-C. ``place`` is the page to begin with."""
-    console.print(
-        f"\nThe explorer stays at {url}/ and shows this scenario at {url}/#/{place}; Ctrl-C stops everything."
+    printer.narrate(
+        "", f"The explorer stays at {url}/ and shows this scenario at {url}/#/{place}; Ctrl-C stops everything."
     )
     with contextlib.suppress(KeyboardInterrupt):
         while True:
@@ -205,10 +204,10 @@ def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
     from solvent.cli.demo.tales import HONEST_SOLVER, HONEST_VERIFIER, WATCHER
 
     client, bundle = prepare(stage, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
-    stage.console.print("A solver, a verifier and a whistleblower are running.")
-    stage.console.rule("[bold]1. An honest task", align="left")
+    stage.printer.narrate("A solver, a verifier and a whistleblower are running.")
+    stage.printer.heading("1. An honest task")
     name, spec, estimate = submit(client, bundle, make_terms(bundle, audits=3))
-    stage.console.print(
+    stage.printer.narrate(
         f"{spec.steps} steps of {spec.data.batch_size} images: {estimate.gas:,} gas, "
         f"{show_amount(estimate.escrow, 'up')} in escrow, at most {show_amount(estimate.solver_fee, 'up')} of it for "
         f"the solver and {show_amount(estimate.verifier_fee, 'up')} for the verifier."
@@ -216,7 +215,7 @@ def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
     first = honest_act(stage, client, bundle, name)
     stage.lap("honest_task")
     show_act(stage, first)
-    stage.console.rule("[bold]2. A solver that cheats", align="left")
+    stage.printer.heading("2. A solver that cheats")
     second, record = cheated_act(stage, client, bundle)
     stage.lap("cheated_task")
     show_dispute(stage, record)
@@ -265,7 +264,7 @@ def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[s
     """Start the chain with ``options`` and the initial workers, while the model is compiled."""
     from solvent.ml.submitter.files import capture
 
-    status = stage.console.status("Starting a chain and its workers, compiling the model ...")
+    status = stage.printer.spinner("Starting a chain and its workers, compiling the model ...")
     with status, ThreadPoolExecutor(1) as pool:
         captured = pool.submit(capture, EXAMPLE, stage.folder / "bundle", steps, BATCH_SIZE)
         client = stage.start_node(*options)
@@ -274,7 +273,7 @@ def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[s
             if actor.role != "whistleblower":
                 stage.wait_for_worker(client, actor.suri, actor.role, child)
         bundle = captured.result()
-    stage.console.print(f"A development chain is running at {stage.url}")
+    stage.printer.narrate(f"A development chain is running at {stage.url}")
     stage.lap("setup")
     return client, bundle
 
@@ -286,14 +285,18 @@ def show_act(stage: Stage, act: Act) -> None:
 
     for audit in act.board.audits:
         what = f"segments {list(audit.segments)} of {NAMES[act.task.solver]}'s proof"
-        stage.console.print(f"{NAMES[audit.verifier]} replayed {what}: {audit.status}.")
+        stage.printer.narrate(f"{NAMES[audit.verifier]} replayed {what}: {audit.status}.")
     for finding in findings(stage, act.name):
         word = "all match" if finding["confirmed"] else f"segments {finding['wrong']} differ"
-        stage.console.print(f"The whistleblower replayed segments {finding['segments']}: {word}.")
-    print_payments(act.task, NAMES, stage.console)
-    stage.console.print(
-        f"Test accuracy [bold]{act.accuracy:.1%}[/bold] after {act.task.spec.steps} steps; model: {act.model}, "
-        f"state root 0x{act.task.final_root.hex()[:16]}…"
+        stage.printer.narrate(f"The whistleblower replayed segments {finding['segments']}: {word}.")
+    print_payments(act.task, NAMES, stage.printer)
+    details = f"after {act.task.spec.steps} steps; model: {act.model}, state root 0x{act.task.final_root.hex()[:16]}…"
+    stage.printer.narrate(
+        (
+            "Test accuracy ",
+            Styled(f"{act.accuracy:.1%}", "bold"),
+            f" {details}",
+        )
     )
 
 
@@ -304,17 +307,17 @@ def show_dispute(stage: Stage, record: DisputeRecord) -> None:
     assert record.verdict is not None
     defender, challenger = NAMES[record.dispute.defender], NAMES[record.dispute.challenger]
     sizes = " > ".join(f"{one.level} {one.leaf} of {one.width}" for one in record.verdict.trail)
-    stage.console.print(
+    stage.printer.narrate(
         f"{challenger} disputes the state after segment {record.dispute.segment}. The interactive fraud proof:"
     )
-    print_moves(stage.console, record, NAMES)
-    stage.console.print(f"Bisection: {sizes}")
-    print_leaf(stage.console, record.verdict.evidence, (defender, challenger))
+    print_moves(stage.printer, record, NAMES)
+    stage.printer.narrate(f"Bisection: {sizes}")
+    print_leaf(stage.printer, record.verdict.evidence, (defender, challenger))
     if record.loser == record.dispute.defender:
         outcome = f"{challenger}, who receives {show_amount(record.reward)}; {defender} lost its stake"
     else:
         outcome = f"{defender}, who receives the bond of {show_amount(record.dispute.bond)}; the claim stands"
-    stage.console.print(f"The chain decided for {outcome}, and an honest solver was paid for the task.")
+    stage.printer.narrate(f"The chain decided for {outcome}, and an honest solver was paid for the task.")
 
 
 def read_chain(client: Client) -> dict[str, Any]:

@@ -8,8 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from rich.console import Console
-
+from solvent.cli.output import Printer
 from solvent.cli.processes import ANY_RPC_PORT, INTERRUPTED, NODE, Child, Family
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key
@@ -47,7 +46,7 @@ class Stage:
 
     folder: Path
     output: Path
-    console: Console
+    printer: Printer
     family: Family
     url: str = ""
     """The RPC URL of the node, once it has started."""

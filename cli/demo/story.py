@@ -80,10 +80,10 @@ def submit(client: Client, bundle: Bundle, terms: Terms) -> tuple[bytes, TaskSpe
 
 def watch(stage: Stage, client: Client, name: bytes, label: str, on_change: Callable[[Snapshot], None]) -> Task:
     """Follow a task to its end with a progress bar. Raises `StoryFailed` unless it settles."""
-    snapshot, display = take_snapshot(client, name), Display(stage.console.file)
+    snapshot, display = take_snapshot(client, name), Display(stage.printer.file)
     for snapshot in follow(client, name, timeout=TASK_SECONDS):
         stage.require_alive()
-        if not stage.console.quiet:
+        if not stage.printer.quiet:
             display.show(label, snapshot, dispute_note(client, name, snapshot))
         on_change(snapshot)
     if snapshot.task.status != "settled":
@@ -127,7 +127,7 @@ def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, Disp
     cheat = stage.start_worker("cheat", "solver", CHEAT, "--strategy", "corrupt")
     stage.wait_for_worker(client, CHEAT, workers.SOLVER, cheat)
     name, spec, _ = submit(client, bundle, make_terms(bundle, audits=1024))
-    stage.console.print(
+    stage.printer.narrate(
         f"Task 2 asks for an audit of all {spec.audits} segments. The only solver on the market is Eve, "
         "who falsifies one multiplication."
     )

@@ -25,7 +25,7 @@ from solvent.cli.demo.stage import (
     account,
 )
 from solvent.cli.demo.story import Act, finish, make_terms, submit, watch
-from solvent.cli.output import show_amount
+from solvent.cli.output import Styled, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.snapshots import Snapshot
 from solvent.ml.training.bundle import Bundle
@@ -177,7 +177,7 @@ class Chronicle:
             line = LINES.get(f"{entry['pallet']}.{entry['name']}")
             if line is not None and entry["fields"].get("winners") != []:
                 said = line.format_map({name: tell_field(name, value) for name, value in entry["fields"].items()})
-                self._stage.console.print(f"[dim]block {int(entry['block'], 16):>4}[/dim]  {said}")
+                self._stage.printer.narrate((Styled(f"block {int(entry['block'], 16):>4}", "dim"), f"  {said}"))
 
     def _read(self) -> list[dict[str, Any]]:
         entries, cursor = list[dict[str, Any]](), None
@@ -227,7 +227,7 @@ def tell_range(values: list[Any]) -> str:
 
 def play(stage: Stage, client: Client, bundle: Bundle, tale: Tale) -> tuple[Act, Chronicle]:
     """Run a scenario to its end. Raises `StoryFailed` unless the chain shows all of its required events."""
-    stage.console.print(tale.opening)
+    stage.printer.narrate(tale.opening)
     fill_pot(client)
     if tale.holder:
         stage.wait("a holder registers", lambda: client.read(blobs.HOLDERS, account(tale.holder)) is not None)

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from rich.table import Table
-
 from solvent.cli.demo.stage import CHEAT, PARTNER, SUBMITTER, Stage, StoryFailed, account
 from solvent.cli.output import describe_failure, show_amount
 from solvent.client import Client, Outcome
@@ -52,11 +50,7 @@ class Forum:
 
     def add(self, text: str, margin: str = "") -> None:
         """Print a line of narration with ``margin`` to its left."""
-        line = Table.grid(padding=(0, 2))
-        line.add_column(width=10, style="dim")
-        line.add_column()
-        line.add_row(margin, text)
-        self.stage.console.print(line)
+        self.stage.printer.narrate(*text.split("\n"), margin=margin)
 
     def do(self, suri: str, args: Record) -> Outcome:
         """Have somebody sign a call. Raises `StoryFailed` where the chain refuses it."""
@@ -73,7 +67,7 @@ class Forum:
 
     def until(self, what: str, happened: Callable[[], Any]) -> None:
         """Wait until something is true."""
-        with self.stage.console.status(f"Waiting until {what} ..."):
+        with self.stage.printer.spinner(f"Waiting until {what} ..."):
             self.stage.wait(what, lambda: bool(happened()))
 
     def referendum(self, number: int) -> dict[str, Any]:
@@ -94,7 +88,7 @@ def pallet_of(args: Record) -> str:
 def play(stage: Stage, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
     """Run the scenario and return its results. Raises `StoryFailed` unless the chain shows every step."""
     forum = Forum(stage, block_seconds)
-    stage.console.print(
+    stage.printer.narrate(
         "Token holders govern this chain. Alice, Bob and Charlie are its first council. A block comes every "
         f"{block_seconds:g} seconds, to keep votes short. {stage.url}/#/governance shows them."
     )
@@ -130,7 +124,7 @@ def transfer_fee(forum: Forum) -> int:
 
 def propose_lower_fees(forum: Forum) -> int:
     """Have Alice propose to halve the fees. Returns the fee of a transfer before that."""
-    forum.stage.console.rule("[bold]1. A proposal", align="left")
+    forum.stage.printer.heading("1. A proposal")
     fee, deposit = transfer_fee(forum), forum.client.read(governance.FIGURES).proposal_deposit
     forum.say(f"A transfer costs {show_amount(fee)}. Alice proposes to halve all fees:")
     for change in forum.client.call("governance_preview", "0x" + encode(HALF).hex())["changes"]:
@@ -143,7 +137,7 @@ def propose_lower_fees(forum: Forum) -> int:
 
 def pay_for_work(forum: Forum) -> None:
     """Dave has written a course, and the council has the treasury pay him."""
-    forum.stage.console.rule("[bold]2. A treasury payment", align="left")
+    forum.stage.printer.heading("2. A treasury payment")
     forum.do(SUBMITTER, balances.Transfer(treasury.ACCOUNT, GIFT))
     forum.say(f"Fees fund the treasury, so a new chain's is empty: the submitter donates {show_amount(GIFT)}.")
     forum.do(PARTNER, payments.Ask(COURSE))
@@ -158,7 +152,7 @@ def pay_for_work(forum: Forum) -> None:
 
 def vote_on_fees(forum: Forum) -> int:
     """Vote on the fee proposal. Returns the referendum's number."""
-    forum.stage.console.rule("[bold]3. A referendum", align="left")
+    forum.stage.printer.heading("3. A referendum")
     forum.until("the proposal is put to the vote", lambda: forum.client.read(democracy.RUNNING))
     number: int = forum.client.read(democracy.RUNNING)[0]
     forum.say(f"Alice's proposal is referendum {number}. A vote weighs the SOLV it locks, times its conviction.")
@@ -190,7 +184,7 @@ def draw_bar(vote: dict[str, Any]) -> str:
 
 def change_rules(forum: Forum) -> dict[str, int]:
     """Fast-track a referendum on the rehearsal runtime version, and wait for the upgrade."""
-    forum.stage.console.rule("[bold]4. A runtime upgrade", align="left")
+    forum.stage.printer.heading("4. A runtime upgrade")
     before, number = forum.client.read(system.RUNTIME_VERSION), forum.client.call("governance_status")["referenda"]
     decision = democracy.ScheduleRules(system.REHEARSAL, 0)
     forum.do(ALICE, council.Move(council.PutToVote(decision, True)))
@@ -212,7 +206,7 @@ def change_rules(forum: Forum) -> dict[str, int]:
 
 def see_fees_fall(forum: Forum, number: int, before: int) -> int:
     """Wait until the vote is enacted and a transfer costs half, and return that fee."""
-    forum.stage.console.rule("[bold]5. The lower fees take effect", align="left")
+    forum.stage.printer.heading("5. The lower fees take effect")
     forum.until(f"the vote in referendum {number} ends", lambda: forum.referendum(number)["status"] != "voting")
     if not forum.referendum(number)["carried"]:
         raise StoryFailed(f"referendum {number} was not carried")

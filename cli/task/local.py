@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from click import option
-from rich.markup import escape
 
 from solvent.cli.options import NODE_URL, Devices, combine
 from solvent.cli.output import print_json, print_table, say
@@ -88,12 +87,12 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
     ]
     print_table("", ["", ""], rows)
     if found.data_note:
-        say(escape(f"In the data, {found.data_note}."))
+        say(f"In the data, {found.data_note}.")
     say_compiled(found.compared_steps, found.comparison_note, found.weights)
     if too_large:
         say(f"It is too large for some networks ({too_large}): {ADVICE}.")
     if out:
-        say(escape(f"Run it locally: solvent task run {out}"))
+        say(f"Run it locally: solvent task run {out}")
 
 
 def describe_networks(rules: int, newest: str) -> str:
@@ -176,9 +175,9 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     if accuracy is not None:
         say(f"Test accuracy {accuracy:.1%}.")
     if out:
-        say(escape(f"Wrote the model to {out}."))
+        say(f"Wrote the model to {out}.")
     if state and course.last_step < bundle.record.steps:
-        say(escape(f"Resume with --continue {state} --first-step {course.last_step}."))
+        say(f"Resume with --continue {state} --first-step {course.last_step}.")
     say(f"State root 0x{root.hex()}")
 
 

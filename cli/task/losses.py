@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from solvent.cli.output import print_json
+from solvent.cli.output import print_document, print_json
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.options import task_command
 from solvent.client import Client
@@ -37,4 +37,4 @@ def losses(name: bytes, plot: Path | None, url: str, as_json: bool) -> None:
     if as_json:
         print_json([{"step": step, "loss": loss if math.isfinite(loss) else None} for step, loss in curve.items()])
     elif plot is None:
-        click.echo("\n".join(["step,loss", *(f"{step},{loss:.9g}" for step, loss in curve.items())]))
+        print_document("step,loss\n" + "".join(f"{step},{loss:.9g}\n" for step, loss in curve.items()))

@@ -10,7 +10,6 @@ from shlex import quote
 from typing import Any
 
 import click
-from rich.markup import escape
 
 from solvent.cli.output import fail, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
@@ -98,9 +97,9 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         document = {"task": "0x" + task.hex(), "name": run.name, "bundle": str(tasks_folder() / task.hex())}
         print_json(document | estimate_document(offer, chosen))
     elif options["wait"]:
-        say(f"Write its model to a file: solvent task result {escape(quote(run.name))}")
+        say(f"Write its model to a file: solvent task result {quote(run.name)}")
     else:
-        say(f"Follow it: solvent task watch {escape(quote(run.name))}")
+        say(f"Follow it: solvent task watch {quote(run.name)}")
         say("Add --suri, and keep it running: it then demands the model if the solver withholds it.")
 
 

@@ -8,8 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from rich.markup import escape
-
 from solvent.cli.output import print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.local import describe_seconds
@@ -44,7 +42,7 @@ def show_readers(run: Run) -> Chosen | None:
     note = bundle.comparison_note if is_local or uses_int8(check_bytes(bundle.record.train)) else ""
     for line in (find_lacking(run.client, chosen, run.request.verifiers), note, describe_readers(chosen, is_local)):
         if line:
-            say(escape(line))
+            say(line)
     return chosen
 
 
@@ -134,7 +132,7 @@ def show_result(run: Run, out: Path, curves: Curves, as_json: bool) -> None:
     if as_json:
         print_json({**document, "model": str(out), **more})
     else:
-        say(f"{RunFinished(best.task, journal.paid, journal.fees)} Wrote the model to {escape(str(out))}.")
+        say(f"{RunFinished(best.task, journal.paid, journal.fees)} Wrote the model to {out}.")
 
 
 def _round_document(run: Run, course: Course, number: int) -> dict[str, Any]:
@@ -174,9 +172,9 @@ def _end_sweep(run: Run, picture: Path, curves: Curves, paid: dict[bytes, int], 
     trained = {key: [done.tasks[key] for done in rounds if key in done.tasks] for key in ranked}
     costs = {key: sum(paid[one.task] for one in parts) for key, parts in trained.items()}
     if not as_json:
-        rows = [[escape(key), str(len(x)), str(x[-1].score), show_amount(costs[key])] for key, x in trained.items()]
+        rows = [[key, str(len(x)), str(x[-1].score), show_amount(costs[key])] for key, x in trained.items()]
         print_table("", ["settings", ">rounds", "final score", ">paid"], rows)
-        say(f"{rows[0][0]} is the best. Wrote a plot of all losses to {escape(str(picture))}.")
+        say(f"{rows[0][0]} is the best. Wrote a plot of all losses to {picture}.")
     listed = [
         {"figures": variants[key], "scores": [one.score._asdict() for one in parts], "paid": str(costs[key])}
         for key, parts in trained.items()

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from rich.console import Console
-from rich.markup import escape
-
 from solvent.cli.dispute_report import Names, payment_documents
-from solvent.cli.output import console as terminal
-from solvent.cli.output import print_table, say, show_amount
+from solvent.cli.output import STDOUT, Line, Printer, Styled, print_table, say, show_amount
 from solvent.ml import training
 from solvent.ml.submitter.continuing import drawn_anew
 from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
@@ -60,17 +56,19 @@ def relative(distance: int) -> float | None:
     return None if distance == MAX_DISTANCE else distance / PARTS
 
 
-def print_payments(task: Task, names: Names | None = None, console: Console = terminal) -> None:
+def print_payments(task: Task, names: Names | None = None, printer: Printer = STDOUT) -> None:
     """Print a task's payments, slashes and net cost, if it has any."""
-    rows = [
-        [(names or {}).get(one.account, to_ss58(one.account)), label.format(one.role.replace("_", " ")),
-         show_amount(sign * one.amount)]
-        for listed, label, sign in ((task.payments, "{}", 1), (task.slashes, "[red]slashed as {}[/red]", -1))
-        for one in listed
-    ]  # fmt: skip
+    names = names or {}
+    rows: list[list[Line]] = []
+    for payment in task.payments:
+        who = names.get(payment.account, to_ss58(payment.account))
+        rows.append([who, payment.role.replace("_", " "), show_amount(payment.amount)])
+    for slash in task.slashes:
+        who = names.get(slash.account, to_ss58(slash.account))
+        rows.append([who, Styled(f"slashed as {slash.role.replace('_', ' ')}", "red"), show_amount(-slash.amount)])
     if rows:
-        print_table("", ["account", "for", ">amount"], rows, console)
-        console.print(f"It cost its submitter {show_amount(paid_for(task))} after refunds.", soft_wrap=True)
+        printer.table("", ["account", "for", ">amount"], rows)
+        printer.say(f"It cost its submitter {show_amount(paid_for(task))} after refunds.")
 
 
 def say_compiled(compared_steps: int, comparison_note: str, weights: Weights | None) -> None:
@@ -78,13 +76,13 @@ def say_compiled(compared_steps: int, comparison_note: str, weights: Weights | N
     if compared_steps:
         say(f"Trains the same as PyTorch, over {compared_steps} step{'s' if compared_steps > 1 else ''}.")
     if comparison_note:
-        say(escape(comparison_note))
+        say(comparison_note)
     if weights and weights.brought:
-        drawn = escape(training.start_weights.list_names(weights.drawn))
+        drawn = training.start_weights.list_names(weights.drawn)
         count = f"{weights.brought:,} tensor{'s' if weights.brought > 1 else ''}"
         say(f"Uploads {count} of initial weights, {weights.bytes / 1e6:,.1f} MB; initialized at random: {drawn}.")
     elif weights and weights.drawn:
-        say(escape(training.start_weights.describe_drawn(weights.drawn)))
+        say(training.start_weights.describe_drawn(weights.drawn))
 
 
 def describe_part(bundle: Bundle, spec: TaskSpec) -> str:
@@ -120,12 +118,12 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     """Print a task's fees and who can read it. ``lacking`` says why no worker on its allowlist can take it."""
     bundle, spec, estimate, needs = offer
     if part := describe_part(bundle, spec):
-        say(escape(part))
+        say(part)
     say_compiled(bundle.compared_steps, bundle.comparison_note, None if offer.options.base_url else _uploaded(offer))
     if spec.base and uses_int8(check_bytes(bundle.record.train)):
         say("The error of int8 was checked with the file's own weights, not with those that this task starts from.")
     if needs.base_model:
-        say(escape(needs.base_model))
+        say(needs.base_model)
     if needs.rules > system.FIRST_RULES:
         able = f"solvers: {needs.solvers}, verifiers: {needs.verifiers}"
         say(f"It needs workers that support runtime version {needs.rules}. This network has {able}.")
@@ -151,8 +149,9 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
         ("jackpot pool, which pays whistleblowers" + (" (refunded)" if chosen else ""), 0, estimate.jackpot_fee),
         ("listing fee, refunded if the task is trained", 0, estimate.listing_fee),
     ]
-    rows = [[label, f"{gas:,}" if gas else "", show_amount(fee)] for label, gas, fee in fees]
-    rows.append(["[bold]escrow; the unused part is refunded", "", f"[bold]{show_amount(estimate.escrow, 'up')}"])
+    rows: list[list[Line]] = [[label, f"{gas:,}" if gas else "", show_amount(fee)] for label, gas, fee in fees]
+    escrow = show_amount(estimate.escrow, "up")
+    rows.append([Styled("escrow; the unused part is refunded", "bold"), "", Styled(escrow, "bold")])
     print_table("", ["", ">gas", ">fee"], rows)
     say(offer.assurance.text)
     say(describe_readers(chosen, stays_at_home(bundle)))

@@ -17,7 +17,7 @@ from click.core import ParameterSource
 
 from solvent.cli.asking import confirm
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import AMOUNT, fail, show_amount
+from solvent.cli.output import AMOUNT, fail, say, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import COUNT, JSON, OUTPUT_FILE, in_options, name_options, take, take_request
@@ -147,7 +147,7 @@ def _start(run: Run, out: Path, as_json: bool, options: dict[str, Any]) -> Run:
 def _show_resumed(run: Run, as_json: bool) -> None:
     if not as_json:
         paid, limit = show_amount(run.journal.paid), show_amount(run.journal.limit)
-        click.echo(f"Resuming {run.name}: {paid} paid for tasks so far, of a budget of {limit}.")
+        say(f"Resuming {run.name}: {paid} paid for tasks so far, of a budget of {limit}.")
         show_readers(run)
 
 
@@ -173,14 +173,14 @@ def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
     """End the program if a run is interrupted or fails, and print the command that resumes it, without a secret."""
     is_public = suri and (suri[0] == "@" or (suri.startswith(("//", "5")) and " " not in suri and "///" not in suri))
     secret = ["--suri", suri if is_public else "SECRET"] if suri else []
-    advice = f"Resume with:\n  {shlex.join(['solvent', 'task', 'resume', run.name, *secret])}"
+    resume = "  " + shlex.join(["solvent", "task", "resume", run.name, *secret])
     try:
         yield
     except KeyboardInterrupt:
-        click.echo(f"\nStopped. Tasks that are on chain will still be trained and paid. {advice}", err=True)
+        say("", "Stopped. Tasks that are on chain will still be trained and paid. Resume with:", resume, err=True)
         sys.exit(130)
     except (SolventError, OSError) as error:
         if not run.journal.entries:  # nothing was sent, so there is nothing to resume
             shutil.rmtree(run.folder)
             raise
-        fail(f"{name_options(error)}\n{advice}")
+        fail(name_options(error), "Resume with:", resume)

@@ -163,7 +163,7 @@ def print_earnings(report: Earnings) -> None:
         )
         say("")
     else:
-        say("No task has paid or cost this account anything yet.\n")
+        say("No task has paid or cost this account anything yet.", "")
     rows = [[f"earned as {role}", show_amount(amount)] for role, amount in sorted(report.roles.items())]
     rows += [[f"fees of {call}", show_amount(-amount)] for call, amount in sorted(report.fees.items())]
     rows += [["penalties", show_amount(-report.penalties)], ["net", show_amount(report.net)]]

@@ -46,6 +46,7 @@ from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.terminal import print_line
 
 SHUFFLED = (
     "Release 0.2.0 submitted this training, and shuffled the loader's samples. Another `name` trains on the loader's "
@@ -133,7 +134,7 @@ class TrainingCall:
             return None
         if paid and wanted.known is not None and wanted.known.task in paid:
             if base is None:  # else another name would be shuffled too
-                print(SHUFFLED)
+                print_line(SHUFFLED)
             return released, wanted.open(self.payer.most, {})
         if base is None or wanted.call.given.record.data_root != base.data.root:
             return None

@@ -13,6 +13,7 @@ from solvent.ml.submitter.plan import UNSCORED, Round
 from solvent.ml.submitter.snapshots import Snapshot
 from solvent.ml.submitter.terms import most_of, paid_for
 from solvent.ml.submitter.waiting import Waiting
+from solvent.terminal import print_line, printable
 
 BAR = 20
 """Characters of a full bar."""
@@ -100,7 +101,7 @@ class Display:
             self.show(event.name, event.snapshot)
         else:
             self._bars, self._handle = {}, None  # they stay as they are, above this line
-            print(event, file=self._stream, flush=True)
+            print_line(str(event), self._stream)
 
     def show(self, name: str, snapshot: Snapshot, note: str = "") -> None:
         """Draw a task, described by ``note`` or by its stage."""
@@ -110,7 +111,7 @@ class Display:
         cost = show_amount(paid_for(task)) if snapshot.over else f"up to {show_amount(most_of(task.estimate), 'up')}"
         updates, total = map(snapshot.count_updates, (done, task.spec.steps))
         state = f"{updates:,}/{total:,}{loss}  {stage}{snapshot.time_left}"
-        self._bars[name] = f"{name}  {bar} {state}  {now - self._began:.0f} s  {cost}"
+        self._bars[name] = printable(f"{name}  {bar} {state}  {now - self._began:.0f} s  {cost}")
         if self._notebook is not None:
             content = {"text/plain": "\n".join(self._bars.values())}
             if self._handle is None:
@@ -122,4 +123,4 @@ class Display:
             print("\x1b[F" * drawn + lines, end="", file=self._stream, flush=True)
         elif stage != (last := self._printed.get(name, ("", now)))[0] or now - last[1] >= QUIET_SECONDS:
             self._printed[name] = stage, now
-            print(f"{name}: {state}", file=self._stream, flush=True)
+            print_line(f"{name}: {state}", self._stream)

@@ -23,6 +23,7 @@ from solvent.ml.submitter.submitter import Submitter
 from solvent.ml.submitter.terms import USUAL, Request, parse_solv
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.errors import SolventError
+from solvent.terminal import print_line
 
 if TYPE_CHECKING:
     import torch
@@ -164,11 +165,11 @@ def _train_objects(
         scores.append(f"loss {held_out:.4g}")
     scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics).items()]
     scored = f"; on {len(config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
-    print(f"{run.name!r} is trained and loaded. {describe_cost(run)}{scored}.")
+    print_line(f"{run.name!r} is trained and loaded. {describe_cost(run)}{scored}.")
     if trained.name in call.origin.tasks and not call.advances:
         warnings.warn(f"the model already held the result of {run.name!r}, {UNCHANGED}", NothingTrained, stacklevel=4)
     elif call.origin.tasks and not call.advances:
-        print(AFRESH)
+        print_line(AFRESH)
 
 
 def _follow(run: Run) -> Trained:

@@ -38,6 +38,7 @@ from solvent.ml.training.data import Dataset
 from solvent.ml.training.start_weights import describe_drawn, describe_weights
 from solvent.moved import forward
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.terminal import print_line
 
 __getattr__ = forward(__name__)
 
@@ -81,16 +82,16 @@ class Setup:
         if self.is_released:
             return self.compile_quietly(folder)
         if note := self.config.train.note:
-            print(f"{note[0].upper()}{note[1:]}.")
-        print("Comparing a few steps with PyTorch ...", flush=True)
+            print_line(f"{note[0].upper()}{note[1:]}.")
+        print_line("Comparing a few steps with PyTorch ...")
         bundle = compile_task(self.config, folder)
         drawn = describe_weights(check_bytes(bundle.record.init)).drawn
         if drawn := tuple(name for name in drawn if name not in (self.config.initial or {})):
-            print(describe_drawn(drawn))
+            print_line(describe_drawn(drawn))
         if bundle.compared_steps:
-            print(f"The network would train the same as PyTorch: {bundle.compared_steps} steps agree.")
+            print_line(f"The network would train the same as PyTorch: {bundle.compared_steps} steps agree.")
         if bundle.comparison_note:
-            print(bundle.comparison_note)
+            print_line(bundle.comparison_note)
         return bundle
 
     def compile_quietly(self, folder: Path) -> Bundle:

@@ -1,15 +1,16 @@
 """int8 tasks on a chain: training and audits with different instruction sets, cheats, and where they are refused."""
 
+import io
 import re
 from dataclasses import replace
 from functools import partial
 
 import pytest
-from rich.console import Console
 
 from solvent.bench.market.harness import market as harness
 from solvent.bench.market.shards import REQUEST
 from solvent.cli.dispute_report import print_leaf
+from solvent.cli.output import Printer
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.exact import kernels
 from solvent.ml.submitter import Request
@@ -70,8 +71,9 @@ def test_a_cheat_is_refuted_at_one_operation(op, place, output, bundle, tmp_path
     assert (verdict.reason, verdict.evidence.operator) == ("wrong_result", op)
     if op == "matmul_int8":
         assert verdict.evidence.opcode == "MULTIPLY_ADD_I8"
-        print_leaf(console := Console(record=True, width=200), verdict.evidence, ("Mallory", "the verifier"))
-        a, b, total, _, computed = map(int, re.findall(r"0x\w+  (\S+)", console.export_text()))
+        printed = io.StringIO()
+        print_leaf(Printer(printed, width=200), verdict.evidence, ("Mallory", "the verifier"))
+        a, b, total, _, computed = map(int, re.findall(r"0x\w+  (\S+)", printed.getvalue()))
         assert a * b + total == computed
     assert verdict.evidence.value == checked.value_of(node, output)
     assert market.slashes(name).keys() == {account("//Mallory")}

@@ -7,7 +7,6 @@ then come ``event`` and its fields. The last events are kept, so that a failing 
 
 from __future__ import annotations
 
-import json
 import math
 import sys
 import threading
@@ -16,6 +15,7 @@ from collections import deque
 from typing import IO
 
 from solvent.ml.workers.common.messages import describe
+from solvent.terminal import printable_json, printable_message
 
 Field = str | int | float | bool | None | list[int] | list[str]
 
@@ -48,11 +48,11 @@ class Journal:
                 "message": name.replace("_", " "),
                 "event": name,
             }
-            line = json.dumps({**head, **{key: _finite(value) for key, value in fields.items()}}, ensure_ascii=False)
+            line = printable_json({**head, **{key: _finite(value) for key, value in fields.items()}})
         else:
             clock = time.strftime("%H:%M:%S", time.localtime(now))
             details = describe(name, fields, {key: _plain(value) for key, value in fields.items()})
-            line = f"{clock}  {self.role:<13} {name.replace('_', ' '):<24} {details}".rstrip()
+            line = printable_message(f"{clock}  {self.role:<13} {name.replace('_', ' '):<24} {details}".rstrip())
         with self._lock:
             self.recent.append((name, fields))
             self.stream.write(line + "\n")

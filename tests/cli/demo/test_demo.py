@@ -7,11 +7,11 @@ import time
 
 import pytest
 from click.testing import CliRunner
-from rich.console import Console
 
 from solvent.cli.demo import main as demo
 from solvent.cli.demo.stage import WHISTLEBLOWER, account
 from solvent.cli.demo.tales import TALES, tell_field
+from solvent.cli.output import Printer
 from solvent.runtime.crypto import to_ss58
 
 
@@ -25,7 +25,7 @@ def test_the_chain_stays_until_somebody_presses_ctrl_c(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(time, "sleep", sleep)
     said = io.StringIO()
-    demo.wait_for_visitor(Console(file=said, width=200), "http://127.0.0.1:1234", "dispute/7")
+    demo.wait_for_visitor(Printer(file=said, width=200), "http://127.0.0.1:1234", "dispute/7")
     assert len(waited) == 2
     assert "http://127.0.0.1:1234/#/dispute/7" in said.getvalue()
 

@@ -6,10 +6,10 @@ import io
 from pathlib import Path
 
 import pytest
-from rich.console import Console
 
 from solvent.cli.demo.stage import Stage
 from solvent.cli.demo.votes import COURSE, draw_bar, play
+from solvent.cli.output import Printer
 from solvent.cli.processes import Family
 from solvent.runtime.pallets import payments
 from solvent.runtime.releases.versions import newest_version
@@ -21,7 +21,7 @@ BLOCK_SECONDS = 0.12
 def test_people_pay_for_work_change_the_rules_and_lower_a_fee(tmp_path: Path) -> None:
     said = io.StringIO()
     with Family(tmp_path / "logs") as family:
-        stage = Stage(tmp_path, tmp_path, Console(file=said, width=200), family)
+        stage = Stage(tmp_path, tmp_path, Printer(file=said, width=200), family)
         told = play(stage, BLOCK_SECONDS)
     assert [(vote["decision"]["kind"], vote["status"]) for vote in told["referenda"]] == [
         ("SetParameters", "enacted"),

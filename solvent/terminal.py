@@ -1,0 +1,56 @@
+"""Print text that somebody else may have written, such as a task's name or a node's error, so that it stays text.
+
+Control characters are shown as JSON writes them, for example ``\\n`` and ``\\u001b``. So the text cannot move the
+cursor, start a line of its own, or reorder what follows it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import IO, Any
+
+_CONTROL_CHARACTER = re.compile(
+    r"["
+    r"\x00-\x1f\x7f-\x9f"  # C0, DEL and C1
+    r"\u2028\u2029"  # line and paragraph separators
+    r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069"  # bidirectional marks, embeddings, overrides and isolates
+    r"\ud800-\udfff"  # lone surrogates, which a stream may write as any byte
+    r"]"
+)
+_SHORT_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
+CONTINUATION = "  | "
+"""Starts every line of a message after the first."""
+
+
+def printable(text: str) -> str:
+    """Return ``text`` as one line, with each control character replaced by its escape sequence."""
+    return _CONTROL_CHARACTER.sub(_escape, text)
+
+
+def _escape(match: re.Match[str]) -> str:
+    character = match.group()
+    return _SHORT_ESCAPES.get(character, f"\\u{ord(character):04x}")
+
+
+def printable_message(message: str) -> str:
+    """Return an error or a log message that may have several lines, such as a traceback.
+
+    The later lines are marked with `CONTINUATION`, so that none can pass for other output.
+    """
+    return f"\n{CONTINUATION}".join(map(printable, message.split("\n")))
+
+
+def printable_document(document: str) -> str:
+    """Return a document, such as JSON or CSV, with its line breaks but no other control character."""
+    return "\n".join(map(printable, document.split("\n")))
+
+
+def printable_json(value: Any, indent: int | None = None) -> str:
+    """Return JSON that decodes to ``value``, with every control character escaped and other Unicode readable."""
+    return printable_document(json.dumps(value, indent=indent, ensure_ascii=False))
+
+
+def print_line(text: str, file: IO[str] | None = None) -> None:
+    """Print ``text`` as one line, on stdout by default."""
+    print(printable(text), file=file, flush=True)
