@@ -6,12 +6,14 @@ from collections.abc import Sequence
 
 from solvent.amounts import format_amount, show_amount
 from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.limits import Cap, describe_excess, quote_maximum
 from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.submitter import limit_of
 from solvent.ml.submitter.terms import Offer
 from solvent.ml.training.updates import RECORDED
 from solvent.runtime.parameters import TOKEN
+from solvent.terminal import print_line
 
 
 def _describe_work(offers: Sequence[Offer]) -> str:
@@ -31,29 +33,50 @@ def describe_cost(run: Run) -> str:
     return f"It cost {show_amount(run.journal.paid)}, and {show_amount(run.journal.fees)} in transaction fees"
 
 
-def agree(run: Run, most: int | None, chosen: Chosen | None) -> None:
-    """Show the price, and ask for confirmation if no limit was given. Raises `TooDear` or `WrongRequest`."""
+def agree(run: Run, cap: Cap, public_name: str, chosen: Chosen | None) -> tuple[int, bool]:
+    """Show the price, and ask for confirmation if there is no cap. Return the limit for `Run.start`, and whether it
+    covers fees. Raises `TooDear` or `WrongRequest`."""
     offers = [prices[0].offer for prices in run.quote.rounds]
-    offer, escrow = offers[0], limit_of(run, None)[0]
-    what = _describe_work(offers)
-    if most is not None and escrow > most:
-        raise TooDear(f"{what} may cost {show_amount(escrow, 'up')}, more than `limit` {format_amount(most)}")
-    going = f", at {offer.spec.price_limit:,} nano-SOLV per gas" if offer.needs.going else ""
-    print(f"{what} cost at most {show_amount(escrow, 'up')}{going}; the unused part is refunded.")
-    for note in filter(None, (offer.needs.base_model, offer.needs.int8_advice)):
-        print(note)
-    print(offer.assurance.text)
-    print(describe_readers(chosen, stays_at_home(offer.bundle)))
+    work = _describe_work(offers)
+    most = quote_maximum(run, public_name)
+    if cap.max_fee is not None and (needed := limit_of(run, None)[0]) > cap.max_fee:
+        raise TooDear(f"{work} may cost {show_amount(needed, 'up')}, more than `limit` {format_amount(cap.max_fee)}")
+    limit, covers_fees = cap.choose_limit(run, most)
+
+    offer = offers[0]
+    gas_price = f", at {offer.spec.price_limit:,} nano-SOLV per gas" if offer.needs.going else ""
+    print_line(
+        f"{work} cost at most {show_amount(most, 'up')} with transaction fees{gas_price}; the unused part is refunded."
+    )
+    notes = (
+        describe_excess(most, limit, covers_fees, "`budget`"),
+        offer.needs.base_model,
+        offer.needs.int8_advice,
+        offer.assurance.text,
+        describe_readers(chosen, stays_at_home(offer.bundle)),
+        _describe_obstacle(offer),
+    )
+    for note in filter(None, notes):
+        print_line(note)
+    if not cap.is_set:
+        _confirm(most)
+    return limit, covers_fees
+
+
+def _describe_obstacle(offer: Offer) -> str:
+    """Say why a task would have to wait; empty if it would not."""
     if not offer.needs.solvers or not offer.needs.verifiers:
-        print("No workers can take it yet. Start them with `solvent worker solver` and `solvent worker verifier`.")
-    elif offer.needs.obstacle:
-        print(offer.needs.obstacle)
-    if most is not None:
-        return
-    suggested = float(round(escrow / TOKEN + 0.005, 2))
+        return "No workers can take it yet. Start them with `solvent worker solver` and `solvent worker verifier`."
+    return offer.needs.obstacle
+
+
+def _confirm(most: int) -> None:
+    """Ask whether to pay up to ``most`` nano-SOLV. Raises `TooDear`, or `WrongRequest` if nobody can be asked."""
     try:
         answer = input("Train? [y/N] ")
     except (EOFError, OSError, RuntimeError):
-        raise WrongRequest(f"cannot ask for confirmation here; `limit={suggested:g}` trains without asking") from None
+        cents = -(-most * 100 // TOKEN)
+        suggested = f"{cents // 100}.{cents % 100:02}"
+        raise WrongRequest(f"cannot ask for confirmation here; `budget={suggested}` trains without asking") from None
     if answer.strip().lower() not in ("y", "yes"):
         raise TooDear("nothing was submitted")

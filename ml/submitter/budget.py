@@ -9,6 +9,7 @@ from solvent.amounts import show_amount
 from solvent.client import Client, Outcome
 from solvent.ml import training
 from solvent.ml.submitter.errors import TooDear
+from solvent.ml.submitter.files import Hosting
 from solvent.ml.submitter.journal import Journal
 from solvent.ml.submitter.market import ENVELOPE_BYTES
 from solvent.ml.submitter.private import find_chosen
@@ -19,6 +20,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import blobs, disputes, groups, system, tasks
 from solvent.runtime.pallets.tasks.keeping import sealed_sizes
+from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
@@ -31,6 +33,10 @@ RISE = 8
 """A fee may rise by one part in so many until its call is in a block: twice what full blocks make of it in an era."""
 SPEC_BYTES, READER_BYTES = 768, 160
 """What a submission has besides its programs: a spec, and keys for each reader of a private task."""
+HOSTED_FILES = 3
+"""The files of a compiled folder that workers may fetch from its URL: samples, step scalars and start state."""
+LOCATION_BYTES = 80
+"""What a location has besides the URL that the user gave: a root, a file's name, and their encoding."""
 
 
 class Budget:
@@ -130,7 +136,7 @@ def estimate_fees(
     of one of ``shards`` shards. ``more`` has the bytes and weight of the task's other calls."""
     from solvent.ml.privacy.sealing import sealed_size
 
-    network, multiplier = client.read(system.PARAMETERS), client.read(MULTIPLIER)
+    network = client.read(system.PARAMETERS)
     chosen = find_chosen(client, request.readers)
     readers, train = len(chosen.accounts) + 1 if chosen else 0, bundle.record.train
     start = [kind.bytes for _, _, kind in check_bytes(init or train).start_state]
@@ -140,12 +146,34 @@ def estimate_fees(
         weight += tasks.weigh_options(submission, options)
     length = len(encode(submission)) + len(options.base_url) + READER_BYTES * readers
     calls = [*more, (length, weight + CALLS["groups.key"] * readers)]
+    if urls_length := _measure_urls(request.hosting):
+        calls.append((urls_length, CALLS["tasks.locate"]))
     pot = 0
     if network.blobs.receipts:
         weight = CALLS["blobs.holder"] * len(client.read(blobs.ROSTER)) + CALLS["tasks.submit.tensor"] * len(start)
         calls.append((0, CALLS["tasks.place_data"] + weight))
         size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start)
         pot = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
-    sent = [(length + ENVELOPE_BYTES, weight) for length, weight in calls]
-    fees = sum(fee_at(network.fees, multiplier, one[0], compute_extrinsic_weight(*one)) for one in sent)
-    return fees + fees // RISE + pot
+    return _price_calls(client, calls) + pot
+
+
+def estimate_naming_fee(client: Client) -> int:
+    """Return the maximum transaction fee for giving a task a public name."""
+    return _price_calls(client, [(MAXIMUM_NAME, CALLS["tasks.name"])])
+
+
+def _measure_urls(hosting: Hosting) -> int:
+    """Return the most bytes that the URLs of a task's hosted files take in a call; 0 if all files are uploaded."""
+    folder_urls = [hosting.folder] * HOSTED_FILES if hosting.folder else []
+    return sum(len(url) + LOCATION_BYTES for url in (*folder_urls, *hosting.data_urls, *hosting.start_urls))
+
+
+def _price_calls(client: Client, calls: Sequence[tuple[int, int]]) -> int:
+    """Return the maximum transaction fees of calls, given the bytes and weight of each."""
+    schedule = client.read(system.PARAMETERS).fees
+    multiplier = client.read(MULTIPLIER)
+    fees = 0
+    for call_length, weight in calls:
+        length = call_length + ENVELOPE_BYTES
+        fees += fee_at(schedule, multiplier, length, compute_extrinsic_weight(length, weight))
+    return fees + fees // RISE

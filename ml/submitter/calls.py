@@ -26,6 +26,7 @@ from solvent.ml.samples.released_loaders import count_released
 from solvent.ml.submitter.continuing import FRESH, Start, choose_start
 from solvent.ml.submitter.errors import DoesNotFit, NoResult, PartFailed, WrongRequest
 from solvent.ml.submitter.events import Display, TaskProgress
+from solvent.ml.submitter.limits import Cap
 from solvent.ml.submitter.live import Setup, stand_ins
 from solvent.ml.submitter.names import read_note
 from solvent.ml.submitter.optimizer_state import (
@@ -56,12 +57,12 @@ SHUFFLED = (
 
 @dataclass(frozen=True)
 class Payer:
-    """Who pays for a call and on which terms: the account's ``seed``, and the ``most`` in nano-SOLV, if given."""
+    """Who pays for a call and on which terms: the account's ``seed``, and the ``cap`` on the call's cost."""
 
     seed: bytes
     client: Client
     request: Request
-    most: int | None
+    cap: Cap
     name: str | None
 
 
@@ -103,12 +104,12 @@ class TrainingCall:
             return Setup.of(*objects, seed=self.seed.value, **settings)
 
     def open(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Run:
-        """Compile the training, and return the run of an earlier call, or else a new one within the limit.
+        """Compile the training, and return the run of an earlier call, or else a new one within the cap.
 
         It has a task up to each of the ``stops``, in updates, and one for the rest. ``label`` is the default name.
         """
         return self._want(setup, label, stops).open(
-            self.payer.most, self.seed.extras if setup.config.arrangement else {}
+            self.payer.cap, self.seed.extras if setup.config.arrangement else {}
         )
 
     def open_released(
@@ -135,7 +136,7 @@ class TrainingCall:
         if paid and wanted.known is not None and wanted.known.task in paid:
             if base is None:  # else another name would be shuffled too
                 print_line(SHUFFLED)
-            return released, wanted.open(self.payer.most, {})
+            return released, wanted.open(self.payer.cap, {})
         if base is None or wanted.call.given.record.data_root != base.data.root:
             return None
         # Release 0.4.0 started such a schedule again, on the recorded batches. What it paid for is not paid again.
@@ -143,7 +144,7 @@ class TrainingCall:
             return None
         if not resumes_released(wanted.call.given, start, base):
             return None
-        return released, wanted.open(self.payer.most, {})
+        return released, wanted.open(self.payer.cap, {})
 
     def _want(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Wanted:
         payer, config = self.payer, setup.config

@@ -17,10 +17,11 @@ from solvent.client import Client
 from solvent.ml.submitter.agreeing import describe_cost
 from solvent.ml.submitter.errors import NothingTrained, WrongRequest
 from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.limits import Cap
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.run import Run, connect
 from solvent.ml.submitter.submitter import Submitter
-from solvent.ml.submitter.terms import USUAL, Request, parse_solv
+from solvent.ml.submitter.terms import USUAL, Request
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
@@ -81,6 +82,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     scheduler: torch.optim.lr_scheduler.LRScheduler | None = None,
     validation: Any = None,
     metrics: Mapping[str, Callable[..., Any]] | None = None,
+    budget: float | str | None = None,
     limit: float | str | None = None,
     name: str | None = None,
     account: Submitter | str | None = None,
@@ -93,8 +95,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
     restart. A training that has finished is loaded at no cost; give another ``name`` to train again.
 
-    ``train(trainer, limit=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
-    returns what that does. ``train(trainer, module, loader, limit=...)`` replaces Lightning's ``fit``; with
+    ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
+    returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with
     ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task up to each
     evaluation or checkpoint.
 
@@ -105,7 +107,10 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param scheduler: from ``torch.optim.lr_scheduler``; stepped after every step, unless ``schedule_interval="epoch"``.
     :param validation: held-out samples that score the model, in any form that ``data`` may have.
     :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
-    :param limit: the most to pay for the whole call, in SOLV. Without it, you are asked.
+    :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and
+        holders' pay. Without it, you are asked.
+    :param limit: the older cap, in SOLV. For a training in one task it bounds only the escrow, and transaction fees
+        come on top. For one in several parts it is the same as ``budget``.
     :param name: the task's name, which is public on chain. The id of an earlier task (``0x...``) confirms that it is
         this training, where Solvent cannot tell.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
@@ -116,7 +121,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/models.md); ``matmul="int8"`` for cheaper linear layers (docs/int8.md); ``features``
         and ``mapped`` (docs/private-data.md).
-    :raises TooDear: if the price exceeds ``limit``, or you decline it.
+    :raises TooDear: if the price exceeds ``budget`` or ``limit``, or you decline it.
     :raises NoResult: if the task ends without a model. The message has its cost.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
@@ -125,7 +130,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.submitter.calls import Payer, TrainingCall
     from solvent.ml.submitter.loops import train_loop
 
-    most = None if limit is None else parse_solv(limit, "limit")
+    cap = Cap.parse(budget, limit)
     if steps is not None and epochs is not None:
         raise WrongRequest("`steps` and `epochs` both set the length of the training: give one")
     if unknown := [key for key in variables if key not in Variables.__annotations__]:
@@ -138,7 +143,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         )
     settings: dict[str, Any] = {**variables, "batch_size": batch_size, "scheduler": scheduler}
     with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
-        payer = Payer(*connection, request, most, name)
+        payer = Payer(*connection, request, cap, name)
         if loop is not None:
             call = TrainingCall(payer, loop.model, Path(folder), advances=True, own_seed=loop.seed or None)
             return train_loop(call, loop, settings | {"metrics": metrics})

@@ -81,6 +81,11 @@ class Journal:
     def write(self, folder: Path) -> None:
         write_atomically(folder / JOURNAL_FILE, json.dumps(msgspec.to_builtins(self)).encode())
 
+    def set_budget(self, budget: int) -> None:
+        """Cap all that the run takes from the account, in units, including what it has paid."""
+        self.limit = budget
+        self.covers_fees = True
+
     def get_round(self, number: int) -> dict[str, Entry]:
         """Return the tasks of a round that were not abandoned, by key."""
         return {one.key: one for one in self.entries if one.round == number and not one.is_dropped}

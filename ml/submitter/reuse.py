@@ -23,12 +23,12 @@ from solvent.ml.submitter.equivalence import Verdict, compare_programs, starts_a
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import as_compiled, kept_bundle, tasks_folder
 from solvent.ml.submitter.journal import Journal, find_run
+from solvent.ml.submitter.limits import Cap
 from solvent.ml.submitter.names import Note, is_public, read_notes, read_record
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.private import find_chosen
 from solvent.ml.submitter.run import SINGLE, Run, read_plan
 from solvent.ml.submitter.snapshots import take_snapshot
-from solvent.ml.submitter.submitter import start_with_max_fee
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.start_weights import describe_weights
@@ -37,6 +37,7 @@ from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.terminal import print_line
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -294,22 +295,22 @@ class Wanted:
                 "and another `name` trains again from the current weights"
             )
         part = "its first part " if self.call.fingerprint.stops else ""
-        print(f"{note.name!r} was submitted before, and {part}is {found.status}: task 0x{task.hex()}.")
+        print_line(f"{note.name!r} was submitted before, and {part}is {found.status}: task 0x{task.hex()}.")
         if not begins_alike:
-            print("It started from other initial weights; another `name` trains again from the current ones.")
+            print_line("It started from other initial weights; another `name` trains again from the current ones.")
         fingerprint, before = self.call.fingerprint, read_fingerprint(task)
         if not begins_alike or self.request.start.base == task:  # these weights are not its first
             fingerprint = replace(fingerprint, weights=before.weights if before else "")
         write_fingerprint(tasks_folder() / task.hex(), fingerprint)
         return task, note.name
 
-    def open(self, most: int | None, extras: Mapping[str, str]) -> Run:
+    def open(self, cap: Cap, extras: Mapping[str, str]) -> Run:
         """Return an earlier call's run, or start one if the price is accepted. An interrupted call is resent as is, so
         that the chain accepts it only once. A new run's journal keeps the ``extras``."""
         (client, seed), known, found = (self.client, self.seed), self.known, self.find()
         plan = self.call.plan
         if found and (folder := find_run(found[0])) and read_plan(Journal.read(folder)) == plan:
-            return _reopen(Run.open(folder, seed, client), most)
+            return _reopen(Run.open(folder, seed, client), cap)
         run = Run.create(seed, client, as_compiled(self.call.given), plan, self.request, self.name)
         if known or self.is_named:  # a later call looks for this very name
             run.journal.name = known.note.name if known else self.name
@@ -317,22 +318,24 @@ class Wanted:
         if found:  # submitted by a release without runs, or its journal was deleted
             run.adopt(found[0], take_snapshot(client, found[0]).task.spec)
             if plan == SINGLE:
-                run.start(0, covers_fees=False, **extras)
+                run.start(cap.budget or 0, covers_fees=cap.budget is not None, **extras)
                 return run
         offer = run.quote.rounds[0][0].offer
-        agree(run, most, find_chosen(client, self.request.readers, account_of(seed)))
-        if known and client.read(tasks.TASKS, known.task) is None and WORK(spec_in(known.note)) == WORK(offer.spec):
-            run.adopt(known.task, spec_in(known.note))
         longest = self.name + run.builder.name(run.quote.rounds[-1][0].job, len(run.quote.rounds) - 1)
         public = self.name if self.is_named and is_public(client, longest) else ""
-        start_with_max_fee(run, most, training=self.call.fingerprint.compiled, public=public, **extras)
+        limit, covers_fees = agree(run, cap, public, find_chosen(client, self.request.readers, account_of(seed)))
+        if known and client.read(tasks.TASKS, known.task) is None and WORK(spec_in(known.note)) == WORK(offer.spec):
+            run.adopt(known.task, spec_in(known.note))
+        run.start(limit, covers_fees, training=self.call.fingerprint.compiled, public=public, **extras)
         return run
 
 
-def _reopen(run: Run, most: int | None) -> Run:
-    """Prepare an earlier call's run in parts to continue: within this call's limit, and with lost parts again."""
+def _reopen(run: Run, cap: Cap) -> Run:
+    """Prepare an earlier call's run to continue within this call's cap. Lost parts are submitted again."""
     if isinstance(run.plan, Stops):
         run.retry()
+    # For a single task, `limit` bounds only the escrow, which is paid by now.
+    if isinstance(run.plan, Stops) or cap.budget is not None:
         with run.editing() as journal:
-            journal.limit = journal.limit if most is None else most
+            cap.apply_to(journal)
     return run

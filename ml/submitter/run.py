@@ -242,9 +242,9 @@ class Run:
             self._save()
 
     def set_budget(self, budget: float | str) -> None:
-        """Set the budget, in SOLV, including what has been paid. Raises `WrongRequest` or `RunBusy`."""
+        """Set the budget, in SOLV, including fees and what has been paid. Raises `WrongRequest` or `RunBusy`."""
         with self.editing() as journal:
-            journal.limit = parse_solv(budget, "budget")
+            journal.set_budget(parse_solv(budget, "budget"))
 
     def retry(self) -> None:
         """Mark the current round's failed, expired or cancelled tasks for resubmission. Raises `RunBusy`."""
