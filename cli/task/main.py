@@ -17,19 +17,28 @@ from solvent.cli.task.local import compile_file, measure_tolerance, opened, run_
 from solvent.cli.task.losses import losses
 from solvent.cli.task.market import cancel, disputes, keys_command, lineage, list_tasks, result
 from solvent.cli.task.options import paying_options, take_request, task_command, task_options
-from solvent.cli.task.report import estimate_document, print_payments, relative, show_estimate, task_document
-from solvent.cli.task.train import confirm_payment, explaining_resume, resume, sweep, train
+from solvent.cli.task.report import (
+    estimate_document,
+    print_payments,
+    relative,
+    show_estimate,
+    show_maximum,
+    task_document,
+)
+from solvent.cli.task.train import confirm_payment, explaining_resume, read_cap, resume, sweep, train
 from solvent.cli.task.verify import verify
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.ml.submitter.budget import estimate_fees
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.files import tasks_folder
+from solvent.ml.submitter.limits import quote_maximum
 from solvent.ml.submitter.names import read_note, require_public_name
 from solvent.ml.submitter.private import KeyWatch, find_chosen, find_lacking
 from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import fetch_update_ends, follow, take_snapshot
-from solvent.ml.submitter.submitter import limit_of, secure_model
+from solvent.ml.submitter.submitter import secure_model
 from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.market_parameters import PARTS
 
@@ -52,10 +61,13 @@ def estimate(file: Path | str, url: str, as_json: bool, **options: Any) -> None:
         recompile = plan_recompile(file, options["steps"], options["batch_size"])
         bundle = match_base(client, request.start, given, recompile, given.folder)
         offer, chosen = make_offer(client, bundle, request), find_chosen(client, request.readers)
+        fees = estimate_fees(client, request, offer.bundle, offer.bundle.record.init, options=offer.options)
+        most = offer.estimate.escrow + fees
         if as_json:
-            print_json(estimate_document(offer, chosen))
+            print_json(estimate_document(offer, chosen, most))
         else:
             show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
+            show_maximum(most)
 
 
 @command.command()
@@ -77,15 +89,18 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     watch` and `task result` with --suri.
     """
     seed, request = read_secret(suri), take_request(options, file)
+    cap = read_cap(options)
     with Client(url) as client:
         if called is not None:
             require_public_name(client, called)
         chosen = find_chosen(client, request.readers, account_of(seed))
         run = Run.create(seed, client, file, SINGLE, request, called or "", options["steps"], options["batch_size"])
-        offer, (limit, covers_fees) = run.quote.rounds[0][0].offer, limit_of(run, options["max_fee"])
+        offer = run.quote.rounds[0][0].offer
+        most = quote_maximum(run, called or "")
+        limit, covers_fees = cap.choose_limit(run, most)
         if not as_json:
             show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
-            confirm_payment(offer.estimate.escrow, options["yes"])
+            confirm_payment(most, limit, covers_fees, options["yes"])
         run.start(limit, covers_fees, public=called or "")
         with explaining_resume(run, suri):
             (task,) = run.submit_round()
@@ -95,7 +110,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
                 deque(map(Display(sys.stderr if as_json else None), run), maxlen=0)
     if as_json:
         document = {"task": "0x" + task.hex(), "name": run.name, "bundle": str(tasks_folder() / task.hex())}
-        print_json(document | estimate_document(offer, chosen))
+        print_json(document | estimate_document(offer, chosen, most))
     elif options["wait"]:
         say(f"Write its model to a file: solvent task result {quote(run.name)}")
     else:

@@ -276,6 +276,12 @@ task_options = combine(
 paying_options = combine(
     option("--suri", required=True, help=f"Secret of the paying account: {SURI_HELP}."),
     option("--data-url", "data_urls", multiple=True, help="URL of data.safetensors, instead of an upload; repeatable."),
-    option("--max-fee", type=AMOUNT, help="Refuse to submit if it may cost more than this, in SOLV."),
+    option("--budget", type=AMOUNT, help="The most that may leave the account, in SOLV, transaction fees included."),
+    option(
+        "--max-fee",
+        type=AMOUNT,
+        help="The older cap, in SOLV: on the escrow of one task, or the fees of the parts. Transaction fees come on "
+        "top, except for a sweep and with --parallel.",
+    ),
     option("--yes", is_flag=True, help="Do not ask for confirmation."),
 )

@@ -59,11 +59,11 @@ def show_quote(run: Run) -> None:
     chosen = show_readers(run)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
         with suppress(SolventError):  # they may be too many steps for one task
-            say(f"As a single task it would cost at most {show_amount(run.builder.quote(plan=Single()).tasks, 'up')}.")
+            say(f"As a single task it would cost at most {show_amount(run.builder.quote(plan=Single()).total, 'up')}.")
     if course := _course_of(run):
         _show_outlook(run, course, chosen.accounts if chosen else None)
     tasks, fees, deposits = (show_amount(one, "up") for one in (quote.tasks, quote.fees, quote.deposits))
-    say(f"The tasks cost at most {tasks}; submitting them costs up to {fees} in fees.")
+    say(f"The tasks take up to {tasks}, and submitting them up to {fees} in transaction fees.")
     say(f"Listing fees of up to {deposits} are held meanwhile, and refunded as tasks settle.")
 
 

@@ -159,8 +159,13 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
         say("Part of the model stayed local. Give `task result --bundle` the folder in which the task was compiled.")
 
 
-def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
-    """Return a task's fees and terms as JSON."""
+def show_maximum(most: int) -> None:
+    """Print the most that leaves the account, given in nano-SOLV."""
+    say(f"In all it costs at most {show_amount(most, 'up')}, transaction fees included.")
+
+
+def estimate_document(offer: Offer, chosen: Chosen | None, most: int) -> dict[str, Any]:
+    """Return a task's fees and terms as JSON. ``most`` is its escrow plus the transaction fees of submitting it."""
     (bundle, spec, estimate, needs), weights = offer, _uploaded(offer)
     return {
         "base": "0x" + spec.base.hex() if spec.base else None,
@@ -173,6 +178,7 @@ def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
         "padding": bundle.padding,
         "tau_max": spec.tau_max / PARTS,
         **{name: str(getattr(estimate, name)) for name in AMOUNTS},
+        "maximum": str(most),
         "price_limit": str(spec.price_limit),
         "going_price": None if needs.going is None else str(needs.going),
         "least_training_blocks": estimate.training_blocks,

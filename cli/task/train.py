@@ -6,7 +6,7 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -22,11 +22,13 @@ from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import COUNT, JSON, OUTPUT_FILE, in_options, name_options, take, take_request
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
+from solvent.cli.task.report import show_maximum
 from solvent.client import Client
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
+from solvent.ml.submitter.limits import Cap, describe_excess, quote_maximum
 from solvent.ml.submitter.plan import Parts, Rule
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.submitter import create_in_parts, limit_of
+from solvent.ml.submitter.submitter import create_in_parts
 from solvent.ml.submitter.waiting import Waiting, log
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
@@ -51,7 +53,7 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     """Train FILE in parts or data-parallel, with early stopping.
 
     Each part is a task that continues the previous one, and is paid when it settles. The total is shown first, and
-    --max-fee limits it; only one part's fee is in escrow at a time. Without --stop-at or --stop-below, the whole
+    --budget caps it; only one part's fee is in escrow at a time. Without --stop-at or --stop-below, the whole
     schedule is trained. After an interruption, use `solvent task resume`.
     """
     from solvent.ml.workloads.released import Division, create_shards, resume_shards
@@ -59,17 +61,19 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     _require_writable(out)
     seed, request, rule = read_secret(options["suri"]), take_request(options, file), take(Rule, options)
     part, asked = options["part"], take(Division, options)
+    cap = read_cap(options)
     with Client(url) as client:
-        run = resume_shards(seed, client, asked, rule, request, options["max_fee"])
+        # For shards, both options cap everything.
+        run = resume_shards(seed, client, asked, rule, request, cap.max_fee if cap.budget is None else cap.budget)
         if part if run or asked.shards else asked.rounds or asked.merging:
             fail("--rounds and --merge need --parallel, and --part cannot be combined with it")
         if run is not None:
             _show_resumed(run, as_json)
         elif asked.shards:
-            run = _start(create_shards(seed, client, file, asked, rule, request), out, as_json, options)
+            run = _start(create_shards(seed, client, file, asked, rule, request), out, as_json, cap, options["yes"])
         else:
             run = create_in_parts(seed, client, file, Parts(part, rule), request, asked.steps, asked.batch_size)
-            _start(run, out, as_json, options)
+            _start(run, out, as_json, cap, options["yes"])
         run.threads = threads
         _follow(run, out, as_json, options["suri"])
 
@@ -90,11 +94,12 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
     """
     _require_writable(out)
     seed, request = read_secret(options["suri"]), take_request(options, file)
+    cap = read_cap(options)
     try:
         with Client(url) as client:
             plan = Sweep.parse(choices)
             run = Run.create(seed, client, file, plan, request, "", options["steps"], options["batch_size"])
-            _follow(_start(run, out, as_json, options), out, as_json, options["suri"])
+            _follow(_start(run, out, as_json, cap, options["yes"]), out, as_json, options["suri"])
     except SolventError as error:  # exit code 1, as released, also for a wrong request
         fail(name_options(error))
 
@@ -102,7 +107,7 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
 @click.command()
 @click.argument("name")
 @option("--suri", help=f"Secret of the paying account: {SURI_HELP}. Default on a development chain: //Submitter.")
-@option("--budget", type=AMOUNT, help="Change the run's budget, in SOLV. It includes what has been paid.")
+@option("--budget", type=AMOUNT, help="Change the run's budget, in SOLV. It includes fees and past payments.")
 @option("--out", type=OUTPUT_FILE, help="Write the model to this file. Default: the one that the run started with.")
 @NODE_URL
 @JSON
@@ -117,7 +122,7 @@ def resume(name: str, suri: str | None, budget: int | None, out: Path | None, ur
     _require_writable(out := out or Path(run.journal.extras.get("out", "model.safetensors")))
     with run.client:
         with run.editing() as journal:
-            journal.limit = journal.limit if budget is None else budget
+            Cap(budget).apply_to(journal)
         run.retry()
         _show_resumed(run, as_json)
         _follow(run, out, as_json, suri)
@@ -128,18 +133,29 @@ def _require_writable(out: Path) -> None:
         fail(f"cannot write the model to {out}: its folder does not exist or is not writable")
 
 
-def confirm_payment(most: int, is_confirmed: bool) -> None:
-    """Exit unless the user agrees to pay up to ``most`` nano-SOLV."""
+def read_cap(options: Mapping[str, Any]) -> Cap:
+    """Return the cap that --budget or --max-fee sets. Raises `click.UsageError` if both are given."""
+    if options["budget"] is not None and options["max_fee"] is not None:
+        raise click.UsageError("--budget and --max-fee both cap the cost: give only --budget")
+    return Cap(options["budget"], options["max_fee"])
+
+
+def confirm_payment(most: int, limit: int, covers_fees: bool, is_confirmed: bool) -> None:
+    """Exit unless the user agrees to pay up to ``most`` nano-SOLV, for a run that starts with this ``limit``."""
+    show_maximum(most)
+    if excess := describe_excess(most, limit, covers_fees, "--budget"):
+        say(excess)
     if not is_confirmed and not confirm(f"Spend up to {show_amount(most, 'up')}?", "--yes submits without asking"):
         fail("nothing was submitted")
 
 
-def _start(run: Run, out: Path, as_json: bool, options: dict[str, Any]) -> Run:
+def _start(run: Run, out: Path, as_json: bool, cap: Cap, is_confirmed: bool) -> Run:
     """Show what a run costs at most, and start it if the user agrees."""
-    limit, covers_fees = limit_of(run, options["max_fee"])
+    most = quote_maximum(run)
+    limit, covers_fees = cap.choose_limit(run, most)
     if run.quote.rounds and not as_json:
         show_quote(run)
-        confirm_payment(run.quote.total if covers_fees else run.quote.tasks, options["yes"])
+        confirm_payment(most, limit, covers_fees, is_confirmed)
     run.start(limit, covers_fees, out=str(out.absolute()))
     return run
 
