@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from solvent.amounts import format_amount
+from solvent.amounts import format_amount, mark_padded_amounts
 from solvent.errors import BadAnswer, RpcFailed
 from solvent.runtime import registry
 from solvent.runtime.codec import Record, decode
@@ -95,7 +95,8 @@ def describe_failure(failure: Failure | None) -> str:
     error = pallet.errors.get(failure.code) if pallet else None
     summary = " ".join(error.__doc__.split("\n\n")[0].replace("`", "").split()) if error and error.__doc__ else ""
     amount = r"(\d+)(?: units)?" if failure.code in ABOUT_MONEY else AMOUNT
-    details = re.sub(amount, lambda found: format_amount(int(found[1].replace(",", ""))), failure.message)
+    message = mark_padded_amounts(failure.message)
+    details = re.sub(amount, lambda found: format_amount(int(found[1].replace(",", ""))), message)
     return f"{failure.pallet}.{failure.code}: " + (f"{summary} Details: {details}" if summary else details)
 
 

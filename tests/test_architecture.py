@@ -23,6 +23,9 @@ ARROWS: dict[str, set[str]] = {
 }
 """Package -> the packages it may import."""
 
+SHARED = ("solvent.amounts", "solvent.terminal", "solvent.text_files")
+"""Modules of the SDK that import only the runtime, and that every package but the runtime may use."""
+
 ON_DEMAND = {
     ("solvent/__init__.py", f"ml.{name}")
     for name in (
@@ -118,8 +121,28 @@ def test_a_package_imports_only_what_its_arrows_allow(package: str) -> None:
         for path, tree in sources(package)
         for line, module in imported_names(tree)
         if module.split(".")[0] in ARROWS and module.split(".")[0] not in allowed and (path, module) not in ON_DEMAND
+        if package == "runtime" or module.rpartition(".")[0] not in SHARED
     ]
     assert not wrong, "\n".join(wrong)
+
+
+def test_shared_modules_import_only_the_runtime() -> None:
+    for path, tree in sources("solvent"):
+        if path.removesuffix(".py").replace("/", ".") in SHARED:
+            packages = {module.split(".")[0] for _, module in imported_names(tree)}
+            assert packages - sys.stdlib_module_names <= {"runtime"}, path
+
+
+def test_only_the_sdk_formats_amounts_with_the_runtime() -> None:
+    """The runtime's `show_amount` pads with zeros."""
+    users = {
+        path
+        for package in ARROWS.keys() - {"runtime"}
+        for path, tree in sources(package)
+        for _, module in imported_names(tree)
+        if module.startswith("runtime.amounts")
+    }
+    assert users == {"solvent/amounts.py"}
 
 
 @pytest.mark.parametrize("package", ROOMS)

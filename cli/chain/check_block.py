@@ -11,7 +11,7 @@ import click
 from solvent.chain.ledger import Ledger
 from solvent.chain.maintenance import check_block, check_state
 from solvent.cli.chains import chain_options, describe_blocks, existing_chain, tell_of_defect
-from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar
+from solvent.cli.output import fail, format_amount, print_json, say, with_progress_bar
 
 
 def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
@@ -76,5 +76,5 @@ def command(chain: str | None, base_path: Path | None, block: str, invariants: b
             total = sum(float(str(document["milliseconds"])) for document in documents)
             say(f"{len(documents)} blocks match in state roots, receipts and events ({total / 1000:.1f} s)")
         if invariants:
-            issued = " to ".join(dict.fromkeys(show_amount(int(str(document["issuance"]))) for document in documents))
+            issued = " to ".join(dict.fromkeys(format_amount(int(str(document["issuance"]))) for document in documents))
             say(f"Every pallet's invariants hold; total issuance {issued}")

@@ -72,7 +72,7 @@ def bring(sending: Sending, way: Way, decision: Decision) -> None:
     if not sending.as_json:
         say(f"Proposes {shown['summary']}")
         if isinstance(decision, Pay) and has < total(decision):
-            say(f"The treasury has only {show_amount(has, 'down')}; it pays each part when it has enough")
+            say(f"The treasury has only {format_amount(has)}; it pays each part when it has enough")
     if way.by_council:
         decide(sending, council.Move(council.PutToVote(decision, way.urgent)), "the motion")
         return

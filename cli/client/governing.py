@@ -140,37 +140,37 @@ def tell_after(sending: Sending, referendum: int | None = None) -> None:
 def tell_voter(client: Client, voter: dict[str, Any]) -> None:
     """Print an account's votes and when its locks expire."""
     clock = Clock(client)
-    say(f"Can vote with {show_amount(int(voter['usable']), 'down')}; locked {show_amount(int(voter['held']))}")
+    say(f"Can vote with {format_amount(int(voter['usable']))}; locked {format_amount(int(voter['held']))}")
     if pledged := int(voter.get("pledged", 0)):  # older nodes lack this field
-        say(f"  {show_amount(pledged)} of these are bonded: they back no jobs, and stay locked if they are unbonded")
+        say(f"  {format_amount(pledged)} of these are bonded: they back no jobs, and stay locked if they are unbonded")
     if voter["delegate"]:
         blocks = PERIODS[voter["conviction"]] * client.read(FIGURES).enactment_blocks
         free = f"unlocks {clock.span(blocks)} after" if blocks else "unlocks with"
-        trusted = show_amount(int(voter["delegated"]))
+        trusted = format_amount(int(voter["delegated"]))
         say(f"  {trusted} delegated to {voter['delegate']}: {free} solvent gov undelegate")
     if int(voter["trusted"]):
-        say(f"  Also votes with {show_amount(int(voter['trusted']))} delegated by others")
+        say(f"  Also votes with {format_amount(int(voter['trusted']))} delegated by others")
     for vote in voter["votes"]:
-        cast = f"{show_amount(int(vote['amount']))} {'for' if vote['aye'] else 'against'}"
+        cast = f"{format_amount(int(vote['amount']))} {'for' if vote['aye'] else 'against'}"
         condition = " if the result does not change" if vote["referendum"] in clock.status["running"] else ""
         say(f"  {cast} referendum {vote['referendum']}: unlocks {clock.until(vote['free'])}{condition}")
     for lock in voter["locks"]:
         if lock["until"]:
             say(
-                f"  {show_amount(int(lock['amount']))} of earlier votes or ballots: unlocks "
+                f"  {format_amount(int(lock['amount']))} of earlier votes or ballots: unlocks "
                 f"{clock.until(lock['until'])}"
             )
         elif lock["purpose"] == CANDIDACY:
-            say(f"  {show_amount(int(lock['amount']))} for the council candidacy: unlocks with solvent gov retire")
+            say(f"  {format_amount(int(lock['amount']))} for the council candidacy: unlocks with solvent gov retire")
     if voter["ballot"]:
-        weight, names = show_amount(int(voter["ballotAmount"])), ", ".join(voter["ballot"])
+        weight, names = format_amount(int(voter["ballotAmount"])), ", ".join(voter["ballot"])
         say(f"  {weight} for each of {names} in the council: withdraw with solvent gov elect, without names")
         if voter.get("ballotFree"):
-            total, free = show_amount(int(voter["ballotTotal"])), clock.until(voter["ballotFree"])
+            total, free = format_amount(int(voter["ballotTotal"])), clock.until(voter["ballotFree"])
             say(f"  The ballot counted in the last election: its {total} unlock {free} at the earliest")
     if int(voter["held"]):
         say("  Locks overlap: the largest applies. solvent gov unlock releases expired ones")
     for proposal in client.call("governance_proposals"):
         if count := proposal["backers"].count(voter["account"]):
-            deposit = show_amount(count * int(proposal["deposit"]))
+            deposit = format_amount(count * int(proposal["deposit"]))
             say(f"  {deposit} deposited for proposal {proposal['number']}: returned when its referendum starts")

@@ -11,7 +11,7 @@ import click
 
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount, warn
+from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say, warn
 from solvent.cli.suri import read_secret
 from solvent.client import Client
 from solvent.errors import BadArgument
@@ -85,7 +85,7 @@ def add(
         _write_own_key(out, sending.seed, "the chain has proxies now; delete the copy of the account's key to get one")
         return
     adding = proxy.AddProxy(key or _open_key(Path(out or ""), sending), kind, cap)
-    what = f"the {kind} proxy {to_ss58(adding.key)} with a cap of {show_amount(cap)}"
+    what = f"the {kind} proxy {to_ss58(adding.key)} with a cap of {format_amount(cap)}"
     call = batch_all(*bonding, ("proxy", adding)) if bonding else adding
     if sending.send("utility" if bonding else "proxy", call, what) is not None:
         secret = f"@{out}" if out else f"{PROXY_PREFIX}{to_ss58(sending.account)}:SECRET"
@@ -149,7 +149,7 @@ def list_proxies(account: bytes, url: str, as_json: bool) -> None:
     elif not found:
         say(f"{to_ss58(account)} has no proxies.")
     else:
-        rows = [(one["key"], one["kind"], *(show_amount(int(one[key])) for key in COLUMNS.values())) for one in found]
+        rows = [(one["key"], one["kind"], *(format_amount(int(one[key])) for key in COLUMNS.values())) for one in found]
         print_table("", ("key", "kind", *(f">{name}" for name in COLUMNS)), rows)
 
 

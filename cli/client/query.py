@@ -240,7 +240,7 @@ def flat(values: dict[str, Any], prefix: str = "") -> list[tuple[str, str]]:
         if isinstance(value, dict):
             rows += flat(value, f"{prefix}{name}.")
         elif value is not None and prefix + name in ("issuance", "treasury", "paid", "slashed"):
-            rows.append((name, show_amount(int(value))))
+            rows.append((name, format_amount(int(value))))
         elif isinstance(value, str) and name in ("number", "from"):
             rows.append((prefix + name, str(int(value, 16))))
         else:

@@ -18,7 +18,7 @@ import click
 from solvent.cli.client.faucet import describe_grant, request_tokens
 from solvent.cli.node.accounts import write_key
 from solvent.cli.options import NODE_URL, combine
-from solvent.cli.output import AMOUNT, fail, print_json, say, show_amount, warn
+from solvent.cli.output import AMOUNT, fail, format_amount, print_json, say, warn
 from solvent.cli.suri import read_secret
 from solvent.client import Client, NodeUnreachable
 from solvent.errors import TooPoor
@@ -85,7 +85,7 @@ class Setup:
         elif (current := find_worker_key(self.client, self.account)) is None:
             seed = os.urandom(32)
             _write_secret(path, f"{PROXY_PREFIX}{to_ss58(self.account)}:0x{seed.hex()}")
-            added = f"Added a worker proxy that can lose at most {show_amount(cap)}."
+            added = f"Added a worker proxy that can lose at most {format_amount(cap)}."
             self.send("proxy", proxy.AddProxy(public_key(seed), caps.WORKER, cap), added)
         elif current != public_key(old):
             fail(
@@ -200,7 +200,7 @@ def validator(key: Path, url: str, as_json: bool, stake: int | None) -> None:
         if client.read(staking.LEDGERS, setup.account) is None:
             amount = stake or client.read(system.PARAMETERS).consensus.minimum_stake
             setup.fund(amount, "the stake")
-            setup.send("staking", staking.Bond(amount), f"Staked {show_amount(amount)}.")
+            setup.send("staking", staking.Bond(amount), f"Staked {format_amount(amount)}.")
         if made is not None:
             public, proof = bytes_of_hex(made["keys"]), bytes_of_hex(made["proof"])
             setup.send("session", session.SetKeys(public, proof), f"Registered the session key {to_ss58(public)}.")

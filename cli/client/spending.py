@@ -26,7 +26,7 @@ def treasury(url: str, as_json: bool) -> None:
     if as_json:
         print_json(found)
         return
-    balance, owed = show_amount(int(found["balance"])), show_amount(int(found["owed"]))
+    balance, owed = format_amount(int(found["balance"])), format_amount(int(found["owed"]))
     say(f"The treasury has {balance} and owes {owed}; next payout {clock.until(found['nextPayment'])}")
     if int(found["owed"]) > int(found["balance"]):
         say(f"Any shortfall is paid later; a part lapses after {payments.PATIENCE} missed payouts")
@@ -67,7 +67,7 @@ def ask(sending: Sending, to: bytes | None, purpose: str, parts: int, every: int
     what = f"the request for {format_amount(amount)} to {to_ss58(payment.to)}"
     for asked in events_of(sending.send("payments", payments.Ask(payment), what), payments.PaymentAsked):
         say(f"Created request {asked.request}; the council decides with solvent gov approve {asked.request}, or reject")
-        say(f"A bond of {show_amount(asked.bond)} is held until then, and lost if it is rejected")
+        say(f"A bond of {format_amount(asked.bond)} is held until then, and lost if it is rejected")
         with Client(sending.url, patience=2.0) as client:
             budget = client.call("governance_treasury").get("councilBudget")
         if budget is not None and amount > int(budget):

@@ -140,10 +140,10 @@ def status(account: bytes, url: str, as_json: bool) -> None:
         print_json(document)
         return
     say(f"Session   {document['session']} of era {document['era']}, {document['members']} active validators")
-    say(f"Stake     {show_amount(int(document['stake']))}" + (f", slashed {show_amount(int(document['slashed']))}"
+    say(f"Stake     {format_amount(int(document['stake']))}" + (f", slashed {format_amount(int(document['slashed']))}"
         if document["slashed"] != "0" else ""))  # fmt: skip
     for chunk in document["unbonding"]:
-        say(f"Unbonding {show_amount(int(chunk['amount']))}, withdrawable in era {chunk['era']}")
+        say(f"Unbonding {format_amount(int(chunk['amount']))}, withdrawable in era {chunk['era']}")
     say(f"Candidate {'yes' if document['isCandidate'] else 'no'}")
     say(f"Active    {'yes, with session key ' + document['activeKey'] if document['activeKey'] else 'no'}")
     if document["key"]:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from solvent.amounts import restate_amounts
 from solvent.cli.output import print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.local import describe_seconds
@@ -70,7 +71,9 @@ def show_quote(run: Run) -> None:
 def _show_assurance(offers: list[Offer]) -> None:
     """Print the least assurance of a run's tasks, figure by figure: a false segment in any of them plants weights."""
     figures = [(one.assurance.detection, one.assurance.loss, one.assurance.deterred) for one in offers]
-    sentence = describe_assurance(offers[0].spec.mode, *map(min, zip(*figures, strict=True)))
+    detection, loss, deterred = map(min, zip(*figures, strict=True))
+    sentence = describe_assurance(offers[0].spec.mode, detection, loss, deterred)
+    sentence = restate_amounts(sentence, (loss, deterred), "down")
     say(sentence + " These are the lowest figures of the run's tasks." * (len(set(figures)) > 1))
 
 
@@ -150,7 +153,10 @@ def _end_parts(run: Run, plan: Parts, paid: dict[bytes, int], as_json: bool) -> 
     not_needed = run.builder.quote(run.journal.rounds, Parts(plan.steps)).tasks
     firsts = [run.builder.schedules[""].start, *(one.step for one in parts)]
     if not as_json and is_met:
-        say("The target is reached." + f" Stopping early saved up to {show_amount(not_needed)}." * bool(not_needed))
+        say(
+            "The target is reached."
+            + f" Stopping early saved up to {show_amount(not_needed, 'up')}." * bool(not_needed)
+        )
     elif not as_json:
         if rule != Rule():
             say(f"The target was not reached. To repeat the schedule: --continue 0x{last.task.hex()} --first-step 0")

@@ -17,7 +17,7 @@ from click.core import ParameterSource
 
 from solvent.cli.asking import confirm
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import AMOUNT, fail, say, show_amount
+from solvent.cli.output import AMOUNT, fail, format_amount, say, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import COUNT, JSON, OUTPUT_FILE, in_options, name_options, take, take_request
@@ -162,7 +162,8 @@ def _start(run: Run, out: Path, as_json: bool, cap: Cap, is_confirmed: bool) -> 
 
 def _show_resumed(run: Run, as_json: bool) -> None:
     if not as_json:
-        paid, limit = show_amount(run.journal.paid), show_amount(run.journal.limit)
+        paid = show_amount(run.journal.paid)
+        limit = format_amount(run.journal.limit)
         say(f"Resuming {run.name}: {paid} paid for tasks so far, of a budget of {limit}.")
         show_readers(run)
 

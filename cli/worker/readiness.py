@@ -92,7 +92,9 @@ def _check_proxy(client: Client, seed: bytes) -> Iterator[Check]:
         yield refused("proxy", error)
         return
     if proxy is not None:
-        found = f"a {proxy.kind} proxy that has spent {show_amount(proxy.lost)} of its cap of {show_amount(proxy.cap)}"
+        found = (
+            f"a {proxy.kind} proxy that has spent {format_amount(proxy.lost)} of its cap of {format_amount(proxy.cap)}"
+        )
         yield Check("proxy", found) if proxy.kind == caps.WORKER else Check("proxy", found, "use a worker proxy")
 
 

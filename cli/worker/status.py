@@ -106,7 +106,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
 def print_status(document: dict[str, Any]) -> None:
     """Print the result of `status_document` as text."""
     free = int(document["free"])
-    say(document["shortage"] or f"{document['account']} has {show_amount(free, 'down')} free.")
+    say(document["shortage"] or f"{document['account']} has {format_amount(free)} free.")
     today, week = document["earned"]["today"], document["earned"]["week"]
     if today is None:
         say("This node cannot report earnings or missed draws: use --url with a full node that keeps an index.")
@@ -117,7 +117,7 @@ def print_status(document: dict[str, Any]) -> None:
         say("It is not registered: `solvent worker solver` or `verifier` registers it at startup.")
     for role in document["roles"]:
         say("")
-        bond = f"{show_amount(int(role['bond']))}, of which {show_amount(int(role['locked']))} is locked by tasks"
+        bond = f"{format_amount(int(role['bond']))}, of which {format_amount(int(role['locked']))} is locked by tasks"
         say(f"As a {role['role']} it asks {role['price']} per gas, with a bond of {bond}.")
         if role["maxStake"] is not None:
             say(f"It stakes at most {format_amount(int(role['maxStake']))} on one job.")
@@ -130,7 +130,7 @@ def print_status(document: dict[str, Any]) -> None:
         if rows and not role["obstacle"]:
             print_table("", [">tasks", "not drawn because"], rows)
         for chunk in role["leaving"]:
-            amount = show_amount(int(chunk["amount"]))
+            amount = format_amount(int(chunk["amount"]))
             say(f"{amount} of its bond can be withdrawn from {chunk['free']}: run `solvent worker leave` then.")
     print_processes(document["processes"])
     print_fines(document["fines"])

@@ -9,11 +9,11 @@ from __future__ import annotations
 from statistics import median_low
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.amounts import show_amount
+from solvent.amounts import restate_amounts, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import TooLarge
 from solvent.ml.training.int8_programs import estimate_saving
-from solvent.runtime.codec import encode
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Options, TaskSpec
@@ -94,6 +94,7 @@ def needs_of(
     obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate, options), footprint)
     obstacle = obstacle or _find_too_slow(client, spec, options.minimum_speed)
     assurance = tasks.assurance_of(spec, estimate, client.read(system.PARAMETERS).market, options)
+    assurance = replace(assurance, text=restate_amounts(assurance.text, (assurance.loss, assurance.deterred), "down"))
     speed = speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9
     return Needs(optional, solvers, verifiers, obstacle, going_price(client), options, assurance, speed)
 

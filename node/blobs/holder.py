@@ -14,6 +14,7 @@ from typing import Protocol
 
 import trio
 
+from solvent.amounts import format_amount, show_amount
 from solvent.chain.author import Signer
 from solvent.node.blobs.base_models import BaseModels
 from solvent.node.blobs.errors import BlobError, BlobMissing, BlobTooLarge, BlobUnavailable
@@ -137,9 +138,9 @@ class BlobHolder:
         free, least = balances.free(state, account), blobs.parameters(state).minimum_bond
         missing, wrong = self._bond + TOKEN - free, ""
         if self._bond < least:
-            wrong = f"this network asks for a bond of {least / TOKEN:,.0f} SOLV or more; see --holder-bond"
+            wrong = f"this network asks for a bond of {format_amount(least)} or more; see --holder-bond"
         elif missing > 0:
-            wrong = f"send {missing / TOKEN:,.2f} SOLV to {to_ss58(account)}, for its bond and fees"
+            wrong = f"send {show_amount(missing, 'up')} to {to_ss58(account)}, for its bond and fees"
         if wrong and not self._is_told:
             logger.warning("not registered as a holder yet: %s", wrong)
         self._is_told = bool(wrong)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from solvent.runtime.amounts import show_amount
+from solvent.amounts import format_amount, show_amount
 from solvent.runtime.pallets import balances, caps, groups, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
@@ -57,7 +57,7 @@ class Standing:
         if not worker.bond:
             return f"it has unbonded; run `{start}` to register again"
         if worker.bond < least:
-            return f"its bond of {show_amount(worker.bond, 'down')} is below the minimum of {show_amount(least, 'up')}"
+            return f"its bond of {format_amount(worker.bond)} is below the minimum of {show_amount(least, 'up')}"
         if self.is_paused:
             return f"it missed a deadline to accept, so the chain paused its ask; run `{start}` to resume"
         if not worker.capacity:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from solvent.amounts import show_amount
+from solvent.amounts import format_amount, show_amount
 
-AMOUNTS = frozenset({"bond", "max_stake", "earned", "slashed", "amount", "expected", "cost"})
+BALANCES = frozenset({"bond", "max_stake"})
+"""Amounts that are shown exactly."""
+AMOUNTS = BALANCES | frozenset({"earned", "slashed", "amount", "expected", "cost"})
 SIZES = frozenset({"memory", "disk"})
 """Fields that hold units of balance, and bytes."""
 
@@ -59,6 +61,8 @@ def describe(event: str, fields: Mapping[str, object], shown: Mapping[str, str])
 def _quantity(key: str, value: object) -> str:
     if not isinstance(value, int):
         return "unlimited" if value is None else str(value)
+    if key in BALANCES:
+        return format_amount(value)
     return show_amount(value) if key in AMOUNTS else f"{value / 2**30:.4g} GiB"
 
 
