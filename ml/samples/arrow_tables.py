@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from solvent.ml.samples import json_lines
 from solvent.ml.samples.images import PLAIN_MODES, Source
 from solvent.ml.samples.pieces import gather
 from solvent.ml.samples.table_form import NUMBER
@@ -43,7 +44,9 @@ def read_file(path: Path, wanted: Collection[str]) -> dict[str, Array]:
                 return dict(found)
         return table_columns(file.to_table(), wanted)
     except (OSError, ValueError, ArrowException) as error:
-        raise DataMalformed(f"{path} is not a readable {kind} file: {error}") from None
+        is_parsed = kind == "json" and not isinstance(error, OSError)
+        fault = json_lines.find_fault(path) if is_parsed else None
+        raise DataMalformed(fault or f"{path} is not a readable {kind} file: {error}") from None
 
 
 def read_partitions(files: Sequence[Path], folder: Path) -> list[dict[str, Any]]:

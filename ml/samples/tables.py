@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 
 from solvent.ml.samples import arrow_tables, images
+from solvent.ml.samples.table_form import NUMBER
 from solvent.ml.samples.text_tables import Columns, read_text
 from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
 from solvent.ml.training.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
@@ -35,6 +36,7 @@ AMOUNT = re.compile(r"-?\d[\d.,]*(\s\D+|[a-zA-Z]+)")
 """A number and its unit."""
 LISTED = 10
 """The most classes that a note lists by name."""
+QUOTED = "has its numbers in quotes, which makes them text: save them without quotes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,15 +49,16 @@ class Layout:
     """Text columns, which are ignored."""
     inputs: tuple[str, ...] = ()
     """Columns that the model gets, in their order."""
+    quoted: tuple[str, ...] = ()
+    """The text columns that hold only numbers, as a JSON file with numbers in quotes gives them."""
 
     def __str__(self) -> str:
         target = f"the target is {self.target!r}" + (f" ({list_classes(self.classes)})" if self.classes else "")
         texts = ", ".join(map(repr, self.texts[:LISTED])) + (", ..." if len(self.texts) > LISTED else "")
-        return (
-            f"{target}; text columns are ignored ({texts}): encode them as numbers to use them"
-            if self.texts
-            else target
-        )
+        if not self.texts:
+            return target
+        note = f"{target}; text columns are ignored ({texts}): encode them as numbers to use them"
+        return f"{note}. {self.quoted[0]!r} {QUOTED}" if self.quoted else note
 
 
 def list_classes(names: Sequence[str]) -> str:
@@ -155,8 +158,11 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
         raise DataMalformed(f"TARGET is {chosen!r}, but the columns are {', '.join(columns)}")
     texts = tuple(name for name in names if name != chosen and is_text(columns[name]))
     inputs = tuple(name for name in names if name != chosen and name not in texts)
+    quoted = tuple(name for name in texts if _has_quoted_numbers(columns[name]))
+    if quoted and not inputs:
+        raise DataMalformed(f"the table has no numeric input column. {quoted[0]!r} {QUOTED}")
     if not is_text(columns[chosen]):
-        return Layout(chosen, (), texts, inputs)
+        return Layout(chosen, (), texts, inputs, quoted)
     classes = sorted({_text(value) for value in set(columns[chosen]) if not is_missing(value)})
     if len(classes) == 1 < len(columns[chosen]) and named is None:
         raise DataMalformed(
@@ -167,6 +173,10 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
         raise DataMalformed(
             f"{chosen} has amounts as text, such as {classes[0]!r}: convert them to numbers without a unit"
         )
+    # Integers in quotes may well name classes. So may a few fractions, such as ratings.
+    is_measured = len(classes) > LISTED and all(map(NUMBER.match, classes))
+    if is_measured and not all(float(name).is_integer() for name in classes):
+        raise DataMalformed(f"the target {chosen!r} {QUOTED}. As text, each of its values would be a class")
     known: dict[str, str] = {}
     for name in classes:
         other = known.setdefault(unicodedata.normalize("NFKC", name).casefold().strip(" .\0"), name)
@@ -175,7 +185,14 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
                 f"{chosen} has both {other!r} and {name!r}: use one spelling per class, or integer labels if the "
                 "classes differ"
             )
-    return Layout(chosen, tuple(classes), texts, inputs)
+    return Layout(chosen, tuple(classes), texts, inputs, quoted)
+
+
+def _has_quoted_numbers(column: Array) -> bool:
+    """Return whether the first rows of a text column are all numbers, or lists of them."""
+    cells = [_text(cell) for cell in column[:1000].ravel() if not is_missing(cell)]
+    words = [word.strip("[]' ") for cell in cells for word in cell.split(",")]
+    return bool(words) and all(map(NUMBER.match, words))
 
 
 def is_text(column: Array) -> bool:
