@@ -18,11 +18,12 @@ import re
 import socket
 import threading
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 from urllib.parse import urljoin
@@ -31,7 +32,7 @@ import aiohttp
 import fsspec
 import yarl
 
-from solvent.blobs import limit_downloads, root_of_file, seconds_left
+from solvent.blobs import root_of_file, seconds_left
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.reach import Reach, Target, admit, is_public
 from solvent.runtime.commitments import tensor_root
@@ -50,6 +51,16 @@ MAX_PROBED_BYTES = 2**40
 REDIRECTS = (301, 302, 303, 307, 308)
 BUSY = (429, 502, 503, 504)
 """HTTP statuses after which a request is retried."""
+RATE_WINDOW_SECONDS = 310.0
+"""The longest that one download waits for a rate limit, in all. The Hugging Face Hub counts in five-minute windows."""
+
+
+class HttpError(FetchFailed):
+    """A server answered with an error ``status``."""
+
+    def __init__(self, message: str, status: int) -> None:
+        super().__init__(message)
+        self.status = status
 
 
 def fetch_blob(urls: Sequence[str], root: bytes, max_bytes: int, reach: Reach) -> bytes:
@@ -163,7 +174,7 @@ def probe_url(url: str, reach: Reach) -> None:
     :raises UrlRefused: The policy does not allow the URL or a redirect.
     :raises FetchFailed: The download failed or timed out, or the host's address is not public.
     """
-    with suppress(_Started), limit_downloads(PATIENCE_SECONDS):
+    with suppress(_Started):
         _fetch(url, _Probe(io.BytesIO(), MAX_PROBED_BYTES), reach)
 
 
@@ -236,6 +247,11 @@ class _Transfer:
     def size(self) -> int:
         return self.sink.tell()
 
+    @property
+    def patience(self) -> float:
+        """The seconds after which it times out, not counting waits for a rate limit."""
+        return PATIENCE_SECONDS + self.max_bytes / LEAST_SPEED
+
     def take(self, url: str, piece: bytes) -> None:
         self.require_fit(url, self.size + len(piece))
         self.sink.write(piece)
@@ -256,18 +272,23 @@ class _Started(Exception):
 class _Probe(_Transfer):
     """A download that ends at its first bytes."""
 
+    @property
+    def patience(self) -> float:
+        return PATIENCE_SECONDS
+
     def take(self, url: str, piece: bytes) -> None:
         raise _Started
 
 
 def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:
-    patience = min(PATIENCE_SECONDS + transfer.max_bytes / LEAST_SPEED, seconds_left())
+    allowed = seconds_left()
+    patience = min(transfer.patience, allowed)
 
     async def fetch() -> None:
         target = admit(url, reach)
-        async with asyncio.timeout(patience):
+        async with asyncio.timeout(patience) as timeout:
             if target.scheme == "http":
-                await _fetch_http(target, transfer, reach)
+                await _fetch_http(target, transfer, reach, _Waits(timeout, allowed))
             else:
                 await (_fetch_s3 if target.scheme == "s3" else _fetch_file)(target, transfer, reach)
 
@@ -361,14 +382,39 @@ async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
 
 
 class _Busy(Exception):
-    """The server asks for a retry after ``seconds``."""
+    """The server answered with ``status``, and asks for a retry after ``seconds``, or None if it does not say."""
 
-    def __init__(self, seconds: float) -> None:
+    def __init__(self, status: int, seconds: float | None) -> None:
         super().__init__()
+        self.status = status
         self.seconds = seconds
 
 
-async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach) -> None:
+class _Waits:
+    """The pauses of one download. Mutable."""
+
+    def __init__(self, timeout: asyncio.Timeout, allowed: float) -> None:
+        """``allowed`` is the seconds that the caller leaves the download, pauses included."""
+        self._timeout = timeout
+        self._now = asyncio.get_running_loop().time
+        self._deadline = self._now() + allowed
+        self._window_left = RATE_WINDOW_SECONDS
+
+    async def wait(self, seconds: float, is_rate_limit: bool) -> bool:
+        """Pause before a retry. Return False at once if the pause is too long."""
+        longest = self._window_left if is_rate_limit else PATIENCE_SECONDS
+        if seconds > min(longest, self._deadline - self._now()):
+            return False
+        if is_rate_limit:
+            # The transfer itself keeps all of its time. The window bounds how long a hostile server can stall it.
+            self._window_left -= seconds
+            expiry = self._timeout.when() or self._deadline
+            self._timeout.reschedule(min(expiry + seconds, self._deadline))
+        await asyncio.sleep(seconds)
+        return True
+
+
+async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach, waits: _Waits) -> None:
     failures = 0
     while failures < MOST_RESUMES:
         before = transfer.size
@@ -377,12 +423,13 @@ async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach) -> None
                 return
             reason = f"truncated after {transfer.size} bytes"  # a range request may get the rest
         except _Busy as busy:
-            seconds, failures = busy.seconds if busy.seconds >= 0 else 2.0**failures, failures + 1
-            reason = f"the server is busy (retry after {seconds:.0f} seconds)"
-            if seconds > PATIENCE_SECONDS:
-                break
-            await asyncio.sleep(seconds)
-            continue
+            seconds = 2.0**failures if busy.seconds is None else busy.seconds
+            failures += 1
+            is_rate_limit = busy.status == HTTPStatus.TOO_MANY_REQUESTS
+            if failures < MOST_RESUMES and await waits.wait(seconds, is_rate_limit and busy.seconds is not None):
+                continue
+            cause = "the server's rate limit is reached" if is_rate_limit else "the server is busy"
+            raise HttpError(f"{target.url}: {cause} (retry after {seconds:.0f} seconds)", busy.status) from None
         except (aiohttp.ClientError, OSError) as error:
             reason, failures = f"{type(error).__name__}: {error}", failures + 1
         if transfer.size <= before:
@@ -421,7 +468,7 @@ def _judge_answer(url: str, answer: aiohttp.ClientResponse, transfer: _Transfer)
     Returns the size of the whole file, or 0 if it is unknown.
     """
     if answer.status in BUSY:
-        raise _Busy(_read_delay(answer.headers.get("Retry-After", "")))
+        raise _Busy(answer.status, _read_delay(answer.headers))
     if answer.headers.get("Content-Encoding", "identity") != "identity":
         raise FetchFailed(f"{url} returned a compressed response, which is not accepted")
     size = answer.content_length or 0
@@ -435,19 +482,24 @@ def _judge_answer(url: str, answer: aiohttp.ClientResponse, transfer: _Transfer)
         tag = answer.headers.get("ETag", "")
         transfer.version = tag if tag.startswith('"') else answer.headers.get("Last-Modified", "")
     else:
-        raise FetchFailed(f"{url} returned HTTP status {answer.status}")
+        raise HttpError(f"{url} returned HTTP status {answer.status}", answer.status)
     transfer.require_fit(url, size)
     return size
 
 
-def _read_delay(value: str) -> float:
-    """Parse a ``Retry-After`` header, a number or a date, into seconds. Negative if it is missing or invalid."""
-    if value.strip().isdecimal():
-        return float(value)
-    try:
-        return max(0.0, parsedate_to_datetime(value).timestamp() - time.time())
-    except ValueError:
-        return -1.0
+def _read_delay(headers: Mapping[str, str]) -> float | None:
+    """Return the seconds after which a busy server wants a retry, or None if it does not say.
+
+    ``Retry-After`` is a number or a date. The Hugging Face Hub sends only ``RateLimit: "policy";r=0;t=SECONDS``.
+    """
+    retry_after = headers.get("Retry-After", "").strip()
+    if retry_after.isdecimal():
+        return float(retry_after)
+    with suppress(ValueError, OverflowError):
+        return max(0.0, parsedate_to_datetime(retry_after).timestamp() - time.time())
+    resets = re.findall(r";\s*t=([0-9]+)", headers.get("RateLimit", ""))
+    # The server rounds the rest of its window to seconds, so a retry at that very moment may be early.
+    return min(map(float, resets)) + 1 if resets else None
 
 
 def _open_session(target: Target) -> aiohttp.ClientSession:

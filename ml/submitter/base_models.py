@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
+from http import HTTPStatus
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -103,16 +104,37 @@ def _probe(url: str, reach: Reach, _period: int) -> str:
     """Explain why a worker could not fetch a URL; empty if it could."""
     from huggingface_hub import constants
 
-    from solvent.remote import probe_url
+    from solvent.remote import HttpError
 
     if constants.HF_HUB_OFFLINE:
         return "HF_HUB_OFFLINE is set"
     try:
+        _probe_despite_rate_limit(url, reach)
+    except (FetchFailed, UrlRefused) as error:
+        status = error.status if isinstance(error, HttpError) else None
+        if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+            return (
+                f"it is gated or private, and workers have no token ({error}). The upload makes its weights public, "
+                "unless the task is private"
+            )
+        if status == HTTPStatus.TOO_MANY_REQUESTS:
+            return f"the hub limits the requests of this address, so try again later to save the upload ({error})"
+        return f"the hub cannot be reached as workers would, without a token ({error})"
+    return ""
+
+
+def _probe_despite_rate_limit(url: str, reach: Reach) -> None:
+    """Test a URL, and wait out a rate limit: that is far cheaper than an upload. Raises as `probe_url`."""
+    from solvent.remote import HttpError, probe_url
+
+    try:
         with limit_downloads(PROBE_SECONDS):
             probe_url(url, reach)
-    except (FetchFailed, UrlRefused) as error:
-        return f"it is gated or private, or the hub cannot be reached as workers would, without a token ({error})"
-    return ""
+    except HttpError as error:
+        if error.status != HTTPStatus.TOO_MANY_REQUESTS:
+            raise
+        with stage("waiting for the hub's rate limit"):
+            probe_url(url, reach)
 
 
 def list_snapshots(repository: str) -> list[Snapshot]:

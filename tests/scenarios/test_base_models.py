@@ -21,6 +21,7 @@ from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.init.base_models import find_repository
+from solvent.ml.submitter import base_models
 from solvent.ml.submitter.continuing import Start
 from solvent.ml.submitter.delivery import Delivery
 from solvent.ml.submitter.files import Hosting, keep_bundle
@@ -210,6 +211,20 @@ def test_a_base_that_workers_could_not_fetch_is_uploaded_and_the_estimate_says_w
     assert (needs.options, needs.rules) == (tasks.NO_OPTIONS, 2)
     submit(market.chain, bundle, request)
     assert list_uploaded(market, bundle) == [*OURS, HEAD]
+
+
+def test_the_estimate_warns_that_uploading_a_gated_base_publishes_it(bundle: Bundle, hub: Hub, market: Market) -> None:
+    hub.status = 403
+    assert "The upload makes its weights public" in make_offer(market.chain, bundle, ask(hub)).needs.base_model
+
+
+@pytest.mark.extended
+def test_a_rate_limit_of_the_hub_is_waited_out_instead_of_uploading_the_base(
+    bundle: Bundle, hub: Hub, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(base_models, "PROBE_SECONDS", 0.9)  # shorter than the wait that the hub asks for
+    hub.rate_limited = 2
+    assert make_offer(market.chain, bundle, ask(hub)).options.base_url == hub.url(FILE)
 
 
 def test_a_private_task_does_not_contact_the_hub(bundle: Bundle, hub: Hub, market: Market) -> None:

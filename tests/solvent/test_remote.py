@@ -292,3 +292,40 @@ def test_a_worker_shows_its_credentials_for_allowed_buckets_only(monkeypatch: py
                 fetch_url(f"s3://{bucket}/data", LIMIT, Reach(("s3://mine/",), s3_endpoint=site.url))
         signed = {path.split("/")[1].split("?")[0]: "Authorization" in headers for path, headers in site.seen}
     assert signed == {"stranger": False, "mine": True}
+
+
+@pytest.fixture
+def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """The pauses of downloads, in seconds. Each moves the event loop's clock on instead of sleeping."""
+    seconds_paused: list[float] = []
+    real_time = asyncio.BaseEventLoop.time
+    real_sleep = asyncio.sleep
+
+    async def skip(seconds: float) -> None:
+        seconds_paused.extend([seconds] if seconds else [])
+        await real_sleep(0)
+
+    monkeypatch.setattr(asyncio.BaseEventLoop, "time", lambda loop: real_time(loop) + sum(seconds_paused))
+    monkeypatch.setattr(asyncio, "sleep", skip)
+    return seconds_paused
+
+
+def test_a_download_waits_out_the_rate_limit_window_of_the_hub(pauses: list[float]) -> None:
+    def answer(request: BaseHTTPRequestHandler) -> None:
+        if len(site.seen) == 1:
+            return reply(request, b"", 429, RateLimit='"resolvers";r=0;t=290')
+        return reply(request, DATA)
+
+    with serving(answer) as site:
+        assert fetch_url(site.url, LIMIT, trusting(site)) == DATA
+    assert pauses == [291]
+
+
+def test_a_rate_limit_cannot_stall_a_download_for_more_than_one_window(pauses: list[float]) -> None:
+    with serving(lambda request: reply(request, b"", 429, RateLimit='"resolvers";r=0;t=99')) as site:
+        with pytest.raises(FetchFailed, match=r"rate limit is reached \(retry after 100 seconds\)"):
+            fetch_url(site.url, LIMIT, trusting(site))
+        assert pauses == [100, 100, 100]
+        with limit_downloads(50), pytest.raises(FetchFailed, match="rate limit is reached"):
+            fetch_url(site.url, LIMIT, trusting(site))
+        assert len(pauses) == 3, "the caller's deadline left no time for a pause"

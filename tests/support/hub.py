@@ -26,6 +26,8 @@ class Hub:
     cache: Path
     files: dict[str, bytes]
     status: int = 200
+    rate_limited: int = 0
+    """The number of further requests that are answered with the hub's 429."""
 
     @property
     def reach(self) -> Reach:
@@ -55,7 +57,13 @@ def running_hub(cache: Path, patches: pytest.MonkeyPatch) -> Iterator[Hub]:
     """Run a hub, and set up ``huggingface_hub`` as HF_ENDPOINT and HF_HUB_CACHE would."""
 
     def answer(request: BaseHTTPRequestHandler) -> None:
-        serve_files(hub.files)(request) if hub.status == 200 else reply(request, b"", hub.status)
+        if hub.rate_limited:
+            hub.rate_limited -= 1
+            reply(request, b"", 429, RateLimit='"resolvers";r=0;t=0')
+        elif hub.status == 200:
+            serve_files(hub.files)(request)
+        else:
+            reply(request, b"", hub.status)
 
     with serving(answer) as site:
         hub = Hub(site, cache, {})
