@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from pathlib import Path
 
 from torch import nn
 
+from solvent.ml.capture.trace.step_arguments import find_all
+
 REPOSITORY = re.compile(r"\w[\w.-]*(/\w[\w.-]*)?", re.ASCII)
 
 
-def find_repository(objects: Iterable[object]) -> str | None:
+def find_repository(objects: object) -> str | None:
     """Return the hub repository of the largest pretrained model among these objects and their submodules.
 
     It is empty for a local folder, whose path is nobody else's business, and None if no model is pretrained.
     """
-    modules = (module for one in objects if isinstance(one, nn.Module) for module in one.modules())
+    modules = (module for model in find_all(objects, nn.Module) for module in model.modules())
     named = [module for module in modules if vars(module).get("name_or_path")]
     if not named:
         return None

@@ -298,3 +298,35 @@ def test_a_step_that_no_program_can_be_is_refused(words: str, tmp_path: Path) ->
 def test_several_models_without_a_step_are_told_of_it(tmp_path: Path) -> None:
     with pytest.raises(TaskFileError, match="several models or optimizers"):
         compiled(tmp_path, GAN)
+
+
+@pytest.mark.extended
+def test_build_may_return_a_bare_module_that_step_updates_by_hand(tmp_path: Path) -> None:
+    source = """
+def build():
+    return nn.Linear(WIDTH, 4)
+
+def step(model, x, label):
+    model.zero_grad()
+    loss = F.cross_entropy(model(x), label)
+    loss.backward()
+    with torch.no_grad():
+        for weight in model.parameters():
+            weight -= 0.1 * weight.grad
+    return loss
+"""
+    assert compiled(tmp_path, source).compared_steps > 0
+
+
+@pytest.mark.extended
+def test_a_step_that_wants_an_optimizer_which_build_did_not_return_is_explained(tmp_path: Path) -> None:
+    source = """
+def build():
+    return nn.Linear(WIDTH, 4)
+
+def step(model, optimizer, x, label):
+    F.cross_entropy(model(x), label).backward()
+    optimizer.step()
+"""
+    with pytest.raises(ObjectiveError, match=r"called with the 1 value\(s\) that build\(\) returns"):
+        compiled(tmp_path, source)
