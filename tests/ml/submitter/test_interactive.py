@@ -158,7 +158,7 @@ def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch
         solvent.train(*call, epoch=3, limit=2)
     with pytest.raises(TooDear, match=r"more than `limit` 0\.0001 SOLV"):
         solvent.train(*call, steps=7, limit=0.0001)
-    with pytest.raises(WrongRequest, match=r"`limit=0\.1\d`"):
+    with pytest.raises(WrongRequest, match=r"`budget=0\.1\d`"):
         solvent.train(*call, steps=7)
     monkeypatch.setattr("builtins.input", lambda question: "n")
     with pytest.raises(TooDear, match="nothing was submitted"):
