@@ -48,7 +48,7 @@ def train_with_solvent(trainer: Any) -> None:
     from solvent.reach import Reach
 
     reach = Reach(allowed=tuple(os.environ.get("SOLVENT_ALLOW_URLS", "").split()))
-    solvent.train(trainer, limit=100_000, request=Request(hosting=Hosting(reach=reach)))
+    solvent.train(trainer, budget=100_000, request=Request(hosting=Hosting(reach=reach)))
 
 
 def run(job: str, name: str, steps: str, batch_size: str, tokens: str, folder: str) -> dict[str, Any]:

@@ -23,7 +23,7 @@ trainer = SentenceTransformerTrainer(
     eval_dataset=pairs["test"],
     loss=MultipleNegativesRankingLoss(model),
 )
-solvent.train(trainer, limit=10)  # was: trainer.train()
+solvent.train(trainer, budget=10)  # was: trainer.train()
 held_out = trainer.evaluate()["eval_loss"]
 print(f"held-out loss: {held_out:.4f}")
 trainer.save_model()

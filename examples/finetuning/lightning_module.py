@@ -41,6 +41,6 @@ def spirals(count):
 lightning.seed_everything(42)
 module, train, test = Classifier(), DataLoader(spirals(1000), 32, shuffle=True), DataLoader(spirals(1000), 250)
 trainer = lightning.Trainer(max_epochs=10, check_val_every_n_epoch=5, accumulate_grad_batches=2, gradient_clip_val=1.0)
-solvent.train(trainer, module, train, test, limit=10)  # was: trainer.fit(module, train, test)
+solvent.train(trainer, module, train, test, budget=10)  # was: trainer.fit(module, train, test)
 held_out = trainer.validate(module, test)[0]["val_loss"]
 print(f"held-out loss: {held_out:.4f}")

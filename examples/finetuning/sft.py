@@ -24,7 +24,7 @@ trainer = SFTTrainer(
     eval_dataset=chats["test"],
     peft_config=LoraConfig(task_type="CAUSAL_LM", r=8, lora_alpha=32, target_modules="all-linear"),
 )
-solvent.train(trainer, limit=10)  # was: trainer.train()
+solvent.train(trainer, budget=10)  # was: trainer.train()
 held_out = trainer.evaluate()["eval_loss"]
 print(f"held-out loss: {held_out:.4f}")
 trainer.save_model()
