@@ -16,7 +16,7 @@ from solvent.cli.node.accounts import DEVELOPMENT_SECRETS
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, worker_arguments
-from solvent.cli.output import console, fail, show_amount
+from solvent.cli.output import Styled, fail, say, show_amount
 from solvent.cli.paths import default_base_path
 from solvent.cli.processes import Family
 from solvent.node.config import (
@@ -54,22 +54,22 @@ def print_report(report: BlockReport) -> None:
     failed = f", {report.failed} failed" if report.failed else ""
     waiting = f", {report.pool} in the pool" if report.pool else ""
     milliseconds = round(report.seconds * 1000)
-    console.print(f"#{report.number:<6} 0x{report.hash.hex()[:8]}  {content}{failed}{waiting}  ({milliseconds} ms)")
+    say(f"#{report.number:<6} 0x{report.hash.hex()[:8]}  {content}{failed}{waiting}  ({milliseconds} ms)")
 
 
 def print_welcome(node: Node, base_path: Path) -> None:
     """Print the startup summary: RPC URL, data directory, runtime version and accounts."""
-    console.print(f"[bold]{node.chain_name}[/bold]  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")
-    console.print(f"RPC      {http_url(node.config.rpc_host, node.rpc_port)}", markup=False)
-    console.print(f"Data     {base_path}")
-    console.print(f"Runtime  {describe_rules(node.ledger)}")
+    say((Styled(node.chain_name, "bold"), f"  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}"))
+    say(f"RPC      {http_url(node.config.rpc_host, node.rpc_port)}")
+    say(f"Data     {base_path}")
+    say(f"Runtime  {describe_rules(node.ledger)}")
     if node.ledger.head_number:
-        console.print(f"Resumes  at block {node.ledger.head_number}")
+        say(f"Resumes  at block {node.ledger.head_number}")
     else:
-        console.print(f"Accounts {show_amount(DEVELOPMENT_BALANCE)} each, with publicly known keys:")
+        say(f"Accounts {show_amount(DEVELOPMENT_BALANCE)} each, with publicly known keys:")
         for name in DEVELOPMENT_ACCOUNTS:
-            console.print(f"         //{name:<14} {to_ss58(development_signer(name).public)}")
-    console.print("Ctrl-C stops the node.\n")
+            say(f"         //{name:<14} {to_ss58(development_signer(name).public)}")
+    say("Ctrl-C stops the node.", "")
 
 
 @click.command(name="dev")
@@ -158,4 +158,4 @@ def run_development(
             run_node(node, start, family.stop_all)
         except (SolventError, OSError) as error:
             fail(str(error))
-        console.print("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")
+        say("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")

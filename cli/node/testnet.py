@@ -20,7 +20,7 @@ from solvent.cli.chains import load_chain
 from solvent.cli.node.accounts import secret_of, write_accounts
 from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
-from solvent.cli.output import console, fail, say, warn
+from solvent.cli.output import fail, say, warn
 from solvent.cli.processes import Family, interrupt
 from solvent.client import Client, ClientError
 from solvent.node.keystore import Keystore, read_password, write_private
@@ -329,7 +329,7 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
             _welcome(folder, members[-1], Invitation(members[-1].url, clients[FULL].genesis_hash()), workers)
             while True:
                 _fail_if_any_died(family)
-                console.print(f"{time.strftime('%H:%M:%S')}  {describe(clients)}")
+                say(f"{time.strftime('%H:%M:%S')}  {describe(clients)}")
                 time.sleep(STATUS_SECONDS)
     except KeyboardInterrupt:
         say("Stopped.")
@@ -352,7 +352,7 @@ def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) 
         say(f"Audit    solvent worker verifier --suri {secrets['verifier']} --url {full.url}")
     example = shlex.quote(str(EXAMPLE.resolve()))
     say(f"Submit   solvent task submit {example} --suri {secrets['submitter']} --url {full.url}")
-    say("Ctrl-C stops everything.\n")
+    say("Ctrl-C stops everything.", "")
 
 
 def _fail_if_any_died(family: Family) -> None:
