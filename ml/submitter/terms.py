@@ -31,6 +31,7 @@ from solvent.ml.submitter.private import find_chosen
 from solvent.ml.submitter.results import MODEL
 from solvent.ml.submitter.sizing import choose_cheapest, divide_audit, list_alternatives
 from solvent.ml.training.int8_programs import uses_int8
+from solvent.outdated import warn_of_outdated_runtime
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
@@ -330,6 +331,7 @@ def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer
 
 def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Offer:
     """Price a spec with the options that a request asks for."""
+    warn_of_outdated_runtime(client)
     options = options_for(client, bundle, spec, request)
     if options.deterred:
         spec, chosen = (

@@ -30,6 +30,7 @@ from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Room
 from solvent.ml.workers.common.waking import News, Waking
 from solvent.moved import forward
 from solvent.outcomes import describe_failure
+from solvent.outdated import describe_outdated_runtime
 from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
@@ -268,8 +269,8 @@ class Worker(Protocol):
     def leave(self) -> None: ...
 
 
-def run(worker: Worker, patience: float | None = None) -> None:
-    """Give a worker its turns until it is told to stop.
+def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], None] = lambda: None) -> None:
+    """Give a worker its turns until it is told to stop. Then call ``on_stop``, before waiting for its jobs.
 
     An unreachable node is logged once, and retried with increasing pauses. `NodeUnreachable` is raised only after
     ``patience`` seconds. Every other protocol error concerns one task or call: it is logged once, and the worker
@@ -279,10 +280,14 @@ def run(worker: Worker, patience: float | None = None) -> None:
     lost_at: float | None = None
     pause = RETRY_SECONDS
     complaint = ""
+    is_runtime_checked = False
     while not session.stopped():
         try:
             session.waking.begin()
             head = session.chain.head()
+            if head.number and not is_runtime_checked:  # every chain's genesis state has version 1
+                _warn_of_outdated_runtime(session)
+                is_runtime_checked = True
             busy = worker.turn()
             session.count_fees()
             complaint = session.figures.refusal = ""
@@ -312,7 +317,14 @@ def run(worker: Worker, patience: float | None = None) -> None:
                 advice = {"advice": f"send tokens to {session.address}"} if reason == "unaffordable" else {}
                 journal.warn("refused", error=session.figures.refusal, **advice)
             _wait(session, RETRY_SECONDS)
+    on_stop()
     session.jobs.stop()
+
+
+def _warn_of_outdated_runtime(session: Session) -> None:
+    version = session.chain.read(system.RUNTIME_VERSION)
+    if reason := describe_outdated_runtime(version):
+        session.journal.warn("runtime_outdated", version=version, reason=reason)
 
 
 def _spare_rate_limit(session: Session) -> None:
