@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 import click
-from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from solvent.chain.db import Database
 from solvent.chain.ledger import Ledger, WrongGenesis
@@ -19,14 +16,18 @@ from solvent.chain.store import Store
 from solvent.cli.output import fail
 from solvent.cli.paths import default_base_path
 from solvent.node.config import DEVELOPMENT_WINDOW
-from solvent.node.networks import CHAINS, compute_genesis_hash, read_bootnodes
+from solvent.node.keystore import write_private
+from solvent.node.networks import CHAINS, LATEST, compute_genesis_hash, local_genesis, read_bootnodes, upgraded_genesis
 from solvent.runtime.block import Block
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis
 from solvent.runtime.pallet import Defect
+from solvent.runtime.pallets import system
 
 F = TypeVar("F", bound=Callable[..., object])
 CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."
+PINNED = "genesis.json"
+"""The file in a data directory with the genesis that ``--join`` or ``--chain local-latest`` first gave it."""
 
 
 def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
@@ -45,6 +46,53 @@ def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
         fail(f"{error} ({advice})" if chain in CHAINS else f"{chain}: {error}")
     except (SolventError, OSError) as error:
         fail(f"{chain}: {error}")
+
+
+def load_chain_for(chain: str, folder: Path | None) -> dict[str, Any]:
+    """Load the genesis to run in a data directory, or exit with an error. Writes nothing.
+
+    Every ``local`` chain has the same genesis hash. So only the directory can tell which of them `LATEST` stood for
+    when its chain began: by its pinned genesis or, if it ran under another name, by its blocks.
+    """
+    latest = load_chain(chain)
+    if chain != LATEST or folder is None:
+        return latest
+    if not (folder / PINNED).exists():
+        return _recall_local_genesis(folder) or latest
+    pinned = load_chain(str(folder / PINNED))
+    if compute_genesis_hash(pinned) != compute_genesis_hash(latest):
+        fail(f"{folder / PINNED} is the genesis of another network than {LATEST}; use another --base-path")
+    return pinned
+
+
+def _recall_local_genesis(folder: Path) -> dict[str, Any] | None:
+    """Return the ``local`` genesis under which a data directory's blocks were made; None if it has no blocks."""
+    if not (folder / "db" / "CURRENT").is_file():
+        return None
+    try:
+        with Database(folder / "db", create=False) as database:
+            store = Store(database, DEVELOPMENT_WINDOW)
+            if store.finalized() is None:
+                return None
+            ledger = Ledger(store, is_primary)
+            if not ledger.head_number:
+                return None
+            version = system.RUNTIME_VERSION.get(ledger.state())
+    except (SolventError, OSError) as error:
+        fail(str(error))
+    if version == system.FIRST_RULES:
+        return local_genesis()
+    if not ledger.upgrades:  # the first block is not final yet, or warp sync skipped it
+        return upgraded_genesis(version)
+    # Version 1 has no votes, so the first upgrade was the genesis file's.
+    first = min(ledger.upgrades)
+    return {**local_genesis(), "upgrades": {str(first): ledger.upgrades[first]}}
+
+
+def pin_genesis(genesis: dict[str, Any], folder: Path) -> None:
+    """Write a genesis to the data directory, for later starts and for commands that take ``--chain``."""
+    folder.mkdir(parents=True, exist_ok=True)
+    write_private(folder / PINNED, canonical_json(genesis).encode())
 
 
 def chain_options(function: F) -> F:
@@ -104,9 +152,3 @@ def require_genesis(ledger: Ledger, genesis: dict[str, Any]) -> None:
         raise WrongGenesis(
             f"{ledger.store.database.path} holds another chain, with genesis 0x{ledger.genesis_hash.hex()[:16]}..."
         )
-
-
-def progress_bar() -> Progress:
-    """Create a progress bar on stderr. It is hidden unless stderr is a terminal."""
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    return Progress(*columns, console=Console(stderr=True), disable=not sys.stderr.isatty())

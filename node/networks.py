@@ -1,6 +1,7 @@
 """Multi-validator networks: their genesis, and a node's network configuration.
 
 ``local`` and ``testnet`` are networks whose keys everybody knows (``--alice`` to ``--ferdie``), for trying things out.
+Both start on runtime version 1, ``local-N`` on version N, and ``local-latest`` on the newest sealed one.
 ``canary`` and ``mainnet`` are templates: the founder of such a network writes its authorities into the genesis file.
 """
 
@@ -31,6 +32,8 @@ from solvent.runtime.releases.versions import newest_sealed
 
 KNOWN_VALIDATORS = ("Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie")
 LOCAL_VALIDATORS = KNOWN_VALIDATORS[:4]
+LATEST = "local-latest"
+"""The ``local`` network on the newest sealed runtime. A data directory keeps the runtime that it started with."""
 QUIET_SLOTS = 3
 """Slots in which a validator that lives is heard: it repeats its votes every other slot."""
 MAX_BOOTNODES = 64
@@ -159,6 +162,7 @@ CHAINS: dict[str, Callable[[], dict[str, Any]]] = {
     "dev": development_genesis,
     "local": local_genesis,
     **{f"local-{version}": partial(upgraded_genesis, version) for version in DIGESTS if version > FIRST_RULES},
+    LATEST: lambda: upgraded_genesis(newest_sealed()),
     "testnet": six_genesis,
     "canary": lambda: template_genesis("canary"),
     "mainnet": lambda: template_genesis("mainnet"),

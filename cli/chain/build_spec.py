@@ -19,9 +19,10 @@ from solvent.runtime.genesis import build_parameters, canonical_json, expand_par
 def command(chain: str, raw: bool) -> None:
     """Print a network's genesis file (chain spec), with all parameters.
 
-    dev has one author and instant blocks. testnet has six validators with publicly known keys, epochs of 30 slots and
-    short deadlines. canary and mainnet are templates for tokens of real value: add authorities and balances, check the
-    file with build-spec --chain FILE, and distribute it.
+    dev has one author and instant blocks. local-latest has four validators with publicly known keys, epochs of 30 slots
+    and short deadlines. canary and mainnet are templates for tokens of real value: add authorities and balances, check
+    the file with build-spec --chain FILE, and distribute it. All of these run the newest runtime. local and testnet
+    start on runtime version 1, and local-N on version N.
     """
     genesis = load_chain(chain, template=True)
     if "raw" not in genesis:

@@ -13,7 +13,7 @@ from solvent.chain.effects import Commit, ReportDefect
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.slots import is_primary
 from solvent.chain.store import Store
-from solvent.cli.chains import chain_options, data_of, load_chain, tell_of_defect
+from solvent.cli.chains import chain_options, data_of, load_chain_for, tell_of_defect
 from solvent.cli.output import fail, progress_bar, say
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.errors import SolventError
@@ -33,7 +33,7 @@ def command(chain: str | None, base_path: Path | None, file: Path) -> None:
     if is_new and chain is None:
         fail(f"{folder} holds no chain yet; specify its genesis file with --chain")
     try:
-        genesis = load_chain(chain or "dev") if chain is not None or base_path is None else None
+        genesis = load_chain_for(chain or "dev", folder) if chain is not None or base_path is None else None
         with Database(folder / "db") as database:
             if genesis is not None:
                 ledger = open_ledger(database, genesis, DEVELOPMENT_WINDOW, is_primary)

@@ -11,16 +11,17 @@ import click
 from solvent.chain.db import Batch, Database, DatabaseError, DatabaseLocked
 from solvent.chain.signing_memory import signing_memory
 from solvent.cli.asking import confirm
-from solvent.cli.chains import chain_options, data_of, miss_chain
+from solvent.cli.chains import PINNED, chain_options, data_of, miss_chain
 from solvent.cli.output import fail, say
 
 GOES = ("db", "index", "blobs")
+GOES_WITH_NETWORK = (PINNED, "network/peers.json")
 STAYS = ("keystore", "network", "account", "password")
 
 
 def size_of(folder: Path) -> int:
-    """Return the bytes of all files in a folder."""
-    return sum(path.lstat().st_size for path in folder.rglob("*") if not path.is_dir())
+    """Return the bytes of a file, or of all files in a folder."""
+    return sum(path.lstat().st_size for path in (folder, *folder.rglob("*")) if not path.is_dir())
 
 
 def rescue_memory(database: Path) -> Batch | None:
@@ -37,7 +38,13 @@ def rescue_memory(database: Path) -> Batch | None:
 @click.command(name="purge-chain")
 @chain_options
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-def command(chain: str | None, base_path: Path | None, yes: bool) -> None:
+@click.option(
+    "--leave-network",
+    is_flag=True,
+    help="Also delete the pinned genesis, the peers' addresses and the signing history, to join a network that was "
+    "reset or another one. A validator that returns to the same chain without its history can be slashed.",
+)
+def command(chain: str | None, base_path: Path | None, yes: bool, leave_network: bool = False) -> None:
     """Delete a node's blocks, state, index and blobs, but not its keys.
 
     The node then syncs again from its peers. A validator's signing history is kept, so that it cannot equivocate. If
@@ -46,12 +53,18 @@ def command(chain: str | None, base_path: Path | None, yes: bool) -> None:
     """
     folder = data_of(chain, base_path)
     doomed = [folder / name for name in GOES if (folder / name).is_dir()]
+    if leave_network:
+        doomed += [folder / name for name in GOES_WITH_NETWORK if (folder / name).is_file()]
     if not doomed:
         miss_chain(folder)
     try:
         memory = rescue_memory(folder / "db") if (folder / "db").is_dir() else {}
         for path in doomed:
             say(f"Deletes  {path} ({size_of(path) / 2**20:.1f} MiB)")
+        if leave_network:
+            if memory:
+                say(f"Deletes  the validator's signing history ({len(memory)} records)")
+            memory = {}
         for path in (folder / name for name in STAYS if (folder / name).exists()):
             say(f"Keeps    {path}")
         if memory:
@@ -64,6 +77,9 @@ def command(chain: str | None, base_path: Path | None, yes: bool) -> None:
         if not yes and not confirm("Delete?", "pass --yes to delete without confirmation"):
             fail("nothing was deleted")
         for path in doomed:
+            if path.is_file():
+                path.unlink()
+                continue
             # A directory that is half deleted must not look like a chain.
             gone = path.with_name(f".{path.name}.purged.{os.getpid()}")
             path.rename(gone)

@@ -19,18 +19,17 @@ from urllib.parse import urlsplit
 
 import click
 
+from solvent.cli.chains import PINNED
+from solvent.cli.chains import pin_genesis as pin_genesis
 from solvent.cli.output import warn
 from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
 from solvent.node.config import has_one_author
-from solvent.node.keystore import write_private
 from solvent.node.networks import compute_genesis_hash, read_bootnodes
 from solvent.p2p.addresses import ALL_INTERFACES, Address, address_at
 from solvent.rpc.errors import METHOD_NOT_FOUND
 from solvent.runtime.errors import SolventError
-from solvent.runtime.genesis import canonical_json, parse_genesis
+from solvent.runtime.genesis import parse_genesis
 
-PINNED = "genesis.json"
-"""The fetched genesis file, in the node's data directory."""
 UNTRUSTED_FIELDS = ("launched", "checkpoint")
 FIRST_PATIENCE_SECONDS = 10.0
 EXAMPLE = "http://192.0.2.1:9944/#/join/0xGENESIS_HASH"
@@ -140,7 +139,11 @@ def load_invited(invitation: Invitation, folder: Path | None) -> dict[str, Any]:
         raise JoinFailed(f"{path}: {error}; remove it to fetch it again") from None
     hash_ = compute_genesis_hash(pinned)
     if invitation.genesis_hash not in (None, hash_):
-        raise JoinFailed(f"{folder} belongs to another network, with genesis 0x{hash_.hex()}; use another --base-path")
+        raise JoinFailed(
+            f"{folder} belongs to another network, with genesis 0x{hash_.hex()}. To delete that chain and keep the "
+            f"keys, run solvent purge-chain --leave-network --base-path {folder} (with Compose: docker compose down, "
+            "then docker compose run --rm reset). To keep it, use another --base-path"
+        )
     try:
         current = fetch_genesis(Invitation(invitation.url, hash_), patience=0.0)
     except (ClientError, JoinFailed) as error:
@@ -152,9 +155,3 @@ def load_invited(invitation: Invitation, folder: Path | None) -> dict[str, Any]:
             f"{pinned.get('upgrades', {})} are pinned; to accept its plan, remove {path} and restart"
         )
     return {**pinned, "bootnodes": current["bootnodes"]}
-
-
-def pin_genesis(genesis: dict[str, Any], folder: Path) -> None:
-    """Write a fetched genesis to the data directory, for later starts and for commands that take ``--chain``."""
-    folder.mkdir(parents=True, exist_ok=True)
-    write_private(folder / PINNED, canonical_json(genesis).encode())

@@ -57,12 +57,12 @@ def _known_options(function: Callable[..., Any]) -> Callable[..., Any]:
             )
         return function(known=chosen[0] if chosen else None, **given)
 
-    late = " On --chain local, bond and start its candidacy first."
+    late = " On a local chain, bond and start its candidacy first."
     flags = [
         click.option(
             f"--{name.lower()}",
             flag_value=name,
-            help=f"Validate --chain local or testnet with {name}'s publicly known key."
+            help=f"Validate a local chain or testnet with {name}'s publicly known key."
             + (late if name in ("Eve", "Ferdie") else ""),
         )
         for name in KNOWN_VALIDATORS
