@@ -219,17 +219,36 @@ def test_what_cannot_be_honoured_is_refused_by_name(options: dict[str, Any], nam
     assert vars(trainer) == before
 
 
-def test_an_unknown_argument_is_refused_unless_it_has_its_default() -> None:
+def test_the_users_own_arguments_are_accepted_but_not_its_defaults_for_refused_ones() -> None:
+    @dataclasses.dataclass
+    class Own(TrainingArguments):
+        longest_text: int = 512
+
+    @dataclasses.dataclass
+    class Noisy(Own):
+        neftune_noise_alpha: float = 5.0
+
+    arguments.validate_arguments(Own("out", longest_text=64), has_optimizer=False)
+    with pytest.raises(UnsupportedTrainer, match=r"^neftune_noise_alpha=5\.0 is not supported: [^;]*$"):
+        arguments.validate_arguments(Noisy("out", longest_text=64), has_optimizer=False)
+
+
+def test_an_unknown_argument_of_a_library_is_refused_unless_it_has_its_default() -> None:
     @dataclasses.dataclass
     class Newer(TrainingArguments):
         novelty: float = 0.0
 
+    Newer.__module__ = "trl.trainer.newer_config"
     arguments.validate_arguments(Newer("out"), has_optimizer=False)
     with pytest.raises(UnsupportedTrainer, match=r"novelty=0\.5"):
         arguments.validate_arguments(Newer("out", novelty=0.5), has_optimizer=False)
 
 
 def test_every_argument_of_the_tested_versions_is_in_exactly_one_list() -> None:
+    from trl.experimental.cpo import CPOConfig  # importing it warns
+    from trl.experimental.orpo import ORPOConfig
+
     kinds = (Seq2SeqTrainingArguments, trl.SFTConfig, trl.DPOConfig, SentenceTransformerTrainingArguments)
+    kinds += (trl.KTOConfig, trl.RewardConfig, ORPOConfig, CPOConfig)
     names = {field.name for kind in kinds for field in dataclasses.fields(kind) if field.init}
     assert sorted([*arguments.HONOURED, *arguments.HARMLESS, *arguments.REFUSED]) == sorted(names)

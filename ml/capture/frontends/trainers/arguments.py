@@ -1,11 +1,13 @@
 """What Solvent does with each training argument of Transformers, TRL and Sentence Transformers.
 
-An argument that is listed nowhere here is refused, unless it has its default value.
+A library's argument that is listed nowhere here is refused, unless it has its default value. The fields that the user's
+own subclass adds are accepted: only the user's code reads them, and that runs as it does locally.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import sys
 from typing import Any
 
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
@@ -21,11 +23,12 @@ _OF_DATA_AND_MODEL = """
     model_init_kwargs trust_remote_code chat_template_path dataset_text_field dataset_kwargs dataset_num_proc eos_token
     pad_token max_length truncation_mode shuffle_dataset packing packing_strategy padding_free pad_to_multiple_of
     eval_packing completion_only_loss assistant_only_loss disable_dropout precompute_ref_log_probs
-    precompute_ref_batch_size prompts router_mapping
+    precompute_ref_batch_size prompts router_mapping max_completion_length padding_value is_encoder_decoder
 """
 _OF_THE_LOSS = """
     label_smoothing_factor average_tokens_across_devices loss_type loss_weights router_aux_loss_coef ld_alpha beta
-    f_divergence_type f_alpha_divergence_coef label_smoothing use_weighting discopop_tau
+    f_divergence_type f_alpha_divergence_coef label_smoothing use_weighting discopop_tau desirable_weight
+    undesirable_weight center_rewards_coefficient cpo_alpha simpo_gamma alpha
 """
 _OF_THE_REPLAY = """
     output_dir logging_strategy logging_steps logging_first_step log_on_each_node logging_nan_inf_filter log_level
@@ -35,7 +38,8 @@ _OF_THE_REPLAY = """
     include_for_metrics batch_eval_metrics bf16_full_eval fp16_full_eval predict_with_generate generation_max_length
     generation_num_beams generation_config save_only_model save_strategy save_steps save_on_each_node save_total_limit
     push_to_hub hub_token hub_private_repo hub_model_id hub_strategy hub_always_push hub_revision load_best_model_at_end
-    metric_for_best_model greater_is_better skip_memory_metrics
+    metric_for_best_model greater_is_better skip_memory_metrics generate_during_eval ignore_data_skip
+    restore_callback_states_from_checkpoint
 """
 HONOURED = frozenset((_OF_THE_LOOP + _OF_DATA_AND_MODEL + _OF_THE_LOSS + _OF_THE_REPLAY).split())
 """Arguments that the library's own code applies: to what the dry run observes, to the traced loss, or in the replay."""
@@ -48,11 +52,11 @@ _OF_SPEED = """
 """
 _UNREAD = """
     do_train do_eval do_predict local_rank ddp_find_unused_parameters ddp_bucket_cap_mb ddp_broadcast_buffers
-    ddp_static_graph ddp_backend ddp_timeout fsdp_config liger_kernel_config optim_target_modules ignore_data_skip
-    restore_callback_states_from_checkpoint ref_model_mixup_alpha ref_model_sync_steps
+    ddp_static_graph ddp_backend ddp_timeout fsdp_config liger_kernel_config optim_target_modules
+    resume_from_checkpoint ref_model_mixup_alpha ref_model_sync_steps
 """
 HARMLESS = frozenset((_OF_SPEED + _UNREAD).split())
-"""Arguments of speed, memory and precision, and those that only a refused argument would make the library read."""
+"""Arguments of speed, memory and precision, and those that only the script or a refused argument reads."""
 
 ONE_WORKER = "one worker trains a task"
 REFUSED = {
@@ -61,13 +65,13 @@ REFUSED = {
     "auto_find_batch_size": "the batch size must be known before the task is priced",
     "enable_jit_checkpoint": "the network keeps training when this process ends",
     "dataloader_in_order": "the order of batches must be repeatable",
-    "resume_from_checkpoint": "load the checkpoint's weights into the model instead",
     "sync_ref_model": "a callback would have to change the reference model between steps",
     "debug": "it needs the activations, which stay on the worker",
     **dict.fromkeys(("deepspeed", "fsdp", "parallelism_config"), ONE_WORKER),
 }
 """Arguments that must keep their default, each with the reason."""
-UNKNOWN = "Solvent does not know what it does (if it is your own, make it an attribute of your Trainer subclass)"
+UNKNOWN = "Solvent does not know what it does"
+LIBRARIES = ("transformers", "trl", "sentence_transformers")
 OPTIMIZERS = ("adamw_torch", "adamw_torch_fused", "sgd", "adagrad", "rmsprop")
 """The values of ``optim`` that select one of PyTorch's own."""
 
@@ -75,9 +79,9 @@ OPTIMIZERS = ("adamw_torch", "adamw_torch_fused", "sgd", "adagrad", "rmsprop")
 def validate_arguments(arguments: Any, has_optimizer: bool) -> None:
     """Raise `UnsupportedTrainer` for arguments that cannot be honoured. ``has_optimizer``: ``optim`` is unread."""
     wrong = [
-        f"{one.name}={getattr(arguments, one.name)!r:.60} is not supported: {REFUSED.get(one.name, UNKNOWN)}"
-        for one in dataclasses.fields(arguments)
-        if one.init and one.name not in HONOURED | HARMLESS and not _is_default(getattr(arguments, one.name), one)
+        f"{name}={getattr(arguments, name)!r:.60} is not supported: {REFUSED.get(name, UNKNOWN)}"
+        for name, field in _find_library_fields(type(arguments)).items()
+        if field.init and name not in HONOURED | HARMLESS and not _is_default(getattr(arguments, name), field)
     ]
     optim = getattr(arguments.optim, "value", arguments.optim)
     if optim not in OPTIMIZERS and not has_optimizer:
@@ -86,6 +90,23 @@ def validate_arguments(arguments: Any, has_optimizer: bool) -> None:
         wrong.append(f"several GPUs or processes are not supported: {ONE_WORKER}; set use_cpu=True")
     if wrong:
         raise UnsupportedTrainer(f"{'; '.join(wrong)}. Change or remove this in {type(arguments).__name__}")
+
+
+def _find_library_fields(kind: type) -> dict[str, dataclasses.Field[Any]]:
+    """Return the fields that libraries declare, with their defaults there: the user's subclass may set others."""
+    fields = {}
+    for base in reversed(kind.__mro__):
+        if _is_library(base.__module__) and dataclasses.is_dataclass(base):
+            fields |= {field.name: field for field in dataclasses.fields(base)}
+    return fields
+
+
+def _is_library(module_name: str) -> bool:
+    """Return whether a module belongs to a library of trainers, or to any other installed package."""
+    package = module_name.partition(".")[0]
+    if package == "__main__":
+        return False
+    return package in LIBRARIES or "-packages/" in str(getattr(sys.modules.get(package), "__file__", ""))
 
 
 def _is_default(value: Any, field: dataclasses.Field[Any]) -> bool:
