@@ -81,6 +81,8 @@ class TrainingCall:
     """The seed of the batches, if the user's objects have one."""
     carried: dict[str, Carried] = field(default_factory=dict)
     """The optimizer state at the start."""
+    has_checkpoint: bool = False
+    """Whether the model holds a checkpoint. Its weights then identify the training, as those of an earlier task do."""
 
     def __post_init__(self) -> None:
         payer = self.payer
@@ -90,7 +92,8 @@ class TrainingCall:
                 "load an earlier task's weights with `Trained.load_into`"
             )
         self.origin = Origin.of(payer.client, self.model)
-        self._weights = self.origin.weights if self.advances and self.origin.is_trained else ""
+        is_trained = self.origin.is_trained or self.has_checkpoint
+        self._weights = self.origin.weights if self.advances and is_trained else ""
         note = read_note(self.origin.task) if self._weights and self.origin.task else None
         is_shared = note and payer.name and re.fullmatch(rf"{re.escape(payer.name)}(-\d+)?(\.\d+)?", note.name)
         self._own_name = None if is_shared else payer.name  # the rounds of a loop may share a name
@@ -103,14 +106,15 @@ class TrainingCall:
         with without_state(optimizer) if self.advances and isinstance(optimizer, Optimizer) else nullcontext():
             return Setup.of(*objects, seed=self.seed.value, **settings)
 
-    def open(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Run:
+    def open(self, setup: Setup, label: str, stops: Sequence[int] = (), **extras: str) -> Run:
         """Compile the training, and return the run of an earlier call, or else a new one within the cap.
 
         It has a task up to each of the ``stops``, in updates, and one for the rest. ``label`` is the default name.
+        A new run's journal keeps the ``extras``.
         """
-        return self._want(setup, label, stops).open(
-            self.payer.cap, self.seed.extras if setup.config.arrangement else {}
-        )
+        if setup.config.arrangement:
+            extras |= self.seed.extras
+        return self._want(setup, label, stops).open(self.payer.cap, extras)
 
     def open_released(
         self, setup: Setup, objects: Sequence[Any], settings: Mapping[str, Any]

@@ -69,7 +69,21 @@ def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result
     return call
 
 
+def _taking_module_by_name(function: Callable[Given, Result]) -> Callable[Given, Result]:
+    """Accept ``train(trainer, model=module)``, as Lightning's ``fit`` does, though ``model`` is the first parameter."""
+
+    @wraps(function)
+    def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
+        positional: list[Any] = list(args)
+        if len(positional) == 1 and "model" in kwargs and hasattr(positional[0], "fit_loop"):
+            positional.append(kwargs.pop("model"))
+        return function(*positional, **kwargs)
+
+    return call
+
+
 @in_one_sentence
+@_taking_module_by_name
 def train(  # noqa: PLR0913 - a training loop has so many parts
     model: Any,
     loss: Any = None,
@@ -98,7 +112,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
     returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with
     ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task up to each
-    evaluation or checkpoint.
+    evaluation or checkpoint. They take the library's own keywords too, such as ``resume_from_checkpoint``,
+    ``datamodule`` and ``ckpt_path``.
 
     :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
@@ -127,21 +142,27 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     """
     warn_if_torch_is_untested()
     from solvent.ml.capture.frontends.trainers import find_loop
+    from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
     from solvent.ml.submitter.calls import Payer, TrainingCall
     from solvent.ml.submitter.loops import train_loop
 
     cap = Cap.parse(budget, limit)
     if steps is not None and epochs is not None:
         raise WrongRequest("`steps` and `epochs` both set the length of the training: give one")
-    if unknown := [key for key in variables if key not in Variables.__annotations__]:
-        raise WrongRequest(f"solvent.train has no argument `{unknown[0]}`; help(solvent.train) lists them")
-    loop = find_loop(model, loss, optimizer, data, validation, steps=steps, epochs=epochs)
+    settings: dict[str, Any] = {key: value for key, value in variables.items() if key in Variables.__annotations__}
+    keywords = {key: value for key, value in variables.items() if key not in settings}
+    try:
+        loop = find_loop(model, loss, optimizer, data, validation, steps=steps, epochs=epochs, keywords=keywords)
+    except UnknownKeyword as error:
+        raise WrongRequest(str(error)) from None
+    if loop is None and keywords:
+        raise WrongRequest(f"solvent.train has no argument `{next(iter(keywords))}`; help(solvent.train) lists them")
     if loop is None and (optimizer is None or data is None):
         raise WrongRequest(
             "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
             f"loader; it got a {type(model).__name__} without {'an optimizer' if optimizer is None else 'data'}"
         )
-    settings: dict[str, Any] = {**variables, "batch_size": batch_size, "scheduler": scheduler}
+    settings |= {"batch_size": batch_size, "scheduler": scheduler}
     with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         payer = Payer(*connection, request, cap, name)
         if loop is not None:
@@ -172,7 +193,7 @@ def _train_objects(
     scored = f"; on {len(config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
     print_line(f"{run.name!r} is trained and loaded. {describe_cost(run)}{scored}.")
     if trained.name in call.origin.tasks and not call.advances:
-        warnings.warn(f"the model already held the result of {run.name!r}, {UNCHANGED}", NothingTrained, stacklevel=4)
+        warnings.warn(f"the model already held the result of {run.name!r}, {UNCHANGED}", NothingTrained, stacklevel=5)
     elif call.origin.tasks and not call.advances:
         print_line(AFRESH)
 

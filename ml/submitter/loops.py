@@ -9,9 +9,8 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from typing import Any
-
-import torch
 
 from solvent.client import Client
 from solvent.errors import RpcFailed
@@ -23,9 +22,12 @@ from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.live import Setup, digest_of
 from solvent.ml.submitter.names import read_note
+from solvent.ml.submitter.resuming import Position, open_resumed
+from solvent.ml.submitter.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.waiting import patiently
 from solvent.runtime.pallets import tasks
+from solvent.terminal import print_line
 
 OF_THE_TASK = ("compare", "initial", "matmul", "quick_gelu")
 """The keywords of `solvent.train` that a library's loop leaves open."""
@@ -40,20 +42,36 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
     given = {name: value for name, value in settings.items() if value is not None}
     if others := [name for name in given if name not in OF_THE_TASK]:
         raise WrongRequest(f"`{others[0]}` is for a plain model; a trainer or a LightningModule has its own: remove it")
-    setup = Setup(loop.record(call.seed.value, call.seed.first, **given))
-    run, display, notes = call.open(setup, loop.label, loop.stops), Display(), set[str]()
+    checkpoint = loop.find_checkpoint()
+    if checkpoint is None:
+        setup = Setup(loop.record(call.seed.value, call.seed.first, **given))
+        return _replay(call, loop, Position(call.open(setup, loop.label, loop.stops)))
+    with resetting_weights_on_error(loop.model):
+        optimizer_state = loop.load_checkpoint(checkpoint)
+        if optimizer_state is None:
+            print_line("The checkpoint is at the end of the training. It is loaded, and nothing is paid.")
+            return loop.finish_without_updates()
+        call = replace(call, has_checkpoint=True)  # this finds the origin of the loaded weights
+        with resetting_optimizer_on_error(loop.optimizer):
+            return _replay(call, loop, open_resumed(call, loop, optimizer_state, given))
+
+
+def _replay(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
+    """Run the loop on the results of the run's parts after ``start``, and return what the library returns."""
+    run = start.run
+    display, notes = Display(), set[str]()
     ends, loaded = [0, *loop.stops], list[bytes]()
 
     def advance(until: int) -> Sequence[float]:
         number = loop.stops.index(until)
-        trained = follow_round(run, number, display)
+        trained = follow_round(run, start.parts + number, display)
         call.load(trained, loop.optimizer, until)
         loaded.append(trained.name)
-        steps = [0, *run.builder.bundle.update_ends][ends[number] : until + 1]
+        steps = [0, *run.builder.bundle.update_ends][start.updates + ends[number] : start.updates + until + 1]
         losses, is_whole = read_losses(run.client, trained.name, [step - steps[0] for step in steps[1:]])
         if not is_whole and SPARSE not in notes:
             notes.add(SPARSE)
-            print(SPARSE)
+            print_line(SPARSE)
         return losses
 
     with _undoing_on_error(loop):
@@ -82,29 +100,20 @@ def read_losses(client: Client, task: bytes, steps: Sequence[int]) -> tuple[list
 def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
     """If this block fails, undo the parts that it has loaded. Or the repeated call would start from the latest part,
     and pay for the rest of the training twice."""
-    model, optimizer, undo = loop.model, loop.optimizer, loop.prepare_undo()
-    tensors = [*(one for one in model.parameters() if one.requires_grad), *model.buffers()]
-    values, state = [one.detach().to("cpu", copy=True) for one in tensors], dict(optimizer.state)
-    groups = [dict(group) for group in optimizer.param_groups]
-    try:
-        yield
-    except BaseException:
-        undo()
-        with torch.no_grad():
-            for tensor, value in zip(tensors, values, strict=True):
-                tensor.copy_(value)
-        pairs: list[Any] = [(optimizer.state, state), *zip(optimizer.param_groups, groups, strict=False)]
-        for held, before in pairs:
-            held.clear()
-            held.update(before)
-        raise
+    undo = loop.prepare_undo()
+    with resetting_weights_on_error(loop.model), resetting_optimizer_on_error(loop.optimizer):
+        try:
+            yield
+        except BaseException:
+            undo()
+            raise
 
 
 def _report(run: Run, loop: LibraryLoop, loaded: Sequence[bytes]) -> None:
     """Print the cost, and which part the model holds if that is not the end of the training."""
     early = f" It stopped after {len(loaded):,} of {len(loop.stops):,} parts." if loop.stops[len(loaded) :] else ""
-    print(f"{run.name!r} is trained and loaded. {describe_cost(run)}.{early}")
+    print_line(f"{run.name!r} is trained and loaded. {describe_cost(run)}.{early}")
     notes = [note for note in map(read_note, loaded) if note is not None]
     if notes[1:] and notes[-1].model != (weights := digest_of(loop.model)):
         for note in [one for one in notes if one.model == weights][-1:]:
-            print(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")
+            print_line(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")

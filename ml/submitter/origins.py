@@ -7,7 +7,6 @@ from tell them apart. After a restart each round loads the same result again, so
 from __future__ import annotations
 
 import hashlib
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from weakref import WeakSet
 
@@ -52,11 +51,15 @@ class Origin:
 
     def find_whole(self, optimizer: str) -> bytes | None:
         """Return the task that also produced the optimizer state with this digest."""
-        for task in self.tasks:
-            with suppress(OSError):
-                if (tasks_folder() / task.hex() / OPTIMIZER_FILE).read_text("ascii") == optimizer:
-                    return task
-        return None
+        return next((task for task in self.tasks if has_optimizer_state(task, optimizer)), None)
+
+
+def has_optimizer_state(task_id: bytes, digest: str) -> bool:
+    """Return whether the optimizer state that was loaded from a task has this digest."""
+    try:
+        return (tasks_folder() / task_id.hex() / OPTIMIZER_FILE).read_text("ascii") == digest
+    except OSError:
+        return False
 
 
 def remember_result(task: bytes, model: nn.Module, optimizer: str = "") -> None:

@@ -310,7 +310,7 @@ class Wanted:
         (client, seed), known, found = (self.client, self.seed), self.known, self.find()
         plan = self.call.plan
         if found and (folder := find_run(found[0])) and read_plan(Journal.read(folder)) == plan:
-            return _reopen(Run.open(folder, seed, client), cap)
+            return reopen(Run.open(folder, seed, client), cap)
         run = Run.create(seed, client, as_compiled(self.call.given), plan, self.request, self.name)
         if known or self.is_named:  # a later call looks for this very name
             run.journal.name = known.note.name if known else self.name
@@ -330,7 +330,7 @@ class Wanted:
         return run
 
 
-def _reopen(run: Run, cap: Cap) -> Run:
+def reopen(run: Run, cap: Cap) -> Run:
     """Prepare an earlier call's run to continue within this call's cap. Lost parts are submitted again."""
     if isinstance(run.plan, Stops):
         run.retry()

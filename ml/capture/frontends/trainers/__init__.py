@@ -5,36 +5,43 @@ None of them is imported here unless the user has passed one of its objects.
 
 from __future__ import annotations
 
+import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
+from solvent.ml.capture.frontends.trainers.keywords import name_arguments
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 
 LIGHTNING = ("lightning.pytorch", "pytorch_lightning")
 """The two names under which Lightning is published."""
 
 
-def find_loop(*objects: Any, steps: int | None = None, epochs: float | None = None) -> LibraryLoop | None:
+def find_loop(
+    *objects: Any, steps: int | None = None, epochs: float | None = None, keywords: Mapping[str, Any] | None = None
+) -> LibraryLoop | None:
     """Return the loop of a ``Trainer`` or a ``LightningModule``, or None if the objects are parts of a plain loop.
 
-    :param objects: a Transformers trainer alone; or Lightning's trainer, if any, its module, and what ``fit`` takes
-        after that. None is skipped.
+    :param objects: a Transformers trainer, and perhaps its checkpoint; or Lightning's trainer, if any, its module, and
+        what ``fit`` takes after that. None is skipped.
     :param steps: with ``epochs``, the length of training for a ``LightningModule`` without a trainer.
-    :raises UnsupportedTrainer: if something is passed that the trainer already has.
+    :param keywords: those of ``trainer.train`` or ``fit``.
+    :raises UnsupportedTrainer: if something is passed that the trainer already has, or does not take.
     """
     given = [one for one in objects if one is not None]
     if given and _is_instance(given[0], "transformers.trainer", "Trainer"):
         from solvent.ml.capture.frontends.trainers.hugging_face import TransformersLoop
 
-        if given[1:] or steps is not None or epochs is not None:
+        trainer, *others = given
+        is_checkpoint = len(others) == 1 and isinstance(others[0], str | os.PathLike | bool)
+        if (others and not is_checkpoint) or steps is not None or epochs is not None:
             raise UnsupportedTrainer("a Trainer has its own optimizer, data and length: pass it alone")
-        return TransformersLoop(given[0])
+        return TransformersLoop(trainer, name_arguments(trainer, "train", others, keywords or {}))
     for library in LIGHTNING if given else ():
         if is_bare_module(given, [library]) or _is_instance(given[0], library, "Trainer"):
             from solvent.ml.capture.frontends.trainers.lightning import LightningLoop
 
-            return LightningLoop.of(sys.modules[library], given, steps, epochs)
+            return LightningLoop.of(sys.modules[library], given, keywords or {}, steps, epochs)
     return None
 
 

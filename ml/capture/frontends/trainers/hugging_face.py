@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -11,7 +11,8 @@ import torch
 from torch import Tensor, nn
 from transformers import EarlyStoppingCallback, TrainerCallback, TrainerControl
 
-from solvent.ml.capture.frontends.trainers.arguments import validate_arguments
+from solvent.ml.capture.frontends.trainers.arguments import LIBRARIES, validate_arguments
+from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call
 from solvent.ml.capture.frontends.trainers.loop import (
     Counters,
     LibraryLoop,
@@ -21,13 +22,15 @@ from solvent.ml.capture.frontends.trainers.loop import (
     list_overridden,
 )
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.frontends.trainers.preference_losses import prepare_batch, weighing_rows
+from solvent.ml.capture.frontends.trainers.trainer_kinds import validate_kind
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.trace.fused_heads import with_plain_heads
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.ml.capture.trace.wrappers import unwrap
 
 COUNT, ACCUMULATED = "num_items_in_batch", "current_gradient_accumulation_steps"
-LIBRARIES = ("transformers", "trl", "sentence_transformers")
+RESUME = "resume_from_checkpoint"
 OF_THE_LOOP = ("DefaultFlowCallback", "_OptimizerZeroGradCallback")
 """The callbacks that are part of the loop itself, and so stay in a quiet run."""
 REPORTING = ("transformers.trainer_callback", "transformers.integrations.", "transformers.utils.notebook")
@@ -42,16 +45,18 @@ BY_METRIC = ("ReduceLROnPlateau", "GreedyLR")
 
 
 class TransformersLoop(LibraryLoop):
-    """The loop of ``trainer.train()``. Mutable."""
+    """The loop of ``trainer.train(**keywords)``. Mutable."""
 
-    def __init__(self, trainer: Any) -> None:
+    def __init__(self, trainer: Any, keywords: Mapping[str, Any]) -> None:
         super().__init__(_with_companions(unwrap(trainer.model), trainer))
         self.trainer, self.seed = trainer, trainer.args.seed
+        self._keywords = keywords
         self._state = trainer.state
         self._own_optimizer: torch.optim.Optimizer | None = None
 
     def validate(self) -> None:
         trainer = self.trainer
+        validate_kind(trainer)
         validate_arguments(trainer.args, trainer.optimizer is not None or trainer.optimizer_cls_and_kwargs is not None)
         if trainer.model_init is not None:
             raise UnsupportedTrainer("model_init is not supported; pass model=model_init()")
@@ -84,6 +89,9 @@ class TransformersLoop(LibraryLoop):
         found |= {"eval_strategy": False} if arguments.eval_strategy != "no" else {}
         return found | {name: False for name in ("report_to", "push_to_hub") if getattr(arguments, name)}
 
+    def find_checkpoint(self) -> Any:
+        return self._keywords.get(RESUME) or None
+
     def prepare_undo(self) -> Callable[[], None]:
         scheduler, callbacks = self.trainer.lr_scheduler, self.trainer.callback_handler.callbacks
         state = copy.deepcopy(scheduler.state_dict()) if scheduler else {}
@@ -112,7 +120,9 @@ class TransformersLoop(LibraryLoop):
                     'rates must be known in advance; use a schedule such as "cosine"'
                 )
             self._state = trainer.state
-            return step({**inputs, COUNT: named.get(COUNT)}, lambda: own(model, inputs, **named))
+            return step(
+                {**prepare_batch(trainer, inputs), COUNT: named.get(COUNT)}, lambda: own(model, inputs, **named)
+            )
 
         with ExitStack() as stack:
             if is_quiet:
@@ -127,7 +137,12 @@ class TransformersLoop(LibraryLoop):
                 optimizer = optimizer.optimizer
             stack.enter_context(self._watching(optimizer, is_quiet))
             stack.enter_context(assigning(trainer, compute_loss=compute_loss))
-            return trainer.train()
+            keywords = {name: value for name, value in self._keywords.items() if name != RESUME}
+            if self.checkpoint is not None:
+                keywords[RESUME] = self.checkpoint
+                if self._is_checkpoint_loaded:
+                    stack.enter_context(skipping_first_call(trainer, "_load_from_checkpoint"))
+            return trainer.train(**keywords)
 
     def _at_stops_only(self) -> Callable[..., None]:
         """Wrap the trainer's method, so that it never evaluates or saves the weights of a later update."""
@@ -215,6 +230,7 @@ class TransformersLoop(LibraryLoop):
             assigning(self._state, **counters),
             assigning(trainer.accelerator, gather_for_metrics=UNLOGGED),
             with_plain_heads(),
+            weighing_rows(trainer, batch),
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss

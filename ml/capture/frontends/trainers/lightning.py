@@ -16,6 +16,8 @@ from unittest import mock
 import torch
 from torch import Tensor
 
+from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call
+from solvent.ml.capture.frontends.trainers.keywords import name_arguments
 from solvent.ml.capture.frontends.trainers.loop import (
     Counters,
     LibraryLoop,
@@ -42,28 +44,34 @@ BETWEEN_PARTS = (
 )  # fmt: skip
 """The beginnings of the events that any callback may handle."""
 PRECISIONS = ("32-true", "16-mixed", "bf16-mixed")
+DATA = ("train_dataloaders", "val_dataloaders", "datamodule")
+"""The arguments of ``fit`` that hold the user's data."""
 OF_THE_TRAINER = ("current_epoch", "global_step")
 
 
 class LightningLoop(LibraryLoop):
-    """The loop of ``trainer.fit(module, *data)``. Mutable. ``library`` is Lightning, under either of its names."""
+    """The loop of ``trainer.fit(module, **keywords)``. Mutable. ``library`` is Lightning, under either name."""
 
-    def __init__(self, library: Any, trainer: Any, module: Any, data: Sequence[Any]) -> None:
+    def __init__(self, library: Any, trainer: Any, module: Any, keywords: Mapping[str, Any]) -> None:
         super().__init__(module)
-        self.library, self.trainer, self.module, self.data = library, trainer, module, data
+        self.library, self.trainer, self.module = library, trainer, module
+        self._keywords = keywords
+        self.data = [keywords[name] for name in DATA if name in keywords]
         self._running, self._place = trainer, dict[str, int]()
         self._configured: Any = None
         self.seed = int(os.environ.get("PL_GLOBAL_SEED", 0))  # set by seed_everything
 
     @classmethod
-    def of(cls, library: Any, given: Sequence[Any], steps: int | None, epochs: float | None) -> LightningLoop:
+    def of(
+        cls, library: Any, given: Sequence[Any], keywords: Mapping[str, Any], steps: int | None, epochs: float | None
+    ) -> LightningLoop:
         """Return the loop of ([trainer,] module, *data). Raises `UnsupportedTrainer`."""
         if isinstance(given[0], library.Trainer):
             if steps is not None or epochs is not None:
                 raise UnsupportedTrainer("a Trainer has its own length: set max_steps or max_epochs there")
             if not given[1:] or not isinstance(given[1], library.LightningModule):
                 raise UnsupportedTrainer("after Lightning's Trainer, pass what fit() takes: the module and its loader")
-            return cls(library, given[0], given[1], given[2:])
+            return cls(library, given[0], given[1], name_arguments(given[0], "fit", given[2:], keywords, skipped=1))
         if (steps is None) == (epochs is None) or (epochs or 0) % 1:
             raise UnsupportedTrainer("a LightningModule without a Trainer needs either steps or whole epochs")
         with _silencing(library):
@@ -71,7 +79,7 @@ class LightningLoop(LibraryLoop):
                 max_steps=steps or -1, max_epochs=int(epochs or -1), accelerator="cpu", logger=False,
                 enable_checkpointing=False, enable_progress_bar=False, enable_model_summary=False,
             )  # fmt: skip
-        return cls(library, trainer, given[0], given[1:])
+        return cls(library, trainer, given[0], name_arguments(trainer, "fit", given[1:], keywords, skipped=1))
 
     def validate(self) -> None:
         trainer, module = self.trainer, self.module
@@ -118,6 +126,14 @@ class LightningLoop(LibraryLoop):
         own = [one for one in self._list_callbacks() if not self._is(one, harmless) or getattr(one, "monitor", None)]
         return {type(one).__name__: self._is(one, DECIDING) for one in own}
 
+    def find_checkpoint(self) -> Any:
+        # The quiet runs have no ModelCheckpoint, which knows what "last" and "best" are.
+        fitting = self.library.trainer.states.TrainerFn.FITTING
+        with assigning(self.trainer.state, fn=fitting):
+            return self.trainer._checkpoint_connector._select_ckpt_path(
+                fitting, self._keywords.get("ckpt_path"), model_provided=True, model_connected=True
+            )
+
     def prepare_undo(self) -> Callable[[], None]:
         trainer = self.trainer
         held = self._copy(vars(trainer), trainer)
@@ -151,7 +167,12 @@ class LightningLoop(LibraryLoop):
             self._running = stack.enter_context(self._quiet()) if is_quiet else self.trainer
             configure = self._configuring(stack, is_quiet)
             stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
-            return self._running.fit(module, *self.data)
+            keywords = {name: value for name, value in self._keywords.items() if name != "ckpt_path"}
+            if self.checkpoint is not None:
+                keywords["ckpt_path"] = self.checkpoint
+                if self._is_checkpoint_loaded:
+                    stack.enter_context(skipping_first_call(self._running.strategy, "load_model_state_dict"))
+            return self._running.fit(module, **keywords)
 
     def _configuring(self, stack: ExitStack, is_quiet: bool) -> Callable[[], Any]:
         """Wrap ``configure_optimizers``, so that every run has the same optimizer, from the start of its schedule."""
@@ -182,6 +203,7 @@ class LightningLoop(LibraryLoop):
         trainer = self._copy(self.trainer)
         trainer.callbacks = [*(one for one in callbacks if self._is(one, OF_THE_LOOP)), self._watch(callbacks)]
         trainer.loggers, trainer.num_sanity_val_steps = [], 0
+        trainer.ckpt_path = None  # `find_checkpoint` has read it
         trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = 0  # or it would not stop early
         trainer.profiler = library.profilers.PassThroughProfiler()
         trainer.strategy._root_device = torch.device("cpu")

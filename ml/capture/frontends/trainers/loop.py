@@ -27,6 +27,7 @@ from torch._subclasses.fake_tensor import is_fake
 from solvent.ml.capture.compiler import on_cpu
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.recordings import from_recording
+from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
 from solvent.ml.capture.optim.updates import DEFINITIONS
 from solvent.ml.capture.trace.python_state import PythonState
@@ -83,6 +84,9 @@ class LibraryLoop(ABC):
     """The seed of the batches, unless `record` is given one."""
     order_seed: int | None = None
     """The seed of a sampler that starts each call with the same order, if that is not ``seed``."""
+    checkpoint: Any = None
+    """The checkpoint that each run resumes from. `load_checkpoint` sets it. Updates are counted from there."""
+    _is_checkpoint_loaded = False
 
     def __init__(self, model: nn.Module) -> None:
         self.model, self.label = model, type(model).__name__
@@ -98,6 +102,10 @@ class LibraryLoop(ABC):
     @abstractmethod
     def list_local(self) -> dict[str, bool]:
         """Name what only `replay` honours, each with whether it decides which weights are the result."""
+
+    @abstractmethod
+    def find_checkpoint(self) -> Any:
+        """Return the checkpoint that the library's own call would resume from, or None."""
 
     @abstractmethod
     def prepare_undo(self) -> Callable[[], None]:
@@ -136,6 +144,8 @@ class LibraryLoop(ABC):
         with ExitStack() as stack:
             for held in (vars(optimizer), *optimizer.param_groups) if is_quiet else ():
                 stack.callback(_restore, held, dict(held))
+            if self._is_checkpoint_loaded:
+                stack.enter_context(loading_only_options(optimizer))
             stack.enter_context(optimizer.register_step_post_hook(count))
             yield
 
@@ -150,6 +160,35 @@ class LibraryLoop(ABC):
                 stack.enter_context(_keeping_modes(self.model))
                 stack.enter_context(seeded(self.seed))
             return self._fit(step, is_quiet)
+
+    # -- Checkpoints --------------------------------------------------------------------------------------------------
+
+    def load_checkpoint(self, checkpoint: Any) -> dict[str, Any] | None:
+        """Have the library load a checkpoint's weights into the model, in a quiet run that ends after one update.
+
+        Returns the ``state_dict`` of the optimizer as the library resumes it, or None if no update is left to train.
+        """
+        self.validate()
+        self.checkpoint = checkpoint
+        optimizer_states: list[dict[str, Any]] = []
+
+        def step(*_: Any) -> Tensor:
+            optimizer_states.append(self.optimizer.state_dict())
+            return self._as_loss(1.0)
+
+        with on_cpu(self.model), torch.enable_grad():
+            self._run(step, self._stop)
+        self._is_checkpoint_loaded = bool(optimizer_states)
+        return optimizer_states[0] if optimizer_states else None
+
+    def finish_without_updates(self) -> Any:
+        """Run the library's own call from a checkpoint at the end of the training, and return its result."""
+
+        def refuse(*_: Any) -> Tensor:
+            raise UnsupportedTrainer("a callback makes the loop train beyond the checkpoint at its end")
+
+        self.stops = (0,)
+        return self._run(refuse, lambda: None, is_quiet=False)
 
     # -- The dry run --------------------------------------------------------------------------------------------------
 
