@@ -155,7 +155,7 @@ class Client:
     it fails over from one that is down, has no peers or falls behind, but never to another chain. The new node gets the
     client's pending extrinsics, unchanged, and its recent blobs.
 
-    :param url: The node's RPC URL, ``http://`` or ``https://``. Several are a list, or separated by commas.
+    :param url: The node's RPC URL: http, https, ws or wss. Several are a list, or separated by commas.
     :param timeout: The timeout of one request, in seconds.
     :param patience: How long to retry an unreachable node, in seconds.
     :param rate_patience: How long a node may refuse every call for its rate limit, in seconds, before `RateLimited`.

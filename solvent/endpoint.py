@@ -6,6 +6,7 @@ import itertools
 import json
 import logging
 import math
+import re
 import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
@@ -13,6 +14,7 @@ from typing import Any, TypeVar
 import httpx
 
 from solvent.errors import BadAddress, BadAnswer, RateLimited, rpc_error
+from solvent.http_proxy import find_http_proxy
 from solvent.pacing import WINDOW_SECONDS, Pacer
 
 T = TypeVar("T")
@@ -23,7 +25,14 @@ PACED_BATCH = 4
 """The most calls in one request under a rate limit, so that a long batch does not delay more urgent calls."""
 GATEWAY_STATUSES = (502, 503, 504)
 """What a reverse proxy answers if its node is down."""
+PROXY_REFUSALS = (403, 407)
+"""What a forward proxy answers if it does not allow the node, or wants a password."""
 logger = logging.getLogger("solvent.client")
+
+
+def to_http_url(url: str) -> str:
+    """Return a node's URL with ``http`` for ``ws``, and ``https`` for ``wss``. A node serves both on one port."""
+    return re.sub(r"^ws(s?)://", lambda scheme: f"http{scheme[1].lower()}://", url.rstrip("/"), flags=re.IGNORECASE)
 
 
 class Endpoint:
@@ -31,16 +40,29 @@ class Endpoint:
     ``rate_patience`` seconds. An unreachable node raises ``httpx.TransportError``."""
 
     def __init__(self, url: str, timeout: float, rate_patience: float) -> None:
-        self.url = url.rstrip("/")
+        self.url = to_http_url(url)
         self.pacer, self._rate_patience = Pacer(), rate_patience
         try:
-            limits = httpx.Timeout(timeout, connect=min(timeout, 5.0))
-            self.http = httpx.Client(base_url=self.url, timeout=limits, verify=_authorities(self.url))
+            address = httpx.URL(self.url)
         except httpx.InvalidURL as error:
             raise BadAddress(f"{url!r} is not a valid node URL ({error}); example: http://127.0.0.1:9944") from None
-        if self.http.base_url.scheme not in ("http", "https") or not self.http.base_url.host:
+        if address.scheme not in ("http", "https") or not address.host:
             raise BadAddress(f"{url!r} is not a valid node URL; example: http://127.0.0.1:9944")
+        self.proxy = find_http_proxy(address.scheme, address.host, address.port)
+        limits = httpx.Timeout(timeout, connect=min(timeout, 5.0))
+        # With a transport of its own, httpx does not look at the proxy variables again.
+        self.http = httpx.Client(base_url=self.url, timeout=limits, transport=self._build_transport())
         self._identities = itertools.count(1)
+
+    def _build_transport(self) -> httpx.HTTPTransport:
+        if self.proxy is None:
+            return httpx.HTTPTransport(verify=_authorities(self.url))
+        try:
+            return httpx.HTTPTransport(verify=_authorities(self.url), proxy=self.proxy.url)
+        except ImportError:
+            raise self.proxy.failure(self.url, "a SOCKS proxy needs `pip install socksio`") from None
+        except (ValueError, httpx.InvalidURL):
+            raise self.proxy.failure(self.url, "it is not a valid http, https or socks5 URL") from None
 
     def paced(self, attempt: Callable[[], T], calls: Callable[[], int] = lambda: 1) -> T:
         """Run ``attempt``, which makes ``calls()`` calls, when the rate limit allows, and again if it is refused."""
@@ -81,6 +103,8 @@ class Endpoint:
         """Send requests and add their responses to ``answers``. Raises `RateLimited` if some were refused."""
         body = json.dumps(requests[0] if len(requests) == 1 else requests)
         response = self.http.post("/", content=body, headers={"Content-Type": "application/json"})
+        if self.proxy is not None and response.status_code in PROXY_REFUSALS:
+            raise httpx.ProxyError(f"HTTP {response.status_code} {response.reason_phrase}")
         require_node(response)
         received, refusal = _parse(response), None
         by_identity = {answer.get("id"): answer for answer in received}

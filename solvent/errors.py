@@ -6,6 +6,7 @@
     ├── BadAddress           the node's URL is invalid
     ├── BadArgument          a call, storage key or seed has the wrong type; nothing was sent
     ├── NodeUnreachable      the node did not respond, even after retries
+    │   └── ProxyFailed          ... through the proxy that an environment variable names
     ├── RpcFailed            the node returned a JSON-RPC error: code, message, data
     │   ├── RateLimited          the node refused every call for minutes
     │   └── SubmissionRefused    the transaction pool rejected the extrinsic
@@ -40,7 +41,7 @@ class ClientError(SolventError):
 
 
 class BadAddress(ClientError):
-    """The node's URL is not a valid HTTP URL."""
+    """The node's URL is not a valid HTTP or WebSocket URL."""
 
 
 class BadArgument(ClientError):
@@ -49,6 +50,10 @@ class BadArgument(ClientError):
 
 class NodeUnreachable(ClientError):
     """The node did not respond, even after retries, or the connection to it was lost."""
+
+
+class ProxyFailed(NodeUnreachable):
+    """The node cannot be reached through the proxy that ``http_proxy``, ``https_proxy`` or ``all_proxy`` names."""
 
 
 class RpcFailed(ClientError):

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from solvent.client import Client, Submitted
-from solvent.errors import BlobFailed, NodeUnreachable, SubscriptionEnded, UnknownTask, WaitTimedOut
+from solvent.errors import BlobFailed, NodeUnreachable, ProxyFailed, SubscriptionEnded, UnknownTask, WaitTimedOut
 from solvent.outcomes import Outcome
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import OVER
@@ -109,7 +109,9 @@ def follow_task(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
                     summary = update["task"]
                     yield from _untold(iter(update["entries"]), told)
                 return
-        except (SubscriptionEnded, NodeUnreachable):
+        except (SubscriptionEnded, NodeUnreachable) as error:
+            if isinstance(error, ProxyFailed) and not told:
+                raise  # a proxy may pass calls, yet refuse every WebSocket
             time.sleep(RECONNECT_SECONDS)
             client.call("system_name")
 

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import httpx
 
 from solvent.endpoint import Call as Call
-from solvent.endpoint import Endpoint
+from solvent.endpoint import Endpoint, to_http_url
 from solvent.errors import NodeUnreachable, RateLimited
 from solvent.failover import Failover
 
@@ -23,7 +23,7 @@ RATE_PATIENCE = 120.0
 def split_urls(url: str | Sequence[str]) -> list[str]:
     """Return the distinct URLs of a list, or of a string in which commas separate them."""
     text = url if isinstance(url, str) else ",".join(url)
-    return list(dict.fromkeys(one.strip().rstrip("/") for one in text.split(",") if one.strip())) or [text]
+    return list(dict.fromkeys(to_http_url(one.strip()) for one in text.split(",") if one.strip())) or [text]
 
 
 class Transport:
@@ -59,7 +59,14 @@ class Transport:
         try:
             return self.failover.pick()
         except httpx.ConnectError as error:
-            raise NodeUnreachable(f"no node answers at {self.url} ({error})") from None
+            raise self._explain_outage(str(error)) from None
+
+    def _explain_outage(self, reason: str) -> NodeUnreachable:
+        for node in self.failover.nodes:
+            if node.proxy is not None:
+                return node.proxy.failure(self.url, reason)
+        advice = "check the URL, or start a node with `solvent dev`"
+        return NodeUnreachable(f"no node answers at {self.url} ({reason}); {advice}")
 
     def retry(self, attempt: Callable[[], T]) -> T:
         """Run ``attempt``. If its node is unreachable, try the others, and retry for up to ``patience`` seconds.
@@ -82,8 +89,9 @@ class Transport:
                 elif isinstance(error, RateLimited):
                     raise
                 elif now >= lost_at + self.patience:
-                    self.outage = f"no node answers at {self.url} ({reason})"
-                    raise NodeUnreachable(f"{self.outage}; check the URL, or start a node with `solvent dev`") from None
+                    failure = self._explain_outage(reason)
+                    self.outage = str(failure).rpartition("; ")[0]  # without the advice
+                    raise failure from None
                 else:
                     time.sleep(RETRY_SECONDS * len(self.failover.nodes))
             except httpx.InvalidURL as error:

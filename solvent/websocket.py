@@ -35,6 +35,7 @@ from solvent.errors import (
     WaitTimedOut,
     rpc_error,
 )
+from solvent.http_proxy import find_http_proxy
 from solvent.transport import Transport
 
 RECEIVE_BYTES = 64 * 1024
@@ -59,9 +60,15 @@ class WebSocket:
             raise BadAddress(f"{url!r} is not a valid node URL; example: http://127.0.0.1:9944")
         self._url, self._timeout, self._text = url, timeout, ""
         self._messages: deque[str] = deque()
-        address = (parts.hostname, parts.port or (443 if secure else 80))
+        port = parts.port or (443 if secure else 80)
+        proxy = find_http_proxy("https" if secure else "http", parts.hostname, port)
+        if proxy is not None and not proxy.can_tunnel:
+            proxy = None
         try:
-            self._socket = socket.create_connection(address, timeout)
+            if proxy is None:
+                self._socket = socket.create_connection((parts.hostname, port), timeout)
+            else:
+                self._socket = proxy.open_tunnel(port, timeout)
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in SILENCE.items():
                 if hasattr(socket, option):  # not every system has all of them
@@ -69,6 +76,8 @@ class WebSocket:
             if secure:
                 self._socket = ssl.create_default_context().wrap_socket(self._socket, server_hostname=parts.hostname)
         except OSError as error:
+            if proxy is not None:
+                raise proxy.failure(url, error) from None
             raise NodeUnreachable(f"no node answers at {url} ({error})") from None
         self._connection = WSConnection(ConnectionType.CLIENT)
         try:

@@ -91,7 +91,8 @@ def _wait_for_finality(client: Client, family: Family) -> None:
 def download(url: str, root: bytes) -> float:
     """Read a blob by HTTP, and return the rate in MB/s, from the request to the last byte."""
     began = time.monotonic()
-    with urllib.request.urlopen(f"{url}/blobs/{root.hex()}", timeout=120) as answer:
+    without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with without_proxy.open(f"{url}/blobs/{root.hex()}", timeout=120) as answer:
         size = sum(map(len, iter(lambda: answer.read(2**20), b"")))
         if size != int(answer.headers["Content-Length"]):
             raise ClusterError(f"the transfer from {url} stopped after {size} bytes")

@@ -45,7 +45,8 @@ class LoadStuck(SolventError):
 
 def count_calls(port: int) -> Counter[str]:
     """Return the calls that a node has answered, by method."""
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
+    without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with without_proxy.open(f"http://127.0.0.1:{port}/metrics") as answer:
         families = text_string_to_metric_families(answer.read().decode())
     counts = Counter[str]()
     for sample in (sample for family in families for sample in family.samples):

@@ -17,7 +17,7 @@ from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
 from solvent.client import Client, ClientError, NodeUnreachable
-from solvent.errors import BadArgument, TooPoor
+from solvent.errors import BadArgument, ProxyFailed, TooPoor
 from solvent.keys import account_of
 from solvent.means import require_means
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
@@ -60,6 +60,9 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
             if role in workers.ROLES:
                 yield from _check_place(client, role, account, options)
                 yield from _check_price(client, options["price"])
+        except ProxyFailed as error:
+            finding, _, advice = str(error).rpartition("; ")
+            yield Check("node", finding, advice)
         except NodeUnreachable:
             yield Check(
                 "node", f"no node answers at {client.url}", "start one (`solvent node`), or specify one with --url"

@@ -27,7 +27,7 @@ import msgspec
 from solvent.amounts import format_amount, show_amount
 from solvent.arguments import require_seed
 from solvent.client import Client
-from solvent.errors import NodeUnreachable, WaitTimedOut
+from solvent.errors import NodeUnreachable, ProxyFailed, WaitTimedOut
 from solvent.keys import account_of, seed_of
 from solvent.ml import training
 from solvent.ml.progress import stage
@@ -91,6 +91,8 @@ def connect(account: str | bytes | None, node: Client | str | None) -> tuple[byt
             raise WrongRequest(
                 f"`account` is missing: give the secret of the paying account on the chain at {client.url}"
             )
+    except ProxyFailed:
+        raise
     except NodeUnreachable:
         advice = f"start a development chain with `solvent dev`, or set {URL_VARIABLE}"
         raise NodeUnreachable(f"no node answers at {client.url}: {advice}") from None

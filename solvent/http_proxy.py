@@ -1,0 +1,104 @@
+"""The network proxy that ``http_proxy``, ``https_proxy``, ``all_proxy`` and ``no_proxy`` select for a node."""
+
+from __future__ import annotations
+
+import base64
+import socket
+from contextlib import suppress
+from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException
+from ipaddress import IPv6Address, ip_address, ip_network
+from urllib.parse import unquote, urlsplit
+from urllib.request import getproxies
+
+from solvent.errors import ProxyFailed
+
+DEFAULT_PORTS = {"http": 80, "https": 443}
+
+
+@dataclass(frozen=True, repr=False)
+class HttpProxy:
+    """A proxy's URL, the environment variable that names it, and the host of the node behind it."""
+
+    url: str
+    variable: str
+    node_host: str
+
+    def __str__(self) -> str:
+        scheme, _, location = self.url.partition("://")
+        without_password = location.rpartition("@")[2]
+        return f"the proxy {scheme}://{without_password}, which {self.variable} names"
+
+    @property
+    def can_tunnel(self) -> bool:
+        return self.url.lower().startswith("http://")
+
+    def failure(self, node_url: str, reason: object) -> ProxyFailed:
+        """Return the error for a node that cannot be reached through this proxy."""
+        advice = f"check the proxy and the node's URL, or add {self.node_host} to no_proxy"
+        return ProxyFailed(f"cannot reach {node_url} through {self} ({reason}); {advice}")
+
+    def open_tunnel(self, port: int, timeout: float) -> socket.socket:
+        """Return a connection to a port of the node, made with HTTP CONNECT. Raises `OSError`."""
+        try:
+            parts = urlsplit(self.url)
+            connection = HTTPConnection(parts.hostname or "", parts.port or DEFAULT_PORTS["http"], timeout=timeout)
+        except (ValueError, HTTPException):
+            raise OSError("its URL is not valid") from None
+        host = f"[{self.node_host}]" if ":" in self.node_host else self.node_host
+        headers = {"Host": f"{host}:{port}"}
+        if parts.username is not None:
+            credentials = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
+            headers["Proxy-Authorization"] = f"Basic {base64.b64encode(credentials.encode()).decode()}"
+        connection.set_tunnel(self.node_host, port, headers)
+        try:
+            connection.connect()
+        except HTTPException as error:
+            connection.close()
+            raise OSError(f"it does not speak HTTP: {error}") from None
+        tunnel: socket.socket = connection.sock
+        return tunnel
+
+
+def find_http_proxy(scheme: str, host: str, port: int | None) -> HttpProxy | None:
+    """Return the proxy for a node at an ``http`` or ``https`` address, or None to connect directly.
+
+    A node on this machine is always reached directly: to a proxy, its address would mean the proxy's own machine.
+    """
+    host = host.lower().rstrip(".")
+    if _is_this_machine(host):
+        return None
+    proxies = getproxies()
+    exemptions = proxies.get("no", "").lower().replace(",", " ").split()
+    if any(_is_exempted_by(entry, host, port or DEFAULT_PORTS[scheme]) for entry in exemptions):
+        return None
+    for kind in (scheme, "all"):
+        if url := proxies.get(kind):
+            return HttpProxy(url if "://" in url else f"http://{url}", f"{kind}_proxy", host)
+    return None
+
+
+def _is_this_machine(host: str) -> bool:
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return host in ("localhost", socket.gethostname().lower()) or host.endswith(".localhost")
+    if isinstance(address, IPv6Address) and address.ipv4_mapped is not None:
+        address = address.ipv4_mapped
+    return address.is_loopback or address.is_unspecified
+
+
+def _is_exempted_by(entry: str, host: str, port: int) -> bool:
+    """Return whether an entry of ``no_proxy`` covers a node: ``*``, a network, or a host or domain with any port."""
+    if entry == "*":
+        return True
+    with suppress(ValueError):
+        return ip_address(host) in ip_network(entry, strict=False)
+    try:
+        parts = urlsplit(entry if "://" in entry else f"//{entry}")
+        if parts.port not in (None, port):
+            return False
+    except ValueError:
+        return False
+    domain = (parts.hostname or "").lstrip("*").strip(".")
+    return host == domain or host.endswith(f".{domain}")
