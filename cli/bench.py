@@ -11,6 +11,7 @@ import click
 
 from solvent.bench.report import Progress, Report, machine_line, silent
 from solvent.cli.output import AMOUNT, Styled, fail, print_json, print_table, say
+from solvent.cli.paths import UserPath
 from solvent.runtime.pallets.system import RULES_VERSION
 from solvent.runtime.releases import DIGESTS
 
@@ -113,7 +114,7 @@ def finetune(quick: bool, as_json: bool, **options: Any) -> None:
     "--only", default="", metavar="WORD", help="Run only what has WORD in its name, such as ViT, LoRA or variants."
 )
 @click.option(
-    "--results", type=click.Path(dir_okay=False, path_type=Path),
+    "--results", type=UserPath(dir_okay=False),
     help="Keep each result in this JSON file, and resume after those that it has.",
 )  # fmt: skip
 def int8(quick: bool, as_json: bool, **options: Any) -> None:
@@ -144,7 +145,7 @@ def cross(quick: bool, as_json: bool) -> None:
 @bench_options
 @click.option(
     "--keep",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Write the report cuda-<GPU name>.json to this folder, not the current one, and fail without a GPU.",
 )
 def card(quick: bool, as_json: bool, keep: Path | None) -> None:
@@ -272,7 +273,7 @@ def detection(quick: bool, as_json: bool) -> None:
 
 PICTURES = click.option(
     "--pictures",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Also save plots in this folder (needs matplotlib).",
 )
 
@@ -393,9 +394,7 @@ def adversaries(quick: bool, as_json: bool, write: bool, only: str) -> None:
 
 @command.command()
 @bench_options
-@click.option(
-    "--picture", type=click.Path(dir_okay=False, path_type=Path), help="Plot the distances into this SVG file."
-)
+@click.option("--picture", type=UserPath(dir_okay=False), help="Plot the distances into this SVG file.")
 def tolerance(quick: bool, as_json: bool, picture: Path | None) -> None:
     """Measure how far honest and dishonest tolerant training end from an exact replay."""
     measure("tolerance.distances", quick, as_json, picture=picture)
@@ -429,7 +428,7 @@ def rpc(quick: bool, as_json: bool) -> None:
 @bench_options
 @click.option(
     "--baseline",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=UserPath(exists=True, dir_okay=False),
     help="Also run the load with the workers of this `solvent` executable, such as an older release's.",
 )
 def calls(quick: bool, as_json: bool, baseline: Path | None) -> None:

@@ -10,8 +10,9 @@ from typing import Any
 
 import click
 
-from solvent.cli.options import parse_size
+from solvent.cli.options import SizeType
 from solvent.cli.output import print_json, print_table, say
+from solvent.cli.paths import UserPath
 from solvent.ml import training
 from solvent.ml.submitter.caches import list_weights, prune_weights, read_limit
 from solvent.ml.workers.common.limits import BLOBS
@@ -19,7 +20,7 @@ from solvent.places import data_path
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 WORK_DIR = click.option(
-    "--work-dir", type=click.Path(file_okay=False, path_type=Path),
+    "--work-dir", type=UserPath(file_okay=False),
     help="Look for workers' downloads in this folder. Default: that of `solvent worker`.",
 )  # fmt: skip
 
@@ -59,16 +60,16 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
 
 
 @command.command()
-@click.option("--keep", default="0MiB", metavar="SIZE", help="Keep this much of the latest weights, such as 5GiB.")
+@click.option("--keep", default="0MiB", type=SizeType(), help="Keep this much of the latest weights, such as 5GiB.")
 @click.option("--workers", is_flag=True, help="Also delete the downloads of workers that are not running.")
 @WORK_DIR
 @JSON
-def prune(keep: str, workers: bool, work_dir: Path | None, as_json: bool) -> None:
+def prune(keep: int, workers: bool, work_dir: Path | None, as_json: bool) -> None:
     """Delete the cached weights that no unfinished run needs.
 
     The frozen weights of a result are then downloaded from the node, for as long as it has them.
     """
-    freed = prune_weights(parse_size(keep))
+    freed = prune_weights(keep)
     for folder in _find_downloads(work_dir) if workers else ():
         with _locking(folder) as is_stopped:
             for path in folder.iterdir() if is_stopped else ():

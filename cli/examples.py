@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from solvent.cli.output import fail, print_json, print_table, say
+from solvent.cli.paths import UserPath
 
 SOURCE = Path(__file__).parents[1] / "examples"
 EXAMPLES = {
@@ -30,7 +31,7 @@ KEPT = "kept"
 @click.command(name="examples")
 @click.argument("names", nargs=-1, type=click.Choice(list(EXAMPLES)), metavar="[NAME]...")
 @click.option(
-    "--out", default="examples", show_default=True, type=click.Path(file_okay=False, path_type=Path),
+    "--out", default="examples", show_default=True, type=UserPath(file_okay=False),
     help="Copy into this folder.",
 )  # fmt: skip
 @click.option("--list", "only_list", is_flag=True, help="List the files; copy nothing.")

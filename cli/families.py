@@ -8,12 +8,13 @@ import io
 import os
 import sys
 from difflib import get_close_matches
+from pathlib import Path
 
 import click
 from click.shell_completion import CompletionItem
 
 from solvent.cli.interrupts import interrupted_at_once
-from solvent.cli.paths import KEYSTORE_VARIABLE
+from solvent.cli.paths import KEYSTORE_VARIABLE, UserPath
 from solvent.node import VERSION
 from solvent.runtime.errors import SolventError
 from solvent.runtime.releases import DRAFT_VARIABLE
@@ -122,7 +123,7 @@ class Families(click.Group):
 @click.version_option(VERSION, prog_name="solvent")
 @click.option(
     "--keystore",
-    type=click.Path(file_okay=False),
+    type=UserPath(file_okay=False),
     envvar=KEYSTORE_VARIABLE,
     show_envvar=True,
     help="Look up keys given by address in this folder. Default: ~/.local/share/solvent/keystore.",
@@ -134,13 +135,13 @@ class Families(click.Group):
     show_envvar=True,
     help="Run new chains on this build's unreleased runtime (for developers). No other build can open them.",
 )
-def solvent(keystore: str | None, draft_runtime: bool) -> None:
+def solvent(keystore: Path | None, draft_runtime: bool) -> None:
     """Solvent: a Substrate-style blockchain for trustless deep-learning training.
 
     Start with `solvent demo`. Amounts are in SOLV unless an option says otherwise.
     """
     if keystore:
-        os.environ[KEYSTORE_VARIABLE] = keystore  # for the processes that a command starts, too
+        os.environ[KEYSTORE_VARIABLE] = str(keystore)  # for the processes that a command starts, too
     if draft_runtime:
         os.environ[DRAFT_VARIABLE] = "1"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable
 from dataclasses import fields
@@ -10,6 +11,8 @@ from ipaddress import ip_address
 from typing import Any
 
 import click
+
+from solvent.sizes import InvalidSize, parse_size
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 """An option or argument of click, or several of them."""
@@ -53,16 +56,7 @@ NODE_URL = click.option(
     help="Connect to the node at this RPC URL. Give several, separated by commas, to fail over between them.",
 )
 """Which node to talk to."""
-BYTES_OF_UNIT = {"KiB": 1024, "MiB": 1024**2, "GiB": 1024**3, "TiB": 1024**4}
-
-
-def parse_size(text: str) -> int:
-    """Parse a size such as ``20GiB`` into bytes."""
-    number = text.rstrip("KMGTiB")
-    unit = BYTES_OF_UNIT.get(text[len(number) :]) if number.isdecimal() else None
-    if unit is None:
-        raise click.BadParameter(f"{text!r} is not a size such as 20GiB or 500MiB")
-    return int(number) * unit
+MIB = 1024 * 1024
 
 
 class IpAddressType(click.ParamType[str]):
@@ -81,12 +75,26 @@ IP_ADDRESS = IpAddressType()
 
 
 class SizeType(click.ParamType[int]):
-    """A number of bytes, as in ``20GiB``."""
+    """A number of bytes, as in ``20GiB``, ``2 GB`` or ``1.5g``."""
 
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        return value if isinstance(value, int) else parse_size(str(value))
+        try:
+            return value if isinstance(value, int) else parse_size(str(value))
+        except InvalidSize as error:
+            self.fail(str(error), param, ctx)
+
+
+class Mebibytes(click.IntRange):
+    """A number of MiB, or a size with its unit, which is rounded up to whole MiB."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            size = parse_size(str(value), default_unit=MIB)
+        except InvalidSize as error:
+            self.fail(str(error), param, ctx)
+        return super().convert(math.ceil(size / MIB), param, ctx)
 
 
 class Devices(click.Choice[str]):

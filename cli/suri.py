@@ -11,8 +11,10 @@ from pathlib import Path
 from solvent.cli.asking import ask_unseen
 from solvent.cli.paths import default_keystore
 from solvent.node.keystore import PASSWORD_VARIABLE, open_key
+from solvent.places import expand_home
 from solvent.runtime.crypto import KeyFormatError, derive_seed
 from solvent.runtime.errors import SolventError
+from solvent.text_files import UnreadableFile, read_text_file
 
 OWN_SURI_HELP = (
     "//Alice, a quoted mnemonic or 0x<seed>, each with an optional //path; @FILE to read it from a file; or the "
@@ -41,15 +43,11 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
 
         return parse_proxy(suri, lambda secret: read_secret(secret, password_file))
     if is_address(suri):
-        given = password_file or os.environ.get(PASSWORD_VARIABLE)
-        return open_key(default_keystore(), suri, Path(given) if given else None, _ask_password).seed
+        if password_file is None and os.environ.get(PASSWORD_VARIABLE):
+            password_file = expand_home(os.environ[PASSWORD_VARIABLE])
+        return open_key(default_keystore(), suri, password_file, _ask_password).seed
     if suri.startswith("@"):
-        path = Path(suri[1:])
-        try:
-            suri = path.read_text(encoding="utf-8").strip()
-        except (OSError, UnicodeDecodeError) as error:
-            advice = "; run `solvent key generate` and save the mnemonic in that file" if not path.exists() else ""
-            raise UnreadableSecret(f"cannot read a secret from {path}: {error}{advice}") from None
+        suri = _read_secret_file(expand_home(suri[1:]))
     if not suri.isprintable():
         raise KeyFormatError("a secret must be one line of printable text")
     if suri.startswith("//") and "///" not in suri:
@@ -57,6 +55,19 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
     from solvent.keys import seed_of
 
     return seed_of(suri)
+
+
+def _read_secret_file(path: Path) -> str:
+    try:
+        secret = read_text_file(path).strip()
+    except UnreadableFile as error:
+        advice = "; check the path, or get a new key from `solvent key generate`" if error.is_missing else ""
+        raise UnreadableSecret(f"{error}{advice}") from None
+    if not secret:
+        raise UnreadableSecret(f"{path} is empty; it must hold a secret on one line")
+    if "\n" in secret:
+        raise KeyFormatError(f"{path} has several lines; a secret must be one line of printable text")
+    return secret
 
 
 def _ask_password() -> str:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from solvent.runtime import vrf
 from solvent.runtime.crypto import (
+    WrongPassword,
     derive_seed,
     from_ss58,
     open_box,
@@ -24,6 +25,7 @@ from solvent.runtime.crypto import (
     to_ss58,
 )
 from solvent.runtime.errors import SolventError
+from solvent.text_files import BYTE_ORDER_MARK, UnreadableFile, read_text_file
 
 OPERATIONS = 3
 MEMORY_BYTES = 64 * 1024 * 1024
@@ -103,15 +105,24 @@ class Keystore:
         self.require(address)
         path = self._path(address)
         try:
-            document = json.loads(path.read_bytes())
+            document = json.loads(read_text_file(path))
             cost = document["argon2id"]
             operations, memory_bytes = int(cost["operations"]), int(cost["memory_bytes"])
             salt, nonce, box = (bytes.fromhex(text) for text in (cost["salt"], document["nonce"], document["box"]))
-        except (ValueError, KeyError, TypeError, OSError) as error:
+        except (ValueError, KeyError, TypeError, UnreadableFile) as error:
             raise KeystoreError(f"{path} is not a key file ({error})") from None
         if not 0 < memory_bytes <= MAX_MEMORY_BYTES or not 0 < operations <= 64 or len(salt) != 16 or len(nonce) != 24:
             raise KeystoreError(f"{path} is not a key file (its encryption parameters are out of range)")
-        signer = SeedSigner(open_box(stretch_password(password.encode(), salt, operations, memory_bytes), nonce, box))
+
+        def decrypt(candidate: str) -> SeedSigner:
+            key = stretch_password(candidate.encode(), salt, operations, memory_bytes)
+            return SeedSigner(open_box(key, nonce, box))
+
+        try:
+            signer = decrypt(password)
+        except WrongPassword:
+            # Releases up to 0.4.0 took the byte order mark of a password file for a part of the password.
+            signer = decrypt(BYTE_ORDER_MARK + password)
         if to_ss58(signer.public) != address:
             raise KeystoreError(f"{path} holds the key of {to_ss58(signer.public)}, not of {address}")
         return signer
@@ -144,9 +155,9 @@ def open_key(folder: Path, address: str | None, password_file: Path | None, ask:
 def read_password(path: Path) -> str:
     """Read a password file, which must have only one line. Raises `KeystoreError`."""
     try:
-        lines = path.read_text(encoding="utf-8").splitlines()
-    except (OSError, UnicodeDecodeError) as error:
-        raise KeystoreError(f"the password file {path} cannot be read: {error}") from None
+        lines = read_text_file(path, allow_nul=True).rstrip("\n").splitlines()
+    except UnreadableFile as error:
+        raise KeystoreError(f"the password file is unusable: {error}") from None
     if len(lines) != 1 or not lines[0]:
         raise KeystoreError(
             f"{path} has {len(lines)} lines; a password file must contain only the password, on one line"

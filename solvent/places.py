@@ -1,12 +1,39 @@
-"""The user's data directory: ``$XDG_DATA_HOME/solvent``, by default ``~/.local/share/solvent``."""
+"""The user's home, ``~``, and data directory: ``$XDG_DATA_HOME/solvent``, by default ``~/.local/share/solvent``."""
 
 from __future__ import annotations
 
+import logging
 import os
+from functools import cache
 from pathlib import Path
+
+from solvent.terminal import printable
+
+logger = logging.getLogger("solvent.places")
+
+
+def expand_home(path: str | os.PathLike[str]) -> Path:
+    """Return ``path`` with a leading ``~`` or ``~user`` replaced by that home directory.
+
+    Releases up to 0.4.0 took ``~`` for a folder's name. If the path exists under that reading, it may hold keys or a
+    worker's checkpoints, so it is used instead, with a warning.
+    """
+    text = os.fspath(path)
+    expanded = os.path.expanduser(text)  # noqa: PTH111 (Path.expanduser raises for ~name if there is no such user)
+    if expanded != text and os.access(text, os.F_OK):
+        literal = Path(text).absolute()
+        _warn_of_literal_tilde(literal, expanded)
+        return literal
+    return Path(expanded)
+
+
+@cache
+def _warn_of_literal_tilde(literal: Path, expanded: str) -> None:
+    """Warn once for each path."""
+    logger.warning(printable(f"Using {literal}, because it exists. To use {expanded} instead, move it there."))
 
 
 def data_path(name: str) -> Path:
     """Return the path of ``name`` in the user's data directory, which holds chains, keys, runs and workers' files."""
-    home = os.environ.get("XDG_DATA_HOME") or str(Path.home() / ".local" / "share")
-    return Path(home) / "solvent" / name
+    home = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share"
+    return expand_home(home) / "solvent" / name

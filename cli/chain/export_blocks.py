@@ -10,6 +10,7 @@ import click
 from solvent.chain.archive import ArchiveHead, export_blocks, write_block, write_head
 from solvent.cli.chains import chain_options, describe_blocks, existing_chain
 from solvent.cli.output import fail, say, with_progress_bar
+from solvent.cli.paths import UserPath
 
 
 @click.command(name="export-blocks")
@@ -22,7 +23,7 @@ from solvent.cli.output import fail, say, with_progress_bar
     default=True,
     help="Write the compact binary format (default), or one JSON object per line.",
 )
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=UserPath(dir_okay=False))
 def command(
     chain: str | None, base_path: Path | None, first: int | None, last: int | None, binary: bool, file: Path
 ) -> None:

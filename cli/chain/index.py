@@ -12,7 +12,7 @@ from solvent.chain.ledger import Ledger
 from solvent.chain.store import Store
 from solvent.cli.chains import miss_chain
 from solvent.cli.output import fail, progress_bar, say
-from solvent.cli.paths import default_base_path
+from solvent.cli.paths import UserPath, default_base_path
 from solvent.rpc.index.follower import Indexes
 from solvent.runtime.errors import SolventError
 
@@ -25,7 +25,7 @@ def command() -> None:
 @command.command()
 @click.option(
     "--base-path",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Use this data directory. Default: ~/.local/share/solvent/<chain id>.",
 )
 @click.option("--chain", default="dev", show_default=True, help="Use the default data directory of this chain id.")

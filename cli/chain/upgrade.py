@@ -19,6 +19,7 @@ from solvent.chain.trial import BlockTrial, next_version, recent_blocks, try_blo
 from solvent.cli.chains import chain_options, data_of, miss_chain
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar
+from solvent.cli.paths import UserPath
 from solvent.client import Client
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.errors import SolventError
@@ -38,7 +39,7 @@ SHOWN = 10
 )
 @click.option(
     "--keep",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="With --try: keep the copy in this folder, to continue it with solvent dev.",
 )
 @chain_options

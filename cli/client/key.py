@@ -8,7 +8,7 @@ import click
 
 from solvent.cli.asking import NAME_PASSWORD_FILE, ask_unseen
 from solvent.cli.output import print_json, say
-from solvent.cli.paths import default_keystore
+from solvent.cli.paths import UserPath, default_keystore
 from solvent.cli.suri import ask_secret
 from solvent.keys import DEFAULT_WORDS, WORD_COUNTS, generate_mnemonic, seed_from_mnemonic
 from solvent.node.keystore import Keystore, read_password
@@ -41,7 +41,7 @@ def command() -> None:
 
 KEYSTORE = click.option(
     "--keystore",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Use this keystore folder. Default: that of `solvent --keystore` or SOLVENT_KEYSTORE, or else "
     "~/.local/share/solvent/keystore.",
 )
@@ -96,7 +96,7 @@ def inspect(secret: str | None, is_public: bool, as_json: bool) -> None:
 )
 @KEYSTORE
 @click.option(
-    "--password-file", type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    "--password-file", type=UserPath(exists=True, dir_okay=False),
     help="Read the encryption password from this file. Default: prompt.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")

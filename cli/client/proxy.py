@@ -12,6 +12,7 @@ import click
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say, warn
+from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret
 from solvent.client import Client
 from solvent.errors import BadArgument
@@ -45,7 +46,7 @@ def command() -> None:
 @click.option("--cap", required=True, type=AMOUNT, help="Lose at most this many SOLV through the key, in total.")
 @click.option(
     "--out",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False),
     help="Generate the key and write its secret to this file, for --suri @FILE. An existing file's key is reused.",
 )
 @click.option(

@@ -10,6 +10,7 @@ import click
 
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import print_document, print_json
+from solvent.cli.paths import UserPath
 from solvent.client import Client
 from solvent.node.config import VERSION
 from solvent.rpc.declarations import render_declarations, render_tables
@@ -56,7 +57,7 @@ def parse(text: str) -> Any:
 @command.command()
 @click.option("--openrpc", is_flag=True, help="Print the OpenRPC document instead.")
 @click.option(
-    "--write", "checkout", type=click.Path(exists=True, file_okay=False, path_type=Path),
+    "--write", "checkout", type=UserPath(exists=True, file_okay=False),
     help="Write docs/rpc.md and the JavaScript package's generated files into this Solvent checkout instead.",
 )  # fmt: skip
 def document(openrpc: bool, checkout: Path | None) -> None:

@@ -19,6 +19,7 @@ from solvent.cli.client.faucet import describe_grant, request_tokens
 from solvent.cli.node.accounts import write_key
 from solvent.cli.options import NODE_URL, combine
 from solvent.cli.output import AMOUNT, fail, format_amount, print_json, say, warn
+from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret
 from solvent.client import Client, NodeUnreachable
 from solvent.errors import TooPoor
@@ -135,7 +136,7 @@ def _wait_until_synced(client: Client) -> None:
 
 
 _options: Callable[[Any], Any] = combine(
-    click.argument("key", type=click.Path(dir_okay=False, path_type=Path)),
+    click.argument("key", type=UserPath(dir_okay=False)),
     NODE_URL,
     click.option("--json", "as_json", is_flag=True, help="Print JSON."),
 )
@@ -157,7 +158,7 @@ def account(key: Path, url: str, as_json: bool) -> None:
 @click.option(
     "--out",
     required=True,
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False),
     help="Write the key that the worker signs with to this file.",
 )
 @click.option(

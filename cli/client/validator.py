@@ -12,6 +12,7 @@ from solvent.cli.client.validator_memory import export_command, import_command
 from solvent.cli.node.validating import ask_password
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, HEX, fail, format_amount, print_json, say, show_amount
+from solvent.cli.paths import UserPath
 from solvent.client import Client
 from solvent.node.keystore import PASSWORD_VARIABLE, open_key
 from solvent.runtime.crypto import to_ss58
@@ -77,14 +78,12 @@ def rotate_key(sending: Sending, node_url: str | None) -> None:
 
 @command.command(name="set-key")
 @sending_options
-@click.option(
-    "--keystore", type=click.Path(file_okay=False, path_type=Path), help="Read the new session key from this keystore."
-)
+@click.option("--keystore", type=UserPath(file_okay=False), help="Read the new session key from this keystore.")
 @click.option(
     "--session-key", help="Register the key with this address; needed with --proof, or if the keystore holds several."
 )
 @click.option(
-    "--password-file", type=click.Path(exists=True, dir_okay=False, path_type=Path), envvar=PASSWORD_VARIABLE,
+    "--password-file", type=UserPath(exists=True, dir_okay=False), envvar=PASSWORD_VARIABLE,
     help="Read the key's password from this file. Default: prompt.",
 )  # fmt: skip
 @click.option(

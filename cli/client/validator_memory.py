@@ -11,14 +11,16 @@ from solvent.chain.db import Database, DatabaseError
 from solvent.chain.signing_memory import MemoryRefused, export_memory, import_memory
 from solvent.cli.chains import CHAIN_HELP, chain_options, existing_chain, load_chain
 from solvent.cli.output import fail, say
+from solvent.cli.paths import UserPath
 from solvent.node.keystore import write_private
 from solvent.node.networks import compute_genesis_hash
 from solvent.runtime.crypto import to_ss58
+from solvent.text_files import read_text_file
 
 
 @click.command(name="export-memory")
 @chain_options
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=UserPath(dir_okay=False))
 def export_command(chain: str | None, base_path: Path | None, file: Path) -> None:
     """Export this node's signing history (slashing protection) to FILE.
 
@@ -39,15 +41,15 @@ def export_command(chain: str | None, base_path: Path | None, file: Path) -> Non
 @click.option(
     "--base-path",
     required=True,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Import into this data directory.",
 )
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", type=UserPath(exists=True, dir_okay=False))
 def import_command(chain: str, base_path: Path, file: Path) -> None:
     """Import a signing history from FILE, before the node's first start."""
     genesis_hash = compute_genesis_hash(load_chain(chain))
     try:
-        document = json.loads(file.read_bytes())
+        document = json.loads(read_text_file(file))
         (base_path / "db").mkdir(parents=True, exist_ok=True, mode=0o700)
         with Database(base_path / "db") as database:
             batch, keys = import_memory(database, document, genesis_hash)

@@ -18,6 +18,7 @@ import click
 
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
 from solvent.cli.output import Printer, Styled, print_json, print_table, show_amount
+from solvent.cli.paths import UserPath
 from solvent.cli.processes import INTERRUPTED, ROOT, Family, interrupt
 from solvent.cli.task.report import print_payments, task_document
 from solvent.client import Client
@@ -64,13 +65,11 @@ class DemoCommand(click.Command):
     "--steps", default=300, show_default=True, type=click.IntRange(10), help="Train each task for this many steps."
 )
 @click.option(
-    "--output", default="demo-output", show_default=True, type=click.Path(file_okay=False, path_type=Path),
+    "--output", default="demo-output", show_default=True, type=UserPath(file_okay=False),
     help="Save the trained models in this folder.",
 )  # fmt: skip
 @click.option("--stay", is_flag=True, help="Keep the chain and its explorer running afterwards, until Ctrl-C.")
-@click.option(
-    "--keep", type=click.Path(file_okay=False, path_type=Path), help="Keep the chain and the logs in this folder."
-)
+@click.option("--keep", type=UserPath(file_okay=False), help="Keep the chain and the logs in this folder.")
 def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, keep: Path | None) -> None:
     """Train a model on MNIST, then catch a solver that falsifies one multiplication.
 

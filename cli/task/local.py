@@ -17,6 +17,7 @@ from click import option
 
 from solvent.cli.options import NODE_URL, Devices, combine
 from solvent.cli.output import print_json, print_table, say
+from solvent.cli.paths import UserPath
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import BATCH_SIZE, COUNT, JSON, OUTPUT_FILE, STEPS, ExistingPath
 from solvent.cli.task.report import relative, say_compiled
@@ -59,7 +60,7 @@ device_options = combine(
 @click.command("compile")
 @click.argument("file", type=ExistingPath(dir_okay=False))
 @capture_options
-@option("--out", type=click.Path(file_okay=False, path_type=Path), help="Write the compiled task to this folder.")
+@option("--out", type=UserPath(file_okay=False), help="Write the compiled task to this folder.")
 @JSON
 def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) -> None:
     """Compile FILE, and show its operators, memory, gas and time. Nothing is submitted.

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from solvent.cli.output import print_document, print_json
+from solvent.cli.paths import UserPath
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.options import task_command
 from solvent.client import Client
@@ -17,7 +18,7 @@ from solvent.ml.submitter.snapshots import fetch_update_ends, take_snapshot
 
 @click.command()
 @task_command
-@click.option("--plot", type=click.Path(dir_okay=False, path_type=Path), help="Write the curve to this SVG file.")
+@click.option("--plot", type=UserPath(dir_okay=False), help="Write the curve to this SVG file.")
 def losses(name: bytes, plot: Path | None, url: str, as_json: bool) -> None:
     """Print the training loss of every step of TASK as CSV. The solver reports it; nobody verifies it.
 

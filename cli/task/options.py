@@ -20,6 +20,7 @@ from solvent.amounts import format_amount
 from solvent.cli.examples import EXAMPLES
 from solvent.cli.options import NODE_URL, Decorator, combine
 from solvent.cli.output import ACCOUNT, AMOUNT, fail
+from solvent.cli.paths import UserPath
 from solvent.cli.suri import SURI_HELP
 from solvent.cli.url_options import take_reach, url_options
 from solvent.client import Client
@@ -29,6 +30,7 @@ from solvent.ml.submitter import Hosting, Request, Start
 from solvent.ml.submitter.errors import AlreadyCompiled, DoesNotFit, NotMeasurable, StartMissing, TooDear, WrongRequest
 from solvent.ml.submitter.market import USUAL_LIMIT
 from solvent.ml.submitter.names import TASK_ID, find_task
+from solvent.places import expand_home
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
 from solvent.runtime.pallets.tasks import EXACT, FULL, SAMPLED, TOLERANT
@@ -72,8 +74,8 @@ class TaskOrStateType(TaskType):
     name = "task|file"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        if isinstance(value, str) and Path(value).is_file():
-            return Path(value)
+        if isinstance(value, str) and expand_home(value).is_file():
+            return expand_home(value)
         try:
             return super().convert(value, param, ctx)
         except click.BadParameter:
@@ -82,11 +84,11 @@ class TaskOrStateType(TaskType):
             )
 
 
-class ExistingPath(click.Path):
+class ExistingPath(UserPath):
     """A path that exists. For a missing example, the error says how to get it."""
 
     def __init__(self, dir_okay: bool = True) -> None:
-        super().__init__(exists=True, dir_okay=dir_okay, path_type=Path)
+        super().__init__(exists=True, dir_okay=dir_okay)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         path = Path(value)
@@ -183,7 +185,7 @@ def name_options(error: BaseException) -> str:
 
 
 COUNT = click.IntRange(1)
-OUTPUT_FILE = click.Path(dir_okay=False, path_type=Path)
+OUTPUT_FILE = UserPath(dir_okay=False)
 TASK_ARGUMENT = click.argument("name", metavar="TASK", type=TaskType())
 JSON = option("--json", "as_json", is_flag=True, callback=_hide_progress, help="Print one JSON document.")
 STEPS = option("--steps", type=COUNT, help="Train for this many steps. Default: the file's STEPS.")

@@ -153,10 +153,8 @@ def _end_parts(run: Run, plan: Parts, paid: dict[bytes, int], as_json: bool) -> 
     not_needed = run.builder.quote(run.journal.rounds, Parts(plan.steps)).tasks
     firsts = [run.builder.schedules[""].start, *(one.step for one in parts)]
     if not as_json and is_met:
-        say(
-            "The target is reached."
-            + f" Stopping early saved up to {show_amount(not_needed, 'up')}." * bool(not_needed)
-        )
+        saving = f" Stopping early saved up to {show_amount(not_needed, 'up')}." if not_needed else ""
+        say(f"The target is reached.{saving}")
     elif not as_json:
         if rule != Rule():
             say(f"The target was not reached. To repeat the schedule: --continue 0x{last.task.hex()} --first-step 0")

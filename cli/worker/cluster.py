@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from solvent.cli.checks import Check
+from solvent.places import expand_home
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
@@ -42,7 +43,8 @@ def open_cluster(options: dict[str, Any], name: str, journal: Journal) -> Cluste
     from solvent.ml.workers.cluster.coordinator import Cluster
     from solvent.ml.workers.cluster.storage import Storage
 
-    storage = Storage(options["cluster_storage"]) / name
+    location = options["cluster_storage"]
+    storage = Storage(location if "://" in location else str(expand_home(location))) / name
     return Cluster(options["cluster"], storage, journal, options["device"], options["threads"])
 
 

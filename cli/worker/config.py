@@ -17,15 +17,17 @@ from typing import Any
 
 import click
 
+from solvent.text_files import UnreadableFile, read_text_file
+
 
 def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
     """Load ``--config``: make the file's values the defaults of the command's other options."""
     if path is None:
         return None
     try:
-        found = tomllib.loads(path.read_text(encoding="utf-8"))
-    except (OSError, UnicodeDecodeError) as error:
-        raise click.UsageError(f"{path} cannot be read: {error}") from None
+        found = tomllib.loads(read_text_file(path))
+    except UnreadableFile as error:
+        raise click.UsageError(str(error)) from None
     except tomllib.TOMLDecodeError as error:
         raise click.UsageError(f"{path} is not TOML: {error}") from None
     options = {long_name(one): one for one in ctx.command.params if one.name not in ("config", "help")}

@@ -13,6 +13,7 @@ from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
 from solvent.ml.submitter.journal import JOURNAL_FILE, Journal
 from solvent.ml.submitter.plan import Single
 from solvent.places import data_path
+from solvent.sizes import InvalidSize, parse_size
 
 LIMIT_VARIABLE, USUAL_GIB = "SOLVENT_CACHE_GIB", 20
 STARTING_SECONDS = 24 * 3600
@@ -30,9 +31,12 @@ class Cached(NamedTuple):
 def read_limit() -> int:
     """Return the cache's size limit in bytes. Raises `WrongRequest`."""
     text = os.environ.get(LIMIT_VARIABLE) or str(USUAL_GIB)
-    if not text.isdecimal():
-        raise WrongRequest(f"{LIMIT_VARIABLE} is {text!r}; it must be a whole number of GiB, such as {USUAL_GIB}")
-    return int(text) << 30
+    try:
+        return parse_size(text, default_unit=2**30)
+    except InvalidSize:
+        raise WrongRequest(
+            f"{LIMIT_VARIABLE} is {text!r}; it must be a number of GiB, such as {USUAL_GIB}, or a size such as 500MB"
+        ) from None
 
 
 def list_weights() -> list[Cached]:

@@ -27,6 +27,7 @@ from solvent.runtime.pallets import caps, groups, system, tasks, workers
 from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.sending import Line, describe_refusal, send_and_wait
+from solvent.text_files import UnreadableFile, read_text_file
 
 if TYPE_CHECKING:
     from solvent.ml.privacy.blobs import PlainBlobs
@@ -136,9 +137,9 @@ def keep_keys(task: bytes, keys: Keys) -> None:
 def kept_keys(task: bytes) -> Keys:
     """Return a task's locally stored keys. Raises `NoResult`."""
     try:
-        lines = (keys_folder() / task.hex()).read_text(encoding="ascii").split()
+        lines = read_text_file(keys_folder() / task.hex()).split()
         return tuple(map(bytes.fromhex, lines))
-    except (FileNotFoundError, ValueError):
+    except (UnreadableFile, ValueError):
         name = task.hex()
         raise NoResult(
             f"task 0x{name} is private, and its keys are not in {keys_folder()}: copy them there from a "

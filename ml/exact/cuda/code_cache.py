@@ -9,6 +9,8 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
+from solvent.places import expand_home
+
 MAX_FILES = 2000
 _CHECK_BYTES = 32
 
@@ -28,7 +30,7 @@ def cached(inputs: Iterable[str], build: Callable[[], bytes]) -> bytes:
 
 def _folder() -> Path:
     """Raises RuntimeError if the user has no home."""
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "solvent" / "kernels"
+    return expand_home(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "solvent" / "kernels"
 
 
 def _store(path: Path, data: bytes) -> None:

@@ -1,0 +1,41 @@
+"""Parse sizes of memory and disk, such as ``20GiB``, ``2 GB`` and ``1.5g``."""
+
+from __future__ import annotations
+
+import re
+from fractions import Fraction
+
+from solvent.runtime.errors import SolventError
+
+_PREFIXES = "kmgtp"
+_SIZE = re.compile(rf"(?P<number>(\d{{0,20}}\.)?\d{{1,20}})\s*(?P<unit>b|[{_PREFIXES}]i?b?)?")
+
+
+class InvalidSize(SolventError):
+    """A text is not a size."""
+
+
+def parse_size(text: str, default_unit: int | None = None) -> int:
+    """Return the bytes of a size, rounded down.
+
+    ``GB`` is 10⁹ bytes. ``GiB``, ``Gi`` and a lone ``G``, as in Docker and systemd, are 2³⁰. Case does not matter.
+
+    :param default_unit: The bytes that a number without a unit counts in. If None, only 0 may lack a unit.
+    :raises InvalidSize: The text is no size.
+    """
+    size = _SIZE.fullmatch(text.strip().lower())
+    if size is None:
+        raise InvalidSize(f"{text!r} is not a size such as 20GiB, 1.5 GB or 500m")
+    number = Fraction(size["number"])
+    if size["unit"]:
+        return int(number * _bytes_of_unit(size["unit"]))
+    if default_unit is None and number != 0:
+        raise InvalidSize(f"{text!r} is not a size: add a unit, as in {size['number']}GiB or {size['number']}B")
+    return int(number * (default_unit or 1))
+
+
+def _bytes_of_unit(unit: str) -> int:
+    if unit == "b":
+        return 1
+    base: int = 1000 if unit[1:] == "b" else 1024
+    return int(base ** (_PREFIXES.index(unit[0]) + 1))
