@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Literal
 
 from solvent.chain.checkpoint import CheckpointConflict, TrustedChain
-from solvent.chain.clock_watch import ClockWatch
+from solvent.chain.clock_watch import STEADY_SLOTS, ClockWatch
 from solvent.chain.db import Batch
 from solvent.chain.effects import Commit, Effect, Judge, NewBest, NewFinalized, Punish
 from solvent.chain.evidence import EvidenceBook
@@ -85,7 +85,7 @@ class ChainNode:
         """
         self.ledger, self.pool = ledger, pool
         self.clock = SlotClock(system.parameters(ledger.state()).block.slot_milliseconds)
-        self.clock_watch = ClockWatch(self.clock)
+        self.clock_watch = ClockWatch(self.clock, STEADY_SLOTS)
         self.importer = Importer(ledger, self.clock, ledger.is_verified, limits)
         self.requests: Requests[NodeEffect] = Requests()
         self.propagation = Propagation(ledger, pool, self.requests)
