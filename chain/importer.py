@@ -93,6 +93,14 @@ class Arrival:
         return self.block.header
 
 
+@dataclass(frozen=True, slots=True)
+class ExecutionFailure:
+    """A block that its slot's author has sealed, and why it failed to execute."""
+
+    number: int
+    reason: str
+
+
 class Importer:
     """The block import queue. Mutable; `submit` adds blocks, and `work` executes them while `has_work` is true."""
 
@@ -107,6 +115,7 @@ class Importer:
         self.limits = limits or ImportLimits()
         self.allows: Callable[[int, bytes], bool] = lambda number, hash_: True
         """Whether a block of this height and hash agrees with the trusted checkpoint."""
+        self.last_failure: ExecutionFailure | None = None
         self._ready: dict[bytes, Arrival] = {}
         """In the order of execution."""
         self._waiting: dict[bytes, Arrival] = {}
@@ -245,7 +254,7 @@ class Importer:
         except InvalidBlock as error:
             self._current = None
             # If finality left this branch while the block ran, the failure says nothing about the block.
-            return self._reject(arrival, str(error)) if self._ledger.is_live(arrival.header.parent) else []
+            return self._fail(arrival, error) if self._ledger.is_live(arrival.header.parent) else []
         done.append(Imported(arrival.hash, arrival.header, arrival.peer, arrival.justification))
         return [*done, *self.on_parent(arrival.hash, now)]
 
@@ -325,8 +334,12 @@ class Importer:
         except (UnknownBlock, StatePruned):
             return []
         except InvalidBlock as error:
-            return self._reject(arrival, str(error))
+            return self._fail(arrival, error)
         return []
+
+    def _fail(self, arrival: Arrival, error: InvalidBlock) -> list[ImportEffect]:
+        self.last_failure = ExecutionFailure(arrival.header.number, str(error))
+        return self._reject(arrival, str(error))
 
     def _reject(self, arrival: Arrival, reason: str) -> list[ImportEffect]:
         """Mark an invalid block and its descendants as bad, and penalize the peers that sent any of them."""

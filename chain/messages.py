@@ -30,6 +30,8 @@ STATUS, BLOCK_RANGE, FINALITY, CATCH_UP, WARP, STATE, POOL, READINESS = (
     "readiness/1",
 )
 """Names of the protocols; the host adds the genesis hash."""
+UPGRADES = "upgrades/1"
+"""The protocol by which peers compare their schedules of runtime upgrades."""
 BLOB_SIZE, BLOB_UNITS = "blob-size/1", "blob-units/1"
 """Protocols about blobs. The first is a request and its answer; the second is answered by a stream of units."""
 
@@ -61,6 +63,8 @@ MAX_UNIT_MESSAGE_BYTES = UNIT_BYTES + MAX_UNIT_PATH * 34 + 64
 MAX_STATEMENTS = 1024
 """Validators whose readiness one answer tells."""
 STATEMENT_BYTES = 160
+MAX_SCHEDULED = 16
+"""Runtime upgrades in one schedule."""
 
 
 class MalformedMessage(CodecError):
@@ -230,6 +234,20 @@ class ReadinessResponse(Record):
     statements: Annotated[tuple[RulesStatement, ...], Bounds(max_length=MAX_STATEMENTS)]
 
 
+class ScheduledUpgrade(Record):
+    """A runtime version, its first block, and whether the sender's genesis file names that version."""
+
+    version: U32
+    height: U63
+    is_in_genesis: bool
+
+
+class UpgradeSchedule(Record):
+    """A node's past and planned runtime upgrades, sent to each new peer. The response is the peer's own schedule."""
+
+    upgrades: Annotated[tuple[ScheduledUpgrade, ...], Bounds(max_length=MAX_SCHEDULED)]
+
+
 class BlobSizeRequest(Record):
     """Requests the size of a blob. A peer that does not have the whole blob refuses."""
 
@@ -277,6 +295,7 @@ MAX_BYTES: dict[type[Record], int] = {
     PoolResponse: MAX_EXTRINSICS_BYTES,
     ReadinessRequest: MAX_REQUEST_BYTES,
     ReadinessResponse: STATEMENT_BYTES * MAX_STATEMENTS,
+    UpgradeSchedule: 64 * (MAX_SCHEDULED + 1),
     BlobSizeRequest: MAX_REQUEST_BYTES,
     BlobSize: MAX_REQUEST_BYTES,
     BlobUnitsRequest: MAX_REQUEST_BYTES,

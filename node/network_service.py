@@ -22,7 +22,9 @@ from solvent.chain.finality import FinalityBroken
 from solvent.chain.grandpa.effects import ReportEquivocation
 from solvent.chain.importer import Equivocation
 from solvent.chain.keyring import KeyInUse, Keyring
+from solvent.chain.messages import MalformedMessage, UpgradeSchedule, decode_message, encode_message
 from solvent.chain.network_node import ChainNode, NodeEffect
+from solvent.chain.requests import TIMEOUT
 from solvent.chain.signing_memory import signing_memory
 from solvent.chain.slots import is_primary
 from solvent.chain.sync import SyncState
@@ -40,6 +42,8 @@ from solvent.node.networks import (
     save_peers,
 )
 from solvent.node.round_state import round_state
+from solvent.node.stall import LOOK_SECONDS, StallWatch
+from solvent.node.upgrade_schedules import ScheduleWatch
 from solvent.node.upgrades import UpgradeReminder, warn_of_upgrades
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.host import Contacts, SocketHost
@@ -118,6 +122,9 @@ class NetworkNode(BaseNode):
         self.exchange = BlobExchange(self.host, self.blobs)
         for protocol in PROTOCOLS:
             self.host.serve(f"/{protocol}", partial(self._answer, protocol))
+        self.schedules = ScheduleWatch(self.ledger, self.genesis)
+        self.host.serve(f"/{messages.UPGRADES}", self._answer_schedule)
+        self._has_bootnodes = bool(bootnodes)
         self._on_finalized = on_finalized
         self._upgrade_reminder = UpgradeReminder(self.ledger)
         self._unjudged: dict[bytes, Incoming] = {}
@@ -240,6 +247,7 @@ class NetworkNode(BaseNode):
             self._nursery = nursery
             nursery.start_soon(self._receive)
             nursery.start_soon(self._drive)
+            nursery.start_soon(self._watch_for_stall)
             for signer in self._keys.signers if self._keys else ():
                 nursery.start_soon(ValidatorHolder(self, signer).run)
             task_status.started()
@@ -252,6 +260,8 @@ class NetworkNode(BaseNode):
             now = self._now()
             match event:
                 case PeerConnected(peer):
+                    assert self._nursery is not None
+                    self._nursery.start_soon(self._compare_schedules, peer.id)
                     self._dispatch(self.chain.on_peer_connected(peer.id, now))
                 case PeerDisconnected(id):
                     self._dispatch(self.chain.on_peer_disconnected(id, now))
@@ -287,6 +297,29 @@ class NetworkNode(BaseNode):
                 self._wake = trio.Event()
                 with trio.move_on_after(max(self._due - self._now(), SHORTEST_WAIT)):
                     await self._wake.wait()
+
+    async def _watch_for_stall(self) -> None:
+        watch = StallWatch(self.chain, self.schedules, self._has_bootnodes, self._now())
+        while True:
+            await trio.sleep(LOOK_SECONDS)
+            peers = [peer.id for peer in self.host.peers()]
+            watch.look(peers, self.host.foreign_bootnodes, self._now())
+
+    async def _compare_schedules(self, peer: str) -> None:
+        request = encode_message(self.schedules.build_schedule())
+        limit = messages.MAX_BYTES[UpgradeSchedule]
+        try:
+            answer = await self.host.request(peer, f"/{messages.UPGRADES}", request, limit=limit, timeout=TIMEOUT)
+            self.schedules.on_schedule(peer, decode_message(UpgradeSchedule, answer))
+        except (NetworkError, MalformedMessage) as error:
+            logger.debug("%s did not send its schedule of upgrades: %s", peer, error)
+
+    async def _answer_schedule(self, peer: str, data: bytes) -> bytes:
+        try:
+            self.schedules.on_schedule(peer, decode_message(UpgradeSchedule, data))
+        except MalformedMessage as error:
+            raise RequestRefused(f"a malformed schedule: {error}") from None
+        return encode_message(self.schedules.build_schedule())
 
     def _warn_of_pruned_peers(self) -> None:
         lowest = self.chain.sync.oldest_wanted
