@@ -2,13 +2,25 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
+from solvent.chain.rules import rules_of_block
 from solvent.cli.chains import CHAIN_HELP, load_chain
 from solvent.cli.output import fail, print_document, say
+from solvent.node.config import has_one_author, require_development_genesis
+from solvent.node.genesis_check import validate_startable
 from solvent.node.networks import compute_genesis_hash
 from solvent.runtime.errors import SolventError
-from solvent.runtime.genesis import build_parameters, canonical_json, expand_parameters, raw_genesis
+from solvent.runtime.genesis import (
+    build_genesis,
+    build_parameters,
+    canonical_json,
+    expand_parameters,
+    planned_upgrades,
+    raw_genesis,
+)
 
 
 @click.command(name="build-spec")
@@ -35,9 +47,18 @@ def command(chain: str, raw: bool) -> None:
             say("This is a template: add authorities and balances before you start a node with it.", err=True)
             return
     try:
+        _validate_for_new_node(genesis)
         hash_ = compute_genesis_hash(genesis)
         document = raw_genesis(genesis) if raw else genesis
     except SolventError as error:
         fail(f"{chain}: {error}")
     print_document(canonical_json(document))
     say(f"Genesis 0x{hash_.hex()}", err=True)
+
+
+def _validate_for_new_node(genesis: dict[str, Any]) -> None:
+    """Raise the error with which a node would refuse to start this chain."""
+    if has_one_author(genesis):
+        require_development_genesis(genesis)
+    validate_startable(genesis)
+    rules_of_block(build_genesis(genesis), 1, planned_upgrades(genesis))
