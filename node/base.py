@@ -9,7 +9,6 @@ committed block.
 from __future__ import annotations
 
 import logging
-import signal
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
@@ -30,6 +29,7 @@ from solvent.node.blobs.store import BlobStore
 from solvent.node.config import VERSION, NodeConfig
 from solvent.node.faucet import Faucet, require_test_network
 from solvent.node.session_keys import RotationRefused
+from solvent.node.signals import get_stop_signals
 from solvent.node.upgrades import warn_of_late_dates, warn_of_upgrades
 from solvent.rpc.bell import Bell
 from solvent.rpc.index.follower import Indexes, follow
@@ -244,8 +244,8 @@ class BaseNode:
     async def stop_on_signals(
         self, before: Callable[[], None], task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Turn SIGINT and SIGTERM into `stop`, and call ``before`` while requests are still answered."""
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        """Turn the signals of `get_stop_signals` into `stop`, and call ``before`` while requests are still answered."""
+        with trio.open_signal_receiver(*get_stop_signals()) as signals:
             task_status.started()
             async for _ in signals:
                 await trio.to_thread.run_sync(before)
@@ -288,7 +288,7 @@ def slice_is_over(seconds: float = SLICE_SECONDS) -> Callable[[], bool]:
 def run_node(
     node: BaseNode, on_start: Callable[[], None] = lambda: None, on_signal: Callable[[], None] = lambda: None
 ) -> None:
-    """Run a node in this thread until Ctrl-C, SIGTERM or an error, which is raised outside any exception group.
+    """Run a node in this thread until a signal or an error, which is raised outside any exception group.
 
     ``on_start`` is called once the node serves requests and handles signals. ``on_signal`` is called in a thread on a
     signal, while requests are still served.

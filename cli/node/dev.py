@@ -19,6 +19,7 @@ from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, wo
 from solvent.cli.output import Styled, fail, say, show_amount
 from solvent.cli.paths import default_base_path
 from solvent.cli.processes import Family
+from solvent.cli.service import Service
 from solvent.node.config import (
     DEVELOPMENT_ACCOUNTS,
     DEVELOPMENT_BALANCE,
@@ -26,6 +27,7 @@ from solvent.node.config import (
     local_url,
     require_development_genesis,
 )
+from solvent.node.genesis_check import validate_startable
 from solvent.node.keystore import development_signer
 from solvent.node.service import BlockReport, Node, run_node
 from solvent.node.upgrades import describe_rules
@@ -72,7 +74,7 @@ def print_welcome(node: Node, base_path: Path) -> None:
     say("Ctrl-C stops the node.", "")
 
 
-@click.command(name="dev")
+@click.command(name="dev", cls=Service)
 @click.option(
     "--base-path",
     type=click.Path(file_okay=False, path_type=Path),
@@ -145,6 +147,7 @@ def run_development(
     with base_path_of(base_path, temporary, str(genesis["id"])) as folder, Family(None) as family:
         try:
             require_development_genesis(genesis)
+            validate_startable(genesis)
             config = replace(serving.configure(folder, genesis, index=True), seal_seconds=block_time)
             on_block = (lambda report: None) if quiet or workers else print_report
             node = Node(config, on_block, watch_workers(folder) if workers else None)

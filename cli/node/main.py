@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.markup import escape
 
 from solvent.cli.chains import CHAIN_HELP, load_chain
 from solvent.cli.checks import tell
@@ -17,9 +16,11 @@ from solvent.cli.node.invitation import Invitation, load_invited, pin_genesis
 from solvent.cli.node.joining import Joining, joining_options
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.options import combine
-from solvent.cli.output import console, fail, say, warn
+from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import default_base_path
+from solvent.cli.service import ServiceGroup
 from solvent.node.config import has_one_author, http_url
+from solvent.node.genesis_check import validate_startable
 from solvent.node.networks import NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
 from solvent.runtime.crypto import to_ss58
@@ -41,7 +42,7 @@ class StatusLines:
             return
         self._next = now + STATUS_SECONDS
         clock = time.strftime("%H:%M:%S")
-        console.print(f"{clock}  best #{best}, final #{number}, {peers} peer{'' if peers == 1 else 's'}")
+        say(f"{clock}  best #{best}, final #{number}, {peers} peer{'' if peers == 1 else 's'}")
 
 
 _node_options = combine(
@@ -69,7 +70,7 @@ _node_options = combine(
 )
 
 
-@click.group(name="node", invoke_without_command=True, subcommand_metavar="")
+@click.group(name="node", cls=ServiceGroup, invoke_without_command=True, subcommand_metavar="")
 @_node_options
 def command(
     chain: str | None, dev: bool, base_path: Path | None, temporary: bool, log_level: str, name: str | None,
@@ -107,6 +108,7 @@ def command(
         is_temporary = temporary or (dev and base_path is None)
         run_development(genesis, base_path, is_temporary, quiet=False, serving=joining.serving)
         return
+    validate_startable(genesis)
     if known is not None and genesis["id"] not in ("local", "testnet"):
         raise click.UsageError(f"--{known.lower()} is a validator of --chain local or testnet only")
     configure_logging(joining.serving.log_format, log_level)
@@ -152,6 +154,7 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
     genesis, default_folder = _load_genesis(chain, joining.invitation, base_path, temporary=False)
     if has_one_author(genesis):
         raise click.UsageError("a development chain has no network, so there is nothing to check")
+    validate_startable(genesis)
     folder = base_path or default_base_path(default_folder)
     tell(check_node(joining, genesis, folder), "solvent node", as_json)
 
@@ -172,12 +175,12 @@ def _run(config: NetworkConfig, name: str, is_joined: bool) -> None:
             say(f"Key      {to_ss58(signer.public)}")
         if config.keys is not None and not config.keys.signers:
             say("Key      none yet: generate and register one with solvent validator rotate-key")
-        say(f"RPC      {escape(http_url(config.node.rpc_host, node.rpc_port))}")
+        say(f"RPC      {http_url(config.node.rpc_host, node.rpc_port)}")
         for address in node.host.addresses():
             say(f"Network  {address}")
         say(f"Data     {config.node.base_path}")
         say(f"Runtime  {describe_rules(node.ledger, node.rules_heard() or None)}")
-        say(f"Block    {node.ledger.head_number}, of which {node.ledger.finalized_number} are final\n")
+        say(f"Block    {node.ledger.head_number}, of which {node.ledger.finalized_number} are final", "")
         if node.chain.is_quiet and config.keys and config.keys.signers:
             say("Before signing, listening to peers for a few slots in case another machine uses the same key.")
         if node.chain.is_warping:

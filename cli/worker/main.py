@@ -1,4 +1,4 @@
-"""The ``solvent worker`` command group: its options, and the process that runs a role until Ctrl-C or SIGTERM."""
+"""The ``solvent worker`` command group: its options, and the process that runs a role until it is told to stop."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -15,6 +16,7 @@ import click
 
 from solvent.cli.options import IP_ADDRESS, NODE_URL, Devices, SizeType, combine
 from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
+from solvent.cli.service import Service, get_log_stream
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
 from solvent.cli.worker.check import build_check
@@ -22,11 +24,13 @@ from solvent.cli.worker.cluster import open_cluster, require_cluster_options
 from solvent.cli.worker.config import read_config
 from solvent.keys import ProxySeed, account_of
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
+from solvent.node.signals import get_stop_signals
 from solvent.places import data_path
 from solvent.resources import count_cores, total_memory
+from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
-    from solvent.ml.workers.common.session import Session
+    from solvent.ml.workers.common.session import Session, Worker
     from solvent.ml.workers.registration import Offer
 
 
@@ -231,7 +235,7 @@ def _choose_speed(session: Session, options: dict[str, Any]) -> int:
     return promise_speed(share * min(measure_speed(open_backend(one, options["threads"])) for one in gpus or ["cpu"]))
 
 
-class WorkerCommand(click.Command):
+class WorkerCommand(Service):
     """A role, whose help ends with the table of its strategies."""
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -444,11 +448,10 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.ml.workers.common.session import Session, claim_folder, run
     from solvent.ml.workers.common.waking import News, Waking
     from solvent.runtime.crypto import to_ss58
-    from solvent.runtime.errors import SolventError
 
     require_cluster_options(options)
     stopped = _heed_signals()
-    journal = Journal(role, options["log_format"] == "json")
+    journal = Journal(role, options["log_format"] == "json", get_log_stream(sys.stdout))
     try:
         seed = read_secret(options["suri"], options["password_file"])
         account = to_ss58(account_of(seed))
@@ -481,15 +484,19 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"], monitor)
                 journal.event("metrics_served", port=port)
             with monitor.running():
-                run(worker, options["patience"])
-            try:
-                worker.leave()
-            except SolventError as error:  # the node is away, or the proxy key was revoked
-                journal.warn("left_unannounced", error=str(error))
+                # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
+                run(worker, options["patience"], on_stop=partial(_leave_draw, worker))
     except (SolventError, OSError) as error:
         journal.warn("failed", error=f"{type(error).__name__}: {error}")
         sys.exit(1)
     journal.event("stopped")
+
+
+def _leave_draw(worker: Worker) -> None:
+    try:
+        worker.leave()
+    except SolventError as error:  # the node is away, or the proxy key was revoked
+        worker.session.journal.warn("left_unannounced", error=str(error))
 
 
 def _list_excesses(options: dict[str, Any]) -> Iterator[str]:
@@ -512,12 +519,12 @@ def _test_devices(options: dict[str, Any], folder: Path) -> None:
 
 
 def _heed_signals() -> Callable[[], bool]:
-    """Handle Ctrl-C and SIGTERM, and return a function that reports whether one has arrived."""
+    """Handle the signals that stop a worker, and return a function that reports whether one has arrived."""
     told: list[int] = []
 
     def stop(number: int, frame: FrameType | None) -> None:
         told.append(number)
 
-    signal.signal(signal.SIGTERM, stop)
-    signal.signal(signal.SIGINT, stop)
+    for number in get_stop_signals():
+        signal.signal(number, stop)
     return lambda: bool(told)
