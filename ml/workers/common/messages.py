@@ -21,6 +21,7 @@ SENTENCES = {
     "terms_stated": "Published the terms. Maximum stake per job: {max_stake}. Private tasks: {private}. "
     "Promised speed: {gflops} GFLOP/s.",
     "rules_declared": "Declared support for runtime version {version}.",
+    "runtime_outdated": "The network's {reason}.",
     "ask_paused": "Taking no new jobs: {reason}",
     "overcommitted": "Lower an option: {reason}.",
     "gpu_failed": "Task {task} continues on the CPU, with the same bits: {error}",
