@@ -82,10 +82,11 @@ def _recall_local_genesis(folder: Path) -> dict[str, Any] | None:
         fail(str(error))
     if version == system.FIRST_RULES:
         return local_genesis()
-    if not ledger.upgrades:  # the first block is not final yet, or warp sync skipped it
+    activated = ledger.upgrades.keys() - {system.FIRST_RULES}
+    if not activated:  # the first block is not final yet, or warp sync skipped it
         return upgraded_genesis(version)
     # Version 1 has no votes, so the first upgrade was the genesis file's.
-    first = min(ledger.upgrades)
+    first = min(activated)
     return {**local_genesis(), "upgrades": {str(first): ledger.upgrades[first]}}
 
 
