@@ -21,13 +21,13 @@ def test_a_record_is_one_line_of_json_with_its_traceback() -> None:
         raise ValueError("the reason\nin two lines")
     except ValueError:
         record = logging.LogRecord("solvent.node", logging.ERROR, "f.py", 1, "cannot %s", ("stop",), sys.exc_info())
-    record.created, record.msecs = 0.0, 5.0
+    record.created = 0.005
     line = JsonFormatter().format(record)
     assert "\n" not in line
     entry = json.loads(line)
     assert (entry["level"], entry["logger"], entry["message"]) == ("error", "solvent.node", "cannot stop")
     assert "the reason" in entry["exception"]
-    assert entry["time"].endswith(".005Z")
+    assert entry["time"] == "1970-01-01T00:00:00.005Z"
 
 
 @pytest.mark.extended
