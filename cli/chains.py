@@ -14,15 +14,17 @@ from solvent.chain.ledger import Ledger, WrongGenesis
 from solvent.chain.slots import is_primary
 from solvent.chain.store import Store
 from solvent.cli.output import fail
-from solvent.cli.paths import default_base_path
+from solvent.cli.paths import UserPath, default_base_path
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.node.keystore import write_private
 from solvent.node.networks import CHAINS, LATEST, compute_genesis_hash, local_genesis, read_bootnodes, upgraded_genesis
+from solvent.places import expand_home
 from solvent.runtime.block import Block
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis
 from solvent.runtime.pallet import Defect
 from solvent.runtime.pallets import system
+from solvent.text_files import read_text_file
 
 F = TypeVar("F", bound=Callable[..., object])
 CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."
@@ -32,12 +34,12 @@ PINNED = "genesis.json"
 
 def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
     """Load a chain's genesis, or exit with an error. ``template`` also accepts one without validators."""
-    if chain not in CHAINS and not Path(chain).is_file():
+    if chain not in CHAINS and not expand_home(chain).is_file():
         raise click.BadParameter(
             f"{chain!r} is neither a genesis file nor one of {', '.join(CHAINS)}", param_hint="'--chain'"
         )
     try:
-        text = canonical_json(CHAINS[chain]()) if chain in CHAINS else Path(chain).read_bytes()
+        text = canonical_json(CHAINS[chain]()) if chain in CHAINS else read_text_file(expand_home(chain))
         genesis = parse_genesis(text, template)
         read_bootnodes(genesis)
         return genesis
@@ -100,7 +102,7 @@ def chain_options(function: F) -> F:
     """Add ``--chain`` and ``--base-path`` to a command."""
     base_path = click.option(
         "--base-path",
-        type=click.Path(file_okay=False, path_type=Path),
+        type=UserPath(file_okay=False),
         help="Use this data directory. Default: ~/.local/share/solvent/<chain id>.",
     )
     return click.option("--chain", help=CHAIN_HELP + " Default: dev.")(base_path(function))

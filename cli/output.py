@@ -87,9 +87,6 @@ class Printer:
         grid.add_row(_render(margin), text)
         self._console.print(grid)
 
-    def print(self, text: str = "", **_: Any) -> None:
-        self.say(*text.split("\n"))
-
     def heading(self, title: str) -> None:
         """Print a title with a rule across the terminal."""
         self._console.rule(_render(Styled(title, "bold")), align="left")
@@ -120,7 +117,6 @@ class Printer:
 STDOUT = Printer(width=None if sys.stdout.isatty() else 240)
 """Output to a pipe or a file is wide, so that ids are not wrapped."""
 STDERR = Printer(stderr=True)
-console = STDOUT
 
 
 def say(*lines: Line, err: bool = False) -> None:

@@ -29,6 +29,7 @@ from solvent.runtime.pallets.system import FIRST_RULES
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases import DIGESTS
 from solvent.runtime.releases.versions import newest_sealed
+from solvent.text_files import read_text_file
 
 KNOWN_VALIDATORS = ("Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie")
 LOCAL_VALIDATORS = KNOWN_VALIDATORS[:4]
@@ -209,7 +210,7 @@ def load_node_key(folder: Path) -> bytes:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_private(path, os.urandom(32).hex().encode() + b"\n")
     try:
-        seed = bytes.fromhex(path.read_text(encoding="ascii").strip())
+        seed = bytes.fromhex(read_text_file(path).strip())
     except ValueError:
         seed = b""
     if len(seed) != 32:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import logging
 import math
 import re
 import ssl
@@ -16,6 +15,7 @@ import httpx
 from solvent.errors import BadAddress, BadAnswer, RateLimited, rpc_error
 from solvent.http_proxy import find_http_proxy
 from solvent.pacing import WINDOW_SECONDS, Pacer
+from solvent.terminal import get_logger
 
 T = TypeVar("T")
 Call = tuple[str, Sequence[Any]]
@@ -27,7 +27,7 @@ GATEWAY_STATUSES = (502, 503, 504)
 """What a reverse proxy answers if its node is down."""
 PROXY_REFUSALS = (403, 407)
 """What a forward proxy answers if it does not allow the node, or wants a password."""
-logger = logging.getLogger("solvent.client")
+logger = get_logger("solvent.client")
 
 
 def to_http_url(url: str) -> str:

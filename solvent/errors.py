@@ -28,6 +28,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from solvent.runtime.errors import SolventError
+from solvent.terminal import printable
 
 if TYPE_CHECKING:
     from solvent.runtime.executive import Failure
@@ -68,7 +69,7 @@ class RpcFailed(ClientError):
     """
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
-        super().__init__(message)
+        super().__init__(printable(str(message)))  # the node chose this text, and a traceback prints it
         self.code, self.message, self.data = code, message, data
 
 

@@ -12,6 +12,7 @@ from solvent.errors import BadAnswer, RpcFailed
 from solvent.runtime import registry
 from solvent.runtime.codec import Record, decode
 from solvent.runtime.executive import Failure
+from solvent.terminal import printable
 
 METHOD_NOT_FOUND = -32601
 ABOUT_MONEY = (
@@ -97,7 +98,8 @@ def describe_failure(failure: Failure | None) -> str:
     amount = r"(\d+)(?: units)?" if failure.code in ABOUT_MONEY else AMOUNT
     message = mark_padded_amounts(failure.message)
     details = re.sub(amount, lambda found: format_amount(int(found[1].replace(",", ""))), message)
-    return f"{failure.pallet}.{failure.code}: " + (f"{summary} Details: {details}" if summary else details)
+    explanation = f"{summary} Details: {details}" if summary else details
+    return printable(f"{failure.pallet}.{failure.code}: {explanation}")
 
 
 def decode_event(event: dict[str, Any]) -> tuple[str, str, Record]:

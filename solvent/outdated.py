@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from functools import cache
 
 from solvent.client import Client
 from solvent.runtime.pallets import system
 from solvent.runtime.releases.versions import newest_sealed
+from solvent.terminal import get_logger
 
 
 def describe_outdated_runtime(version: int) -> str:
@@ -31,4 +31,4 @@ def warn_of_outdated_runtime(client: Client) -> None:
 
 @cache
 def _warn_once(genesis_hash: bytes, warning: str) -> None:
-    logging.getLogger("solvent.run").warning("This network's %s.", warning)
+    get_logger("solvent.run").warning("This network's %s.", warning)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 import os
 from functools import cache
 from pathlib import Path
 
-from solvent.terminal import printable
+from solvent.terminal import get_logger
 
-logger = logging.getLogger("solvent.places")
+logger = get_logger("solvent.places")
 
 
 def expand_home(path: str | os.PathLike[str]) -> Path:
@@ -30,7 +29,7 @@ def expand_home(path: str | os.PathLike[str]) -> Path:
 @cache
 def _warn_of_literal_tilde(literal: Path, expanded: str) -> None:
     """Warn once for each path."""
-    logger.warning(printable(f"Using {literal}, because it exists. To use {expanded} instead, move it there."))
+    logger.warning("Using %s, because it exists. To use %s instead, move it there.", literal, expanded)
 
 
 def data_path(name: str) -> Path:

@@ -7,6 +7,7 @@ cursor, start a line of its own, or reorder what follows it.
 from __future__ import annotations
 
 import json
+import logging
 import re
 from typing import IO, Any
 
@@ -49,6 +50,19 @@ def printable_document(document: str) -> str:
 def printable_json(value: Any, indent: int | None = None) -> str:
     """Return JSON that decodes to ``value``, with every control character escaped and other Unicode readable."""
     return printable_document(json.dumps(value, indent=indent, ensure_ascii=False))
+
+
+def get_logger(name: str) -> logging.Logger:
+    """Return a logger whose messages are `printable`, whichever handler the program that uses the SDK has installed."""
+    logger = logging.getLogger(name)
+    logger.addFilter(_make_record_printable)
+    return logger
+
+
+def _make_record_printable(record: logging.LogRecord) -> bool:
+    record.msg = printable(record.getMessage())
+    record.args = ()
+    return True
 
 
 def print_line(text: str, file: IO[str] | None = None) -> None:

@@ -15,13 +15,14 @@ from solvent.chain.slots import is_primary
 from solvent.chain.store import Store
 from solvent.cli.chains import chain_options, data_of, load_chain_for, tell_of_defect
 from solvent.cli.output import fail, progress_bar, say
+from solvent.cli.paths import UserPath
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.errors import SolventError
 
 
 @click.command(name="import-blocks")
 @chain_options
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", type=UserPath(exists=True, dir_okay=False))
 def command(chain: str | None, base_path: Path | None, file: Path) -> None:
     """Verify and import the blocks in FILE, written by export-blocks.
 

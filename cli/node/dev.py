@@ -16,8 +16,8 @@ from solvent.cli.node.accounts import DEVELOPMENT_SECRETS
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, worker_arguments
-from solvent.cli.output import Styled, fail, say, show_amount
-from solvent.cli.paths import default_base_path
+from solvent.cli.output import Styled, fail, format_amount, say
+from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.processes import Family
 from solvent.cli.service import Service
 from solvent.node.config import (
@@ -68,7 +68,7 @@ def print_welcome(node: Node, base_path: Path) -> None:
     if node.ledger.head_number:
         say(f"Resumes  at block {node.ledger.head_number}")
     else:
-        say(f"Accounts {show_amount(DEVELOPMENT_BALANCE)} each, with publicly known keys:")
+        say(f"Accounts {format_amount(DEVELOPMENT_BALANCE)} each, with publicly known keys:")
         for name in DEVELOPMENT_ACCOUNTS:
             say(f"         //{name:<14} {to_ss58(development_signer(name).public)}")
     say("Ctrl-C stops the node.", "")
@@ -77,7 +77,7 @@ def print_welcome(node: Node, base_path: Path) -> None:
 @click.command(name="dev", cls=Service)
 @click.option(
     "--base-path",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Use this data directory. Default: ~/.local/share/solvent/dev.",
 )
 @click.option("--tmp", "temporary", is_flag=True, help="Use a temporary data directory, removed on exit.")

@@ -17,7 +17,7 @@ from solvent.cli.node.joining import Joining, joining_options
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.options import combine
 from solvent.cli.output import fail, say, warn
-from solvent.cli.paths import default_base_path
+from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.service import ServiceGroup
 from solvent.node.config import has_one_author, http_url
 from solvent.node.genesis_check import validate_startable
@@ -54,7 +54,7 @@ _node_options = combine(
     ),
     click.option(
         "--base-path",
-        type=click.Path(file_okay=False, path_type=Path),
+        type=UserPath(file_okay=False),
         help="Use this data directory. Default: ~/.local/share/solvent/<chain id>.",
     ),
     click.option("--tmp", "temporary", is_flag=True, help="Use a temporary data directory, removed on exit."),

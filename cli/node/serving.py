@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.options import IP_ADDRESS, SizeType, combine
+from solvent.cli.options import IP_ADDRESS, MIB, Mebibytes, SizeType, combine
 from solvent.cli.output import AMOUNT
 from solvent.cli.suri import OWN_SURI_HELP, SURI_HELP, read_secret
 from solvent.cli.url_options import list_allowed
@@ -24,7 +24,6 @@ from solvent.rpc.transport.settings import Network, RpcLimits, RpcSettings
 from solvent.runtime.parameters import TOKEN
 
 DEFAULTS = RpcLimits()
-MIB = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,7 +240,7 @@ _OPTIONS = combine(
         "--rpc-max-request-size",
         default=DEFAULTS.message_bytes // MIB,
         show_default=True,
-        type=click.IntRange(1, 64),
+        type=Mebibytes(1, 64),
         help="Limit a request to this many MiB.",
     ),
     click.option(
@@ -255,7 +254,7 @@ _OPTIONS = combine(
         "--rpc-max-held",
         default=DEFAULTS.held_bytes // MIB,
         show_default=True,
-        type=click.IntRange(1),
+        type=Mebibytes(1),
         help="Buffer at most this many MiB of requests and responses, over all connections.",
     ),
     click.option(

@@ -21,6 +21,7 @@ from solvent.cli.node.accounts import secret_of, write_accounts
 from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
 from solvent.cli.output import fail, say, warn
+from solvent.cli.paths import UserPath
 from solvent.cli.processes import Family, interrupt
 from solvent.client import Client, ClientError
 from solvent.node.keystore import Keystore, read_password, write_private
@@ -188,13 +189,13 @@ def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[st
 @click.argument("validators", type=click.IntRange(1, 32), required=False)
 @click.option(
     "--out",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Write the network to this folder. With --run, resume a network that is already there.",
 )
 @click.option("--run", "start", is_flag=True, help="Run all nodes on this machine until Ctrl-C.")
 @click.option(
     "--keystore-password-file",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=UserPath(exists=True, dir_okay=False),
     help="Encrypt all keys with the password in this file. Default: a random one per validator, saved in its folder.",
 )
 @click.option("--workers", is_flag=True, help="With --run: also run a solver, a verifier and a whistleblower.")

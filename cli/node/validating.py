@@ -12,6 +12,7 @@ import click
 
 from solvent.cli.asking import NAME_PASSWORD_FILE, ask_unseen
 from solvent.cli.options import combine, gather
+from solvent.cli.paths import UserPath
 from solvent.node.keystore import PASSWORD_VARIABLE
 from solvent.node.networks import KNOWN_VALIDATORS, QUIET_SLOTS, development_node_key, development_session
 from solvent.node.session_keys import SessionKeys, open_session_keys
@@ -79,7 +80,7 @@ validating_options = gather(
     click.option("--session-key", help="Use only the session key with this address. Default: whichever key is active."),
     click.option(
         "--password-file",
-        type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        type=UserPath(exists=True, dir_okay=False),
         envvar=PASSWORD_VARIABLE,
         help="Read the session key's password from this file. Default: prompt.",
     ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from solvent.cli.output import show_amount
+from solvent.cli.output import format_amount
 from solvent.cli.worker.status import free_at, read_standings
 from solvent.client import Client
 from solvent.runtime.codec import Record
@@ -40,7 +40,7 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
         for chunk in one.leaving:
             if chunk.release > one.clock:
                 yield (
-                    f"{show_amount(chunk.amount)} can be withdrawn from {free_at(one, chunk)}: run `solvent worker "
+                    f"{format_amount(chunk.amount)} can be withdrawn from {free_at(one, chunk)}: run `solvent worker "
                     "leave` again then"
                 )
 

@@ -16,6 +16,7 @@ import click
 
 from solvent.cli.options import IP_ADDRESS, NODE_URL, Devices, SizeType, combine
 from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
+from solvent.cli.paths import UserPath
 from solvent.cli.service import Service, get_log_stream
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
@@ -60,7 +61,7 @@ def command() -> None:
 SPEED = click.FloatRange(0, 1e9)
 _password_file = click.option(
     "--password-file",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False),
     help="Read the password of a keystore key from this file. Default: prompt.",
 )
 
@@ -69,7 +70,7 @@ _options = combine(
     url_options,
     click.option(
         "--config",
-        type=click.Path(dir_okay=False, path_type=Path),
+        type=UserPath(dir_okay=False),
         callback=read_config,
         is_eager=True,
         expose_value=False,
@@ -119,7 +120,7 @@ _options = combine(
     ),
     click.option(
         "--work-dir",
-        type=click.Path(file_okay=False, path_type=Path),
+        type=UserPath(file_okay=False),
         help="Keep downloads and checkpoints in this folder. Default: ~/.local/share/solvent/workers.",
     ),
     click.option("--no-urls", is_flag=True, help="Download data only from nodes, ignoring tasks' URLs."),
@@ -379,7 +380,7 @@ def earnings(account: bytes, url: str, as_json: bool) -> None:
 @NODE_URL
 @click.option(
     "--work-dir",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False),
     help="Read what hinders the worker from this folder, which it runs with. Default: ~/.local/share/solvent/workers.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from solvent.amounts import show_amount
+from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.ml import training
 from solvent.ml.submitter.errors import TooDear
@@ -55,7 +55,7 @@ class Budget:
         if units > max(left, 0):
             raise TooDear(
                 f"{what} may cost {show_amount(units, 'up')}, and {show_amount(max(left, 0), 'down')} are left of the "
-                f"budget of {show_amount(journal.limit)}; resume with a higher `budget`"
+                f"budget of {format_amount(journal.limit)}; resume with a higher `budget`"
             )
 
     def recover(self) -> bool:

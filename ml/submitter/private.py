@@ -6,7 +6,6 @@ the workers, so `restore_keys` can recover them. Rotations are logged to ``solve
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Collection, Iterator, Sequence
 from itertools import product
@@ -27,6 +26,7 @@ from solvent.runtime.pallets import caps, groups, system, tasks, workers
 from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.sending import Line, describe_refusal, send_and_wait
+from solvent.terminal import get_logger
 from solvent.text_files import UnreadableFile, read_text_file
 
 if TYPE_CHECKING:
@@ -224,7 +224,7 @@ def readable_blobs(client: Client, task: bytes, blobs: PlainBlobs | None = None)
     return SealedBlobs(blobs or client, lambda: keys)
 
 
-logger = logging.getLogger("solvent.keys")
+logger = get_logger("solvent.keys")
 
 
 def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple[bytes, set[bytes]]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Callable, Generator
@@ -13,6 +12,7 @@ from solvent import errors
 from solvent.client import Client
 from solvent.ml.submitter.errors import MarketBusy
 from solvent.runtime.errors import SolventError
+from solvent.terminal import get_logger
 from solvent.websocket import Subscription
 
 T = TypeVar("T")
@@ -35,7 +35,7 @@ class Waiting:
 
 def log(event: object) -> None:
     """Log an event that no caller receives. Unless logging is configured, it appears on stderr."""
-    logging.getLogger("solvent.run").warning("%s", event)
+    get_logger("solvent.run").warning("%s", event)
 
 
 def describe_obstacle(error: BaseException) -> str:

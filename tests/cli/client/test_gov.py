@@ -76,7 +76,7 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
     assert "solvent gov approve 0" in asked
     assert "bond of 2.5 SOLV" in asked
     assert "For a referendum instead: solvent gov withdraw 0" in asked
-    assert "a [/faster]  kernel" in gov(url, "treasury"), "what people write stays one line of text"
+    assert r"a [/faster]\u001b\nkernel" in gov(url, "treasury"), "what people write stays one line of text"
     parts = read(url, "treasury")["payments"][0]["pay"]["parts"]
     assert sum(int(part["amount"]) for part in parts) == 50 * 10**9
 
