@@ -39,7 +39,7 @@ RESERVED_PATH = re.compile(
     r"(?:generation_)?config\.json|certificate\.json|(?:.*/)?adapter_config\.json|.*\.index\..*", re.IGNORECASE
 )
 """The paths that have another meaning in a model's folder, or that make a loader read other weights."""
-SHA256_HEX = re.compile(r"[0-9a-f]{64}")
+HASH_HEX = re.compile(r"[0-9a-f]{64}")
 
 
 @dataclass(frozen=True)
@@ -57,6 +57,8 @@ class ModelFormat:
     companions: dict[str, str] = field(default_factory=dict)
     """The SHA-256, in hex, of each file of the tokenizer, the processor or a Sentence Transformer, by its relative
     POSIX path. Empty if the task fixed none, as private tasks and those of release 0.4.0."""
+    companions_blob: str = ""
+    """The root, in hex, of a blob with those files. Nodes may evict it once the task has ended."""
 
     def select_state_dict(self, tensors: Mapping[str, Value]) -> dict[str, Value]:
         """Return those of a model's tensors that are in its ``state_dict``."""
@@ -78,9 +80,9 @@ class ModelFormat:
     def encode(self) -> str:
         """Return the format as printable ASCII."""
         fields = asdict(self)
-        companions = fields.pop("companions")
+        added = {name: fields.pop(name) for name in ("companions", "companions_blob")}
         # Release 0.4.0 refuses a field that it does not know, but ignores whatever follows the first zlib stream.
-        streams = [fields, {"companions": companions}] if companions else [fields]
+        streams = [fields, added] if self.companions else [fields]
         compressed = (zlib.compress(json.dumps(stream, sort_keys=True).encode(), 9) for stream in streams)
         return b85encode(b"".join(compressed)).decode()
 
@@ -109,23 +111,27 @@ def are_valid_companions(companions: Mapping[str, str]) -> bool:
     """Return whether a task may fix these digests: their files can be written safely, on any file system."""
     if len(companions) > MAX_COMPANIONS or len({path.lower() for path in companions}) < len(companions):
         return False
-    return all(is_companion_path(path) and SHA256_HEX.fullmatch(digest) for path, digest in companions.items())
+    return all(is_companion_path(path) and HASH_HEX.fullmatch(digest) for path, digest in companions.items())
 
 
 def decode_format(text: str) -> ModelFormat | None:
     """Decode a format from any source; None if it is malformed, or names other files than a model's."""
     try:
         fields, rest = _read_stream(b85decode(text))
-        companions = _read_stream(rest)[0]["companions"] if rest else {}
-        decoded = ModelFormat(**fields, companions=companions)
+        added = {**_read_stream(rest)[0]} if rest else {}
+        decoded = ModelFormat(
+            **fields, companions=added.get("companions", {}), companions_blob=added.get("companions_blob", "")
+        )
         mappings = (decoded.saved, decoded.files, decoded.companions)
         if type(decoded.transient) is not list or any(type(mapping) is not dict for mapping in mappings):
             return None
-        texts = [decoded.model, *decoded.transient]
+        texts = [decoded.model, decoded.companions_blob, *decoded.transient]
         for mapping in mappings:
             texts += [*mapping, *mapping.values()]
         "".join(texts).encode()  # raises unless all are valid strings
-    except (ValueError, TypeError, KeyError, RecursionError, zlib.error):
+    except (ValueError, TypeError, RecursionError, zlib.error):
+        return None
+    if decoded.companions_blob and not HASH_HEX.fullmatch(decoded.companions_blob):
         return None
     is_known = decoded.weights_file in (MODEL_FILE, ADAPTER_FILE) and decoded.files.keys() <= set(CONFIG_FILES)
     return decoded if is_known and are_valid_companions(decoded.companions) else None

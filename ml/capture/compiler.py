@@ -15,9 +15,11 @@ from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.batches.arranging import describe_batches
 from solvent.ml.capture.batches.split_step import fits, split_step, unroll_roughly
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
 from solvent.ml.capture.devices import on_cpu as on_cpu
 from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
+from solvent.ml.capture.hyperparameters import describe_hyperparameters
 from solvent.ml.capture.init.base_models import find_repository
 from solvent.ml.capture.optim.accumulation import MicroSteps, without_accumulation
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
@@ -26,7 +28,7 @@ from solvent.ml.capture.passes.int8 import check_int8, describe_saving, with_int
 from solvent.ml.capture.passes.local_layers import Rest
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
-from solvent.ml.capture.saving import describe_format, save_companions
+from solvent.ml.capture.saving import describe_format
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import leaving_room
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
@@ -56,6 +58,7 @@ from solvent.ml.training.bundle import (
     save_data_note,
     save_format,
     save_home,
+    save_hyperparameters,
     save_repository,
 )
 from solvent.ml.training.data import Dataset, data_root_of
@@ -130,8 +133,11 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         ]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
-        record = save_format(folder, record, saved := describe_format(training.model, captured.model_tensors.values()))
-        save_companions(training.model, saved, folder / COMPANIONS)
+        names = captured.model_tensors.values()
+        model_format = describe_format(training.model, names)
+        model_format = fix_companions(training.model, config.processor, names, model_format, folder / COMPANIONS)
+        record = save_format(folder, record, model_format)
+        save_hyperparameters(folder, describe_hyperparameters(config, training) if shards == 1 else {})
         save_bundle(folder, record, train.fields, test.fields, scalars, start)
         if capture.local:
             save_home(folder, capture.home)

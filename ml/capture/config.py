@@ -104,6 +104,8 @@ class TrainingConfig:
     """What the comparison reads by itself, instead of ``train``."""
     source_file: str | None = None
     """The file with the user's code. While it is unchanged, the comparison with PyTorch is not repeated."""
+    processor: Any = None
+    """The tokenizer or processor that made the samples. The task fixes the files of its ``save_pretrained``."""
 
     def __post_init__(self) -> None:
         validate_sizes(self.steps, self.batch_size, len(self.train))

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import io
 import json
-import shutil
 import warnings
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, redirect_stderr, suppress
@@ -15,7 +14,6 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
-from unittest import mock
 
 import torch
 from safetensors.torch import load_file
@@ -25,7 +23,6 @@ from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MAX_ENCODED, MODEL_
 
 SAVERS = ("PreTrainedModel", "PeftModel")
 """The base classes whose ``save_pretrained`` takes a ``state_dict``."""
-WRAPPER = "SentenceTransformer"
 SETS, PATHS = ("target_modules", "exclude_modules"), ("base_model_name_or_path", "_name_or_path")
 """Entries of a configuration whose order is arbitrary, and those that may be paths on the submitter's machine."""
 UNSAVED = "_solvent_unsaved"
@@ -39,23 +36,11 @@ def describe_format(model: nn.Module, names: Collection[str]) -> ModelFormat | N
     own = {id(one): name for name, one in (*model.named_parameters(), *model.named_buffers())}
     persistent = {id(one) for one in _list_persistent(model)} & own.keys()
     plain = ModelFormat(digest_names(names), sorted(own[key] for key in own.keys() - persistent))
-    saver = _find_saver(model, persistent) if set(own.values()) == set(names) else None
+    saver = find_saver(model, persistent) if set(own.values()) == set(names) else None
     found = None if saver is None else _watch_saving(saver, own, plain)
     candidates = (found, replace(found, files={})) if found else ()
     fitting = (one for one in (*candidates, plain) if len(one.encode()) <= MAX_ENCODED)
     return next(fitting, None) if found or plain.transient else None
-
-
-def save_companions(model: nn.Module, found: ModelFormat | None, folder: Path) -> None:
-    """Write what a Sentence Transformer saves besides its inner model, such as its pooling and its tokenizer."""
-    shutil.rmtree(folder, ignore_errors=True)
-    if found and found.files and any(kind.__name__ == WRAPPER for kind in type(model).__mro__):
-        own = {name: one for name, one in model._modules.items() if name not in vars(model).get(UNSAVED, ())}
-        with (
-            mock.patch.object(_find_saver(model, set()), "save_pretrained"),
-            mock.patch.dict(vars(model), _modules=own),
-        ):
-            model.save_pretrained(str(folder), create_model_card=False)  # type: ignore[operator]
 
 
 def _list_persistent(module: nn.Module) -> Iterator[Tensor]:
@@ -68,7 +53,7 @@ def _list_persistent(module: nn.Module) -> Iterator[Tensor]:
             yield from _list_persistent(child)
 
 
-def _find_saver(model: nn.Module, persistent: set[int]) -> Any:
+def find_saver(model: nn.Module, persistent: set[int]) -> Any:
     """Return the outermost Hugging Face model in a module, if it has all of the module's tensors."""
     savers = (one for one in model.modules() if any(kind.__name__ in SAVERS for kind in type(one).__mro__))
     saver = next(savers, None)

@@ -139,8 +139,11 @@ def with_init(bundle: Bundle, init: bytes) -> Bundle:
 
 def without_configuration(bundle: Bundle) -> Bundle:
     """Return the bundle of a private task. Programs are public, so its init program keeps only the tensors' names."""
-    found = read_format(bundle.record.init)
-    return with_init(bundle, with_format(bundle.record.init, replace(found, files={}))) if found else bundle
+    model_format = read_format(bundle.record.init)
+    if model_format is None:
+        return bundle
+    public = replace(model_format, files={}, companions={}, companions_blob="")
+    return with_init(bundle, with_format(bundle.record.init, public))
 
 
 def choose_part(client: Client, bundle: Bundle, start: Start) -> Part:

@@ -14,6 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
+from solvent.errors import FetchFailed
 from solvent.ml import training
 from solvent.ml.capture.process import run_capture
 from solvent.ml.progress import stage
@@ -56,6 +57,7 @@ UPLOADED = Hosting()
 
 def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     """Read a compiled task from below a URL into a folder. Raises `ClientError` or `ArtifactError`."""
+    from solvent.ml.training.companions import MAX_COMPANION_BYTES
     from solvent.remote import save_url
 
     files, file_limit = training.bundle, training.tensor_files.file_limit
@@ -72,6 +74,9 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     bundle = open_compiled(folder)
     if bundle.start_layout:
         fetch(files.START_FILE, file_limit(bundle.start_layout))
+    for path in bundle.model_format.companions:
+        with contextlib.suppress(FetchFailed):  # training does not need them; the result's folder says what it lacks
+            fetch(f"{files.COMPANIONS}/{path}", MAX_COMPANION_BYTES)
     return bundle
 
 

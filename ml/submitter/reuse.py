@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from solvent.client import Client
 from solvent.keys import account_of
 from solvent.ml.submitter.agreeing import agree
-from solvent.ml.submitter.continuing import FRESH
+from solvent.ml.submitter.continuing import FRESH, with_init
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, starts_alike
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import as_compiled, kept_bundle, tasks_folder
@@ -33,6 +33,7 @@ from solvent.ml.submitter.terms import Request
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.start_weights import describe_weights
 from solvent.ml.training.updates import RECORDED_ORDER
+from solvent.model_format import read_format, with_format
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
@@ -311,7 +312,7 @@ class Wanted:
         plan = self.call.plan
         if found and (folder := find_run(found[0])) and read_plan(Journal.read(folder)) == plan:
             return reopen(Run.open(folder, seed, client), cap)
-        run = Run.create(seed, client, as_compiled(self.call.given), plan, self.request, self.name)
+        run = Run.create(seed, client, as_compiled(self._as_first_sent()), plan, self.request, self.name)
         if known or self.is_named:  # a later call looks for this very name
             run.journal.name = known.note.name if known else self.name
         write_fingerprint(run.builder.bundle.folder, self.call.fingerprint)  # each task's folder gets a copy
@@ -328,6 +329,17 @@ class Wanted:
             run.adopt(known.task, spec_in(known.note))
         run.start(limit, covers_fees, training=self.call.fingerprint.compiled, public=public, **extras)
         return run
+
+    def _as_first_sent(self) -> Bundle:
+        """Return the call's bundle. If an earlier call that fixed no tokenizer was interrupted while it sent its task,
+        this fixes none either: that task may still arrive, and a second one with another id would be paid too."""
+        given, known = self.call.given, self.known
+        if known is None or not given.model_format.companions or self.client.read(tasks.TASKS, known.task) is not None:
+            return given
+        kept = kept_bundle(known.task)
+        if kept is None or kept.model_format.companions:
+            return given
+        return with_init(given, with_format(given.record.init, read_format(kept.record.init)))
 
 
 def reopen(run: Run, cap: Cap) -> Run:

@@ -18,6 +18,7 @@ from solvent.ml.submitter.files import locate
 from solvent.ml.submitter.private import Chosen, KeyWatch, find_proxies, keep_keys, who_stayed
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, market_of, price
+from solvent.model_format import read_format
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, groups, system, tasks
@@ -132,6 +133,7 @@ def _upload(
     """Upload a task's blobs unless they are ``hosted``, and return the call that submits it."""
     from solvent.ml.privacy.keys import holders_seed, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
+    from solvent.ml.training.companions import upload_companions
 
     record, hashing = bundle.record, training.hashing
     size = len(bundle.scalars) + (0 if chosen else bundle.data_file.stat().st_size)
@@ -145,6 +147,8 @@ def _upload(
         for name, array in sorted(sent.items()) if chosen is None else ():
             client.put_blob(hashing.tensor_content(array), seed, known[name])
             training.large_arrays.page_out(array)
+        if chosen is None and (model_format := read_format(record.init)):
+            upload_companions(client, seed, model_format, bundle.folder / training.bundle.COMPANIONS)
         roots = hashing.list_roots(state) if chosen else tuple(known[name] for name in sorted(state))
         submission = tasks.Submit(encode(spec), record.train, record.init, roots)
         if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:

@@ -62,6 +62,7 @@ AT_HOME = {
 """By field name, what a model that was trained on that field lacks."""
 COMPARISON_FILE, NOTE_FILE, START_FILE = "comparison.json", "data.txt", "start.safetensors"
 REPOSITORY_FILE = "repository.txt"
+HYPERPARAMETERS_FILE = "hyperparameters.json"
 COMPANIONS = "companions"
 """The folder of the files that are saved beside the model, such as a tokenizer's."""
 
@@ -257,6 +258,12 @@ class Bundle:
         path = self.folder / REPOSITORY_FILE
         return path.read_text(encoding="utf-8") if path.is_file() else None
 
+    @property
+    def hyperparameters(self) -> dict[str, str]:
+        """Return the main hyperparameters by their titles, for the model card. Release 0.4.0 saved none."""
+        path = self.folder / HYPERPARAMETERS_FILE
+        return dict(json.loads(path.read_bytes())) if path.is_file() else {}
+
     def spec(self, terms: Terms) -> TaskSpec:
         """Build the task spec of a submission with these terms."""
         record = self.record
@@ -441,6 +448,11 @@ def save_repository(folder: Path, repository: str | None) -> None:
     (folder / REPOSITORY_FILE).unlink(missing_ok=True)
     if repository is not None:
         write_atomically(folder / REPOSITORY_FILE, repository.encode())
+
+
+def save_hyperparameters(folder: Path, hyperparameters: Mapping[str, str]) -> None:
+    """Save what `Bundle.hyperparameters` returns."""
+    write_atomically(folder / HYPERPARAMETERS_FILE, json.dumps(hyperparameters).encode())
 
 
 def stays_at_home(fields: Iterable[Field]) -> str:

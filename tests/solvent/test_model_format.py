@@ -91,7 +91,7 @@ def test_damaged_text_decodes_to_a_valid_format_or_to_none() -> None:
 
 def test_companions_survive_in_a_program_and_release_0_4_0_reads_the_rest() -> None:
     paths = ("tokenizer.json", "spiece.model", "1_Pooling/config.json", "additional_chat_templates/tool_use.jinja")
-    complete = replace(ADAPTER, companions=dict.fromkeys(paths, DIGEST))
+    complete = replace(ADAPTER, companions=dict.fromkeys(paths, DIGEST), companions_blob=DIGEST)
     assert read_format(with_format(INIT, complete)) == complete
     assert with_format(with_format(INIT, complete), None) == INIT
     as_released = json.loads(zlib.decompressobj().decompress(b85decode(complete.encode()), MAX_JSON))
@@ -147,3 +147,8 @@ def test_a_format_with_an_unsafe_companion_path_is_ignored(path: str) -> None:
 )
 def test_a_format_with_malformed_companions_is_ignored(companions: Any) -> None:
     assert decode_format(replace(ADAPTER, companions=companions).encode()) is None
+
+
+@pytest.mark.parametrize("root", ["ab", "xy" * 32, 1])
+def test_a_format_with_a_malformed_blob_root_is_ignored(root: Any) -> None:
+    assert decode_format(replace(ADAPTER, companions={"vocab.txt": DIGEST}, companions_blob=root).encode()) is None

@@ -11,6 +11,7 @@ import torch
 from torch import Tensor, nn
 from transformers import EarlyStoppingCallback, TrainerCallback, TrainerControl
 
+from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.arguments import LIBRARIES, validate_arguments
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call
 from solvent.ml.capture.frontends.trainers.loop import (
@@ -53,6 +54,12 @@ class TransformersLoop(LibraryLoop):
         self._keywords = keywords
         self._state = trainer.state
         self._own_optimizer: torch.optim.Optimizer | None = None
+
+    def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
+        processor = self.trainer.processing_class
+        if processor is None:  # `Trainer.save_model` then takes the collator's too
+            processor = getattr(self.trainer.data_collator, "tokenizer", None)
+        return super().record(seed, order_seed, processor=processor, **settings)
 
     def validate(self) -> None:
         trainer = self.trainer
