@@ -9,12 +9,12 @@ from typing import Any
 
 import click
 from click import option
-from rich.markup import escape
 
 from solvent.certificates.verifying import find_weights_file
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, console, fail, print_json, print_table, say, show_amount
+from solvent.cli.output import ACCOUNT, STDOUT, Styled, fail, print_json, print_table, say, show_amount, warn
+from solvent.cli.paths import UserPath
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import JSON, OUTPUT_FILE, TASK_ARGUMENT, in_options, task_command
@@ -62,7 +62,7 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
         return
     if runs:
         rows = [
-            [escape(run["name"]), run["plan"], run["status"], str(len(run["tasks"])),
+            [run["name"], run["plan"], run["status"], str(len(run["tasks"])),
              *(show_amount(int(run[amount])) for amount in ("paid", "fees", "budget"))]
             for run in runs
         ]  # fmt: skip
@@ -71,7 +71,7 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
         say("No runs." if only_runs else "No tasks.")
     elif not only_runs:
         rows = [
-            [escape(names.get(one, "")), "0x" + one.hex(), task.status, f"{task.spec.steps:,}", str(task.attempt),
+            [names.get(one, ""), "0x" + one.hex(), task.status, f"{task.spec.steps:,}", str(task.attempt),
              show_amount(task.escrow), show_amount(paid_for(task))]
             for one, task in found
         ]  # fmt: skip
@@ -119,13 +119,14 @@ def disputes(name: bytes, url: str, as_json: bool) -> None:
 
 def _show_dispute(record: DisputeRecord) -> None:
     dispute, verdict = record.dispute, record.verdict
-    say(f"[bold]Dispute {record.number}[/bold] about segment {dispute.segment}, {dispute.status.replace('_', ' ')}")
+    status = dispute.status.replace("_", " ")
+    say((Styled(f"Dispute {record.number}", "bold"), f" about segment {dispute.segment}, {status}"))
     for party, account in (("challenger", dispute.challenger), ("defender", dispute.defender)):
         say(f"  {party:<10} {to_ss58(account)}{', to move' if dispute.waits_for == party else ''}")
-    print_moves(console, record, {})
+    print_moves(STDOUT, record, {})
     if verdict is not None:
         if verdict.evidence.opcode:
-            print_leaf(console, verdict.evidence, ("the defender", "the challenger"))
+            print_leaf(STDOUT, verdict.evidence, ("the defender", "the challenger"))
         say(f"The {verdict.winner} won: {verdict.reason.replace('_', ' ')}. Reward {show_amount(record.reward)}.")
 
 
@@ -141,7 +142,7 @@ def lineage(name: bytes, url: str, as_json: bool) -> None:
         rows = []
         for one, task in found:
             steps = f"{task.spec.first_step:,} to {task.spec.first_step + task.spec.steps:,}"
-            rows.append(["0x" + one.hex(), task.status, task.spec.mode, steps, escape(names.get(one, ""))])
+            rows.append(["0x" + one.hex(), task.status, task.spec.mode, steps, names.get(one, "")])
         print_table("", ["task", "status", "mode", ">steps", "name"], rows)
         for one, task in found:
             if not task.spec.base and task.spec.start != EMPTY_STATE_ROOT and not client.read(proofs.ORIGINS, one):
@@ -153,31 +154,47 @@ def lineage(name: bytes, url: str, as_json: bool) -> None:
 @click.command()
 @task_command
 @shared.model_option(help="Write the model to this file.")
-@option("--folder", metavar="DIR", type=Path, help="Write what save_pretrained would, and a certificate, to DIR.")
+@option("--folder", metavar="DIR", type=UserPath(), help="Write the model, its tokenizer and a certificate to DIR.")
+@option("--force", is_flag=True, help="With --folder, replace another task's certified model.")
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
-@option("--bundle", type=click.Path(path_type=Path), help="Score on this compiled folder. Default: the submitted one.")
+@option("--bundle", type=UserPath(), help="Score on this compiled folder. Default: the submitted one.")
 @shared.threads_option(help="Threads for scoring the model.")
 @option("--suri", help=f"The submitter's secret: {SURI_HELP}. Waits for settlement, and demands a withheld model.")
 def result(
     name: bytes, out: Path, folder: Path | None, bundle: Path | None, url: str, as_json: bool, **options: Any
 ) -> None:
     """Download TASK's model as safetensors, verify it against the chain, and score it."""
+    from solvent.ml.training.model_folder import NO_TOKENIZER, lacks_tokenizer
+
+    if folder:
+        _validate_folder(folder, name, options["force"])
+    elif options["force"]:
+        raise click.UsageError("--force needs --folder")
     compiled = open_compiled(bundle) if bundle else kept_bundle(name)
+    warnings: list[str] = []
     with Client(url) as client:
         if options["suri"]:
             _await_model(client, name, read_secret(options["suri"]), Display(sys.stderr if as_json else None))
         elif (status := take_snapshot(client, name).task.status) not in OVER:
             advice = "With --suri, this command waits for that, and demands the model if it is withheld"
             fail(f"task {name.hex()} is {status}; there is a model once it is settled. {advice}")
-        found = fetch_result(client, name, compiled, out, options["threads"], options["state"], folder)
+        found = fetch_result(
+            client, name, compiled, out, options["threads"], options["state"], folder, options["force"], warnings.append
+        )
         audited, genesis = is_audited(client, name), client.genesis_hash()
     out = find_weights_file(folder) if folder else out
+    if folder and lacks_tokenizer(folder):
+        warnings.append(NO_TOKENIZER)
+    for warning in warnings:
+        warn(warning)
     if as_json:
-        print_json({"task": "0x" + name.hex(), "model": str(out), **found._asdict(), "audited": audited})
+        print_json(
+            {"task": "0x" + name.hex(), "model": str(out), **found._asdict(), "audited": audited, "warnings": warnings}
+        )
         return
-    say(f"Wrote {found.tensors} tensors to {escape(str(out))}; the state matches the root that the chain settled.")
+    say(f"Wrote {found.tensors} tensors to {out}; the state matches the root that the chain settled.")
     if folder:
-        say(f"Anybody can check it: solvent verify {escape(quote(str(folder)))} --genesis 0x{genesis.hex()}")
+        say(f"Anybody can check it: solvent verify {quote(str(folder))} --genesis 0x{genesis.hex()}")
     if not audited:
         say("No verifier audited the training, and nobody refuted it. Test the model before you use it.")
     if found.accuracy is not None:
@@ -186,6 +203,16 @@ def result(
         say(f"Loss {found.loss:.4f} on the test set, in training mode (with dropout)")
     else:
         say("Test accuracy unknown: this machine has no test set.")
+
+
+def _validate_folder(folder: Path, task_id: bytes, force: bool) -> None:
+    """End the command before anything is downloaded if the folder cannot be written, or holds another task's model."""
+    from solvent.ml.training.folder_update import EarlierResult, validate_destination
+
+    validate_destination(folder)
+    earlier = EarlierResult.read(folder)
+    if earlier is not None and earlier.task_id != task_id and not force:
+        fail(f"{folder} holds {earlier.describe()}; choose another folder, or replace that model with --force")
 
 
 def _await_model(client: Client, name: bytes, seed: bytes, display: Display) -> None:
@@ -211,4 +238,4 @@ def keys_command(name: bytes, suri: str, without: tuple[bytes, ...], url: str) -
             say(f"Rotated the key; {change_keys(client, seed, name, without)} workers can read new checkpoints.")
         else:
             restore_keys(client, seed, name)
-    say(f"Its keys are in {escape(str(keys_folder() / name.hex()))}")
+    say(f"Its keys are in {keys_folder() / name.hex()}")

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator, Mapping
+import warnings
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -95,7 +96,12 @@ class Trained:
         return len(model)
 
     def certify(self, folder: Path | str, client: Client) -> int:
-        """Write what ``save_pretrained`` would, a certificate and a model card; return the number of tensors."""
+        """Write what ``save_pretrained`` would, the trainer's tokenizer, a certificate and a model card.
+
+        It warns if the tokenizer cannot be found, or if it moved files, such as another task's model, to a backup.
+
+        :returns: The number of tensors.
+        """
         return training.model_folder.write_model_folder(client, self.name, self.state, self.bundle, Path(folder))
 
     def accuracy(self, threads: int = 1) -> float | None:
@@ -146,22 +152,33 @@ class Result(NamedTuple):
     tensors: int
 
 
-def fetch_result(
-    client: Client, name: bytes, bundle: Bundle | None, out: Path, threads: int = 1, whole: Path | None = None,
+def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
+    client: Client,
+    name: bytes,
+    bundle: Bundle | None,
+    out: Path,
+    threads: int = 1,
+    whole: Path | None = None,
     folder: Path | None = None,
-) -> Result:  # fmt: skip
+    discards_earlier: bool = False,
+    warn: Callable[[str], None] = warnings.warn,
+) -> Result:
     """Write the model to ``out``, or certified to ``folder``, and the ``whole`` state. Raises `SolventError`.
 
     If neither a bundle nor the task says how the model is saved, ``out`` has the state's names, as in every release.
+    ``discards_earlier`` and ``warn`` are those of `write_model_folder`.
     """
     trained = fetch_trained(client, name, bundle)
-    if folder is None and bundle is None and trained.model_format == PLAIN:
+    if folder is not None:
+        write_folder = training.model_folder.write_model_folder
+        count = write_folder(client, name, trained.state, bundle, folder, discards_earlier, warn)
+    elif bundle is None and trained.model_format == PLAIN:
         training.tensor_files.write_model(
             out, model := {key: trained.state[key] for key in name_model(trained.state).values()}
         )
         count = len(model)
     else:
-        count = trained.certify(folder, client) if folder else trained.save(out)
+        count = trained.save(out)
     accuracy = trained.accuracy(threads)
     if whole is not None:
         training.tensor_files.write_tensors(whole, trained.state)

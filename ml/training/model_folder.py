@@ -2,67 +2,218 @@
 
 from __future__ import annotations
 
-import shutil
+import math
+import struct
+import warnings
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
-from solvent.certificates.card import render_card
+from solvent.certificates.card import CardDetails, describe_missing, find_base_model, render_card
 from solvent.certificates.collecting import collect_evidence
+from solvent.certificates.evidence import Evidence
 from solvent.certificates.findings import describe_training
-from solvent.certificates.records import verify_evidence
-from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, OTHER_SUBJECTS, SCALARS_FILE, encode_statement
+from solvent.certificates.records import Certified, hash_program, verify_evidence
+from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, SCALARS_FILE, encode_statement
 from solvent.certificates.verifying import hash_file
-from solvent.certificates.weights import Leaf, build_metadata, find_certified_format, name_model, verify_weights
+from solvent.certificates.weights import (
+    Leaf,
+    Weights,
+    build_metadata,
+    find_certified_format,
+    name_model,
+    verify_weights,
+)
 from solvent.client import Client
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import COMPANIONS, Bundle, hash_weights
+from solvent.ml.training.companions import download_companions, find_local_companions, read_companions, sha256_of
+from solvent.ml.training.folder_update import (
+    WEIGHTS_FILES,
+    EarlierResult,
+    move_into_place,
+    staging_in,
+    validate_destination,
+)
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
-from solvent.model_format import ADAPTER_FILE, MODEL_FILE
-from solvent.runtime.commitments import tensor_root
+from solvent.model_format import CONFIG_FILES, ModelFormat
+from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import tasks
+from solvent.runtime.vm.check import decode_program
+
+OWN_FILES = (*WEIGHTS_FILES, *CONFIG_FILES, CARD_FILE, CERTIFICATE_FILE, SCALARS_FILE)
+"""The paths that no file from a bundle's companions may take."""
+PREPROCESSING_FILES = ("tokenizer_config.json", "preprocessor_config.json", "processor_config.json")
+NO_TOKENIZER = (
+    "The task fixed no tokenizer or processor, so the folder has none. Load the one that prepared the training data: "
+    "from this folder, Transformers may build an empty one."
+)
 
 
-def write_model_folder(client: Client, name: bytes, state: Tensors, bundle: Bundle | None, folder: Path) -> int:
+def write_model_folder(
+    client: Client,
+    name: bytes,
+    state: Tensors,
+    bundle: Bundle | None,
+    folder: Path,
+    discards_earlier: bool = False,
+    warn: Callable[[str], None] = warnings.warn,
+) -> int:
     """Write the model in a settled task's final ``state``, its card, and its certificate; return its tensor count.
 
-    The ``bundle`` supplies tensors that stayed local, pruned programs, and the step scalars. Those of a private task
-    are left out, since the chain does not show them; its configuration is written, but not certified. Nor are the
-    other files of a Sentence Transformer, which only the bundle has.
-    Raises `SolventError`.
+    :param bundle: supplies tensors that stayed local, pruned programs, the step scalars and the hyperparameters. Of a
+        private task, it also supplies the configuration and the tokenizer, which are written but not certified.
+    :param discards_earlier: delete another task's model in the folder. By default it is moved to a backup.
+    :param warn: called with a sentence if files are missing, or were moved to a backup.
+    :raises SolventError: if the task has not settled, or the folder cannot be written.
     """
-    _require_own(folder)
+    validate_destination(folder)
+    earlier = EarlierResult.read(folder)
+    same_task = earlier if earlier is not None and earlier.task_id == name else None
     with stage("collecting the proofs"):
-        evidence = collect_evidence(client, name, (bundle.record.train, bundle.record.init) if bundle else ())
-        certified = verify_evidence(evidence)
-    roots, last = hash_weights(state), certified.last
-    leaves = {key: Leaf(*kind, roots[key]) for key, kind in layout_of(state).items()}
-    model = {key: state[source] for key, source in name_model(state).items()}
-    model = bundle.complete(model) if bundle else model
+        evidence, certified = _collect(client, name, bundle, same_task.evidence if same_task else None)
     model_format = find_certified_format(certified, state)
-    model, path = model_format.select_saved(model), folder / model_format.weights_file
-    local = bundle.model_format.files if bundle and bundle.model_format.weights_file == path.name else {}
     try:
-        for file in (MODEL_FILE, ADAPTER_FILE, *OTHER_SUBJECTS) if (folder / CERTIFICATE_FILE).exists() else ():
-            (folder / file).unlink(missing_ok=True)  # an earlier result's adapter would be loaded instead of a model
-        write_model(path, model, build_metadata(certified, leaves))
-        findings = describe_training(certified, verify_weights(path, certified))
-        files = {name: text.encode() for name, text in model_format.files.items()}
-        files[CARD_FILE] = render_card(certified, findings, path.name)
-        if bundle and bundle.scalars and not last.is_private and tensor_root(bundle.scalars) == last.spec.scalars_root:
-            files[SCALARS_FILE] = bundle.scalars
-        for file, data in ({name: text.encode() for name, text in local.items()} | files).items():
-            write_atomically(folder / file, data)
-        if bundle and local and (bundle.folder / COMPANIONS).is_dir():
-            shutil.copytree(bundle.folder / COMPANIONS, folder, dirs_exist_ok=True)
-        digests = {file: hash_file(folder / file) for file in (path.name, *files)}
-        write_atomically(folder / CERTIFICATE_FILE, encode_statement(digests, certified, evidence))
+        covered = _gather_covered(client, certified, model_format, bundle, folder)
+        uncovered = _gather_uncovered(certified, model_format, bundle) if bundle else {}
+        files = uncovered | covered
+        details = CardDetails(
+            files=files.keys(),
+            missing=model_format.companions.keys() - covered.keys(),
+            base_model=_name_base_model(certified, model_format, bundle),
+            hyperparameters=bundle.hyperparameters if bundle and _is_bundle_of(certified, bundle, state) else {},
+            final_loss=_read_final_loss(client, certified),
+        )
+        with staging_in(folder) as staging:
+            weights_path = staging / model_format.weights_file
+            count, weights = _write_weights(weights_path, certified, model_format, state, bundle)
+            card = render_card(certified, describe_training(certified, weights), weights_path.name, details)
+            digests = {weights_path.name: hash_file(weights_path)}
+            # The init program has the companions' digests, and release 0.4.0 refuses subjects that it does not know.
+            subjects = {path: data for path, data in covered.items() if path not in model_format.companions}
+            digests |= {path: sha256_of(data) for path, data in (subjects | {CARD_FILE: card}).items()}
+            written = files | {CERTIFICATE_FILE: encode_statement(digests, certified, evidence)}
+            if not (same_task and (folder / CARD_FILE).is_file() and not same_task.is_as_written(folder, CARD_FILE)):
+                written[CARD_FILE] = card  # an edited card of this task stays
+            for path, data in written.items():
+                write_atomically(staging / path, data)
+            backup = move_into_place(staging, folder, earlier, same_task is not None, discards_earlier)
     except OSError as error:
         raise ArtifactError(f"cannot write to {folder}: {error.strerror}") from None
-    return len(model)
+    if backup is not None:
+        warn(f"Files in {folder} were replaced. The earlier ones are in {backup}")
+    if details.missing:
+        warn(describe_missing(details.missing))
+    return count
 
 
-def _require_own(folder: Path) -> None:
-    """Refuse to replace a project's README, or a compiled task's scalars."""
-    taken = [file for file in (CARD_FILE, SCALARS_FILE) if (folder / file).exists()]
-    if taken and not (folder / CERTIFICATE_FILE).exists():
-        raise ArtifactError(f"{folder / taken[0]} exists and would be replaced; choose a new or empty folder")
+def lacks_tokenizer(folder: Path) -> bool:
+    """Return whether a certified folder has a Hugging Face model whose task fixed nothing that prepares its inputs."""
+    earlier = EarlierResult.read(folder)
+    if earlier is not None and not earlier.digests.keys().isdisjoint(PREPROCESSING_FILES):
+        return False
+    has_configuration = any((folder / path).exists() for path in CONFIG_FILES)
+    return has_configuration and not any((folder / path).exists() for path in PREPROCESSING_FILES)
+
+
+def _collect(
+    client: Client, task_id: bytes, bundle: Bundle | None, earlier: Evidence | None
+) -> tuple[Evidence, Certified]:
+    """Collect a task's evidence, or keep the ``earlier`` one if the chain has since pruned some of it."""
+    programs = [bundle.record.train, bundle.record.init] if bundle else []
+    evidence = collect_evidence(client, task_id, [*programs, *(earlier.programs if earlier else ())])
+    certified = verify_evidence(evidence)
+    if earlier is not None and _count_lacking(certified):
+        with suppress(SolventError):  # the folder's certificate may be damaged
+            before = verify_evidence(earlier)
+            is_same_root = before.last.task.final_root == certified.last.task.final_root
+            is_same_chain = before.chain.genesis == certified.chain.genesis
+            if is_same_root and is_same_chain and _count_lacking(before) < _count_lacking(certified):
+                return earlier, before
+    return evidence, certified
+
+
+def _count_lacking(certified: Certified) -> int:
+    return sum(len(certified.list_lacking(task)) for task in certified.lineage.values())
+
+
+def _write_weights(
+    path: Path, certified: Certified, model_format: ModelFormat, state: Tensors, bundle: Bundle | None
+) -> tuple[int, Weights]:
+    """Write the weights file and verify it. Return its number of tensors, and which of them are certified."""
+    roots = hash_weights(state)
+    leaves = {key: Leaf(*kind, roots[key]) for key, kind in layout_of(state).items()}
+    model = {key: state[source] for key, source in name_model(state).items()}
+    saved = model_format.select_saved(bundle.complete(model) if bundle else model)
+    write_model(path, saved, build_metadata(certified, leaves))
+    return len(saved), verify_weights(path, certified)
+
+
+def _gather_covered(
+    client: Client, certified: Certified, model_format: ModelFormat, bundle: Bundle | None, folder: Path
+) -> dict[str, bytes]:
+    """Return the files besides the weights that the task fixed, as far as they can be found."""
+    files = {path: text.encode() for path, text in model_format.files.items()}
+    companions = find_local_companions(model_format, [bundle.folder / COMPANIONS, folder] if bundle else [folder])
+    if companions.keys() != model_format.companions.keys():
+        with stage("downloading the tokenizer"):
+            companions |= download_companions(client, model_format)
+    files |= companions
+    if not certified.last.is_private:
+        tables = [bundle.folder / SCALARS_FILE, folder / SCALARS_FILE] if bundle else [folder / SCALARS_FILE]
+        spec = certified.last.spec
+        size = struct.calcsize("f") * spec.scalar_rows * len(spec.scalar_names)
+        for table in tables:
+            if size and table.is_file() and table.stat().st_size == size:
+                scalars = table.read_bytes()
+                if tensor_root(scalars) == spec.scalars_root:
+                    files[SCALARS_FILE] = scalars
+    return files
+
+
+def _gather_uncovered(certified: Certified, model_format: ModelFormat, bundle: Bundle) -> dict[str, bytes]:
+    """Return the files that only the submitter's machine knows to be the model's."""
+    local = bundle.model_format
+    if local.weights_file != model_format.weights_file:
+        return {}
+    files = {path: text.encode() for path, text in local.files.items() if path not in model_format.files}
+    # A tokenizer that an earlier task did not fix would keep an otherwise complete folder from being verified.
+    if files or certified.last.is_private or local.companions == model_format.companions:
+        companions = read_companions(bundle.folder / COMPANIONS)
+        files |= {path: data for path, data in companions.items() if path not in (*OWN_FILES, *model_format.companions)}
+    return files
+
+
+def _is_bundle_of(certified: Certified, bundle: Bundle, state: Tensors) -> bool:
+    """Return whether a bundle has the program, the data and the schedule that the certified task ran."""
+    spec = certified.last.spec
+    record = bundle.matching(state).record
+    own = (hash_program(record.train), record.data_root, tensor_root(bundle.scalars))
+    return own == (spec.program, spec.data.root, spec.scalars_root)
+
+
+def _name_base_model(certified: Certified, model_format: ModelFormat, bundle: Bundle | None) -> str:
+    # A model that is built from a published configuration has that repository's name too, but not its weights.
+    is_pretrained = any(
+        task.spec.start != EMPTY_STATE_ROOT and not task.spec.base and not task.origins
+        for task in certified.lineage.values()
+    )
+    if bundle is not None and bundle.repository and is_pretrained:
+        return bundle.repository
+    return find_base_model(certified, model_format.files or (bundle.model_format.files if bundle else {}))
+
+
+def _read_final_loss(client: Client, certified: Certified) -> float | None:
+    """Return the loss that the solver reported for the task's last step; None if there is none, or it is pruned."""
+    spec = certified.last.spec
+    progress: tasks.Progress | None = client.read(tasks.PROGRESS, certified.last.id)
+    program = certified.programs.get(spec.program)
+    if progress is None or progress.step != spec.steps or program is None:
+        return None
+    if all(metric.name != "loss" for metric in decode_program(program).metrics):  # the solver reports another metric
+        return None
+    loss: float = struct.unpack("<f", progress.loss_bits.to_bytes(4, "little"))[0]
+    return loss if math.isfinite(loss) else None

@@ -1,18 +1,23 @@
-"""The model card: a ``README.md`` that says in plain words what was and was not checked."""
+"""The model card: a ``README.md`` that says how a model was trained, and what was and was not checked.
+
+Its publisher may edit it. Names in it come from the task's submitter, who may be a stranger to whoever writes the card,
+so they are validated for the YAML front matter, and escaped for Markdown.
+"""
 
 from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
 
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings
 from solvent.certificates.records import Certified
-from solvent.model_format import MODEL_FILE
+from solvent.model_format import ADAPTER_FILE, MODEL_FILE
 
-CARD = """\
----
-tags:
-- solvent
----
-
+INTRODUCTION = """\
 # Model of Solvent task {short}
 
 `{weights}` was trained on a Solvent network. `certificate.json` holds the proofs. To check them offline, run:
@@ -21,20 +26,142 @@ tags:
 
 Get the network's genesis hash from a source that you trust, not from this folder. The folder claims
 `{genesis}`.
-Rely on that command's output: the text below is not part of the proof.
-{sections}
+Rely on that command's output: this card is no part of the proof, and its publisher may edit it.
+"""
+NOT_CHECKED = """\
 ## Not checked
 
 The certificate does not cover the model's accuracy or safety, or the origin and licence of its data. With the task file
 and the data, `solvent verify --task FILE` recomputes the held-out score, and `--replay all` repeats the training.
 """
+REPOSITORY = re.compile(r"(?:\w[\w.-]{0,95}/)?\w[\w.-]{0,95}", re.ASCII)
+HUB_HOST = "huggingface.co"
+HUB_FILE = re.compile(r"/(.+?)/resolve/.+")
+ENTITIES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", "@": "&#64;"}
+MARKUP = re.compile(r"[&<>@\\`*_\[\]{}|~$#]|:(?=//)|(?<=www)\.", re.IGNORECASE)
+"""What starts HTML, emphasis, code, a formula or a link in the middle of a line, automatic links included."""
+CODE_SPAN = re.compile(r"(`[^`]+`)")
 
 
-def render_card(certified: Certified, findings: Findings, weights_file: str = MODEL_FILE) -> bytes:
-    """Return the model card. It holds nothing that the chain or the model file does not show."""
-    parts = {"Warnings": findings.warnings, "Established": findings.established, "Assumed": findings.assumed}
-    sections = "".join(
-        f"\n## {title}\n\n" + "".join(f"- {line}\n" for line in lines) for title, lines in parts.items() if lines
+@dataclass(frozen=True)
+class CardDetails:
+    """What a card says besides the findings. The certificate proves none of it.
+
+    :ivar files: The paths of the folder's files, which show the library that loads it.
+    :ivar missing: The paths of the files that the task fixed, and that the folder lacks.
+    :ivar base_model: The hub repository of the base model; empty if it is unknown.
+    :ivar hyperparameters: The submitter's statement, by title.
+    :ivar final_loss: The last training loss that the solver reported.
+    """
+
+    files: Collection[str] = ()
+    missing: Collection[str] = ()
+    base_model: str = ""
+    hyperparameters: Mapping[str, str] = field(default_factory=dict)
+    final_loss: float | None = None
+
+
+def render_card(
+    certified: Certified, findings: Findings, weights_file: str = MODEL_FILE, details: CardDetails | None = None
+) -> bytes:
+    """Return the model card. What the chain does not prove is marked with who states it."""
+    details = details or CardDetails()
+    base_model = details.base_model if REPOSITORY.fullmatch(details.base_model) else ""
+    stated = {"Base model": base_model, **details.hyperparameters} if base_model else details.hyperparameters
+    missing = [describe_missing(details.missing)] if details.missing else []
+    sections: dict[str, Iterable[str]] = {
+        "Not confirmed": [*map(escape_markdown, missing), *map(_show_finding, getattr(findings, "unconfirmed", ()))],
+        "Warnings": map(_show_finding, findings.warnings),
+        "Training, as the chain records it": _describe_steps(certified),
+        "Training, as the submitter states it": (escape_markdown(f"{title}: {stated[title]}") for title in stated),
+        "Training, as the solver reported it": _describe_loss(details.final_loss),
+        "Established": map(_show_finding, findings.established),
+        "Assumed": map(_show_finding, findings.assumed),
+    }
+    introduction = INTRODUCTION.format(
+        short=show_hash(certified.last.id[:4]), genesis=show_hash(certified.chain.genesis), weights=weights_file
     )
-    short, genesis = show_hash(certified.last.id[:4]), show_hash(certified.chain.genesis)
-    return CARD.format(short=short, genesis=genesis, sections=sections, weights=weights_file).encode()
+    parts = [
+        _render_front_matter(base_model, _name_library({weights_file, *details.files, *details.missing})),
+        introduction,
+        *(_render_section(title, lines) for title, lines in sections.items()),
+        NOT_CHECKED,
+    ]
+    return "\n".join(filter(None, parts)).encode()
+
+
+def describe_missing(paths: Iterable[str]) -> str:
+    """Say that a folder lacks files which its task fixed."""
+    return (
+        f"The folder lacks {', '.join(sorted(paths))}, which the task fixed and no node serves. The model is unusable "
+        "without these files: ask the submitter for them."
+    )
+
+
+def find_base_model(certified: Certified, configuration: Mapping[str, str]) -> str:
+    """Return the base model that a task's options or its ``configuration`` files name; empty if none does."""
+    for task in certified.lineage.values():
+        try:
+            url = urlsplit(task.base_url)
+        except ValueError:
+            continue
+        if url.netloc == HUB_HOST and (match := HUB_FILE.fullmatch(url.path)):
+            return match[1]
+    try:
+        name = json.loads(configuration["adapter_config.json"])["base_model_name_or_path"]
+    except (KeyError, TypeError, ValueError, RecursionError):
+        return ""
+    return name if isinstance(name, str) else ""
+
+
+def escape_markdown(text: str) -> str:
+    """Return text that a Markdown renderer shows as it is, on one line, in a list item."""
+    escaped = _escape_inline(_make_visible(text).strip())
+    # At the start of an item, these would open a nested list or a rule.
+    return re.sub(r"^(\d*)([-+.)])", r"\1\\\2", escaped)
+
+
+def _show_finding(sentence: str) -> str:
+    """Escape a finding, but keep its code spans, in which it quotes names."""
+    pieces = CODE_SPAN.split(_make_visible(sentence))
+    return "".join(piece if index % 2 else _escape_inline(piece) for index, piece in enumerate(pieces))
+
+
+def _make_visible(text: str) -> str:
+    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
+
+
+def _escape_inline(text: str) -> str:
+    return MARKUP.sub(lambda match: ENTITIES.get(match[0], "\\" + match[0]), text)
+
+
+def _name_library(files: Collection[str]) -> str:
+    if "modules.json" in files:
+        return "sentence-transformers"
+    if ADAPTER_FILE in files:
+        return "peft"
+    return "transformers" if "config.json" in files else "pytorch"
+
+
+def _render_front_matter(base_model: str, library: str) -> str:
+    # Without the quotes, YAML would read a name such as 1.5 or null as another type.
+    base_line = f"base_model: {json.dumps(base_model)}\n" if base_model else ""
+    return f"---\n{base_line}library_name: {library}\ntags:\n- solvent\n---\n"
+
+
+def _render_section(title: str, lines: Iterable[str]) -> str:
+    items = "".join(f"- {line}\n" for line in lines)
+    return f"## {title}\n\n{items}" if items else ""
+
+
+def _describe_steps(certified: Certified) -> Iterator[str]:
+    if certified.last.origins:  # the spec of a merge says nothing about the training of its shards
+        return
+    spec = certified.last.spec
+    yield f"Last step of the program: {spec.first_step + spec.steps:,} of {spec.scalar_rows:,}"
+    yield f"Stored samples in a step: {spec.data.batch_size:,} of {spec.data.sample_count:,}"
+    yield f"Mode: {escape_markdown(spec.mode)}"
+
+
+def _describe_loss(loss: float | None) -> list[str]:
+    return [] if loss is None else [f"Final loss: {loss:.4g} (the training loss of the last update)"]
