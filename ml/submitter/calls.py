@@ -23,6 +23,7 @@ from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.released_loaders import count_released
+from solvent.ml.submitter.certified_folder import CertifiedFolder
 from solvent.ml.submitter.continuing import FRESH, Start, choose_start
 from solvent.ml.submitter.errors import DoesNotFit, NoResult, PartFailed, WrongRequest
 from solvent.ml.submitter.events import Display, TaskProgress
@@ -83,6 +84,8 @@ class TrainingCall:
     """The optimizer state at the start."""
     has_checkpoint: bool = False
     """Whether the model holds a checkpoint. Its weights then identify the training, as those of an earlier task do."""
+    certified: CertifiedFolder = field(default_factory=CertifiedFolder)
+    """Where the result is written."""
 
     def __post_init__(self) -> None:
         payer = self.payer
@@ -114,7 +117,11 @@ class TrainingCall:
         """
         if setup.config.arrangement:
             extras |= self.seed.extras
-        return self._want(setup, label, stops).open(self.payer.cap, extras)
+        return self._open(self._want(setup, label, stops), extras)
+
+    def _open(self, wanted: Wanted, extras: Mapping[str, str]) -> Run:
+        self.certified.validate_owner([wanted.known.task] if wanted.known else [], self.origin, self.advances)
+        return wanted.open(self.payer.cap, extras)
 
     def open_released(
         self, setup: Setup, objects: Sequence[Any], settings: Mapping[str, Any]
@@ -140,7 +147,7 @@ class TrainingCall:
         if paid and wanted.known is not None and wanted.known.task in paid:
             if base is None:  # else another name would be shuffled too
                 print_line(SHUFFLED)
-            return released, wanted.open(self.payer.cap, {})
+            return released, self._open(wanted, {})
         if base is None or wanted.call.given.record.data_root != base.data.root:
             return None
         # Release 0.4.0 started such a schedule again, on the recorded batches. What it paid for is not paid again.
@@ -148,7 +155,7 @@ class TrainingCall:
             return None
         if not resumes_released(wanted.call.given, start, base):
             return None
-        return released, wanted.open(self.payer.cap, {})
+        return released, self._open(wanted, {})
 
     def _want(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Wanted:
         payer, config = self.payer, setup.config
@@ -206,6 +213,7 @@ class TrainingCall:
             load_optimizer(optimizer, model, trained, self.carried, updates)
         state = digest_carried(read_carried(model, optimizer)) if self.advances else ""
         remember_result(trained.name, self.model, state)
+        self.certified.note_loaded(trained)
 
     def advance(self, data: Any, scheduler: LRScheduler | None, config: TrainingConfig) -> None:
         """Move a plain loop's scheduler and loader on, as its training would have. A library's loop does so itself."""

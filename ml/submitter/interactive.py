@@ -5,6 +5,7 @@ A training is identified by its model, loss, optimizer, schedule and data (`solv
 
 from __future__ import annotations
 
+import os
 import tempfile
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -102,6 +103,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     account: Submitter | str | None = None,
     request: Request = USUAL,
     advance: bool = False,
+    certify: str | os.PathLike[str] | None = None,
     **variables: Unpack[Variables],
 ) -> Any:
     """Train ``model`` on the network, load the trained weights into it, and return it.
@@ -133,17 +135,20 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param request: ``assurance``, ``value``, audits, verifiers and mode: see `solvent.ml.submitter.Request`.
     :param advance: train as a PyTorch loop would: optimizer and scheduler go in as they are and come back advanced,
         and the same call again trains further. After a restart, each such call is recognised and not paid again.
+    :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
+        certificate (docs/certificates.md). It is checked before anything is paid.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/models.md); ``matmul="int8"`` for cheaper linear layers (docs/int8.md); ``features``
         and ``mapped`` (docs/private-data.md).
     :raises TooDear: if the price exceeds ``budget`` or ``limit``, or you decline it.
-    :raises NoResult: if the task ends without a model. The message has its cost.
+    :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
     warn_if_torch_is_untested()
     from solvent.ml.capture.frontends.trainers import find_loop
     from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
     from solvent.ml.submitter.calls import Payer, TrainingCall
+    from solvent.ml.submitter.certified_folder import CertifiedFolder
     from solvent.ml.submitter.loops import train_loop
 
     cap = Cap.parse(budget, limit)
@@ -163,15 +168,21 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             f"loader; it got a {type(model).__name__} without {'an optimizer' if optimizer is None else 'data'}"
         )
     settings |= {"batch_size": batch_size, "scheduler": scheduler}
+    certified = CertifiedFolder.of(certify, model if loop is not None else None)
     with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         payer = Payer(*connection, request, cap, name)
         if loop is not None:
-            call = TrainingCall(payer, loop.model, Path(folder), advances=True, own_seed=loop.seed or None)
-            return train_loop(call, loop, settings | {"metrics": metrics})
-        call = TrainingCall(payer, model, Path(folder), advance)
-        settings |= {"steps": steps, "epochs": epochs, "validation": validation}
-        _train_objects(call, (model, loss, optimizer, data), settings, metrics or {})
-    return model
+            call = TrainingCall(
+                payer, loop.model, Path(folder), advances=True, own_seed=loop.seed or None, certified=certified
+            )
+            result = train_loop(call, loop, settings | {"metrics": metrics})
+        else:
+            call = TrainingCall(payer, model, Path(folder), advance, certified=certified)
+            settings |= {"steps": steps, "epochs": epochs, "validation": validation}
+            _train_objects(call, (model, loss, optimizer, data), settings, metrics or {})
+            result = model
+        certified.finish(payer.client, call.model, call.origin, call.folder)
+    return result
 
 
 def _train_objects(

@@ -135,6 +135,7 @@ def _continue(call: TrainingCall, interrupted: _Interrupted, stops: Sequence[int
     updates = ends[interrupted.parts - 1]
     if [end - updates for end in ends[interrupted.parts :]] != list(stops):
         return None
+    call.certified.validate_owner([entry.task for entry in run.journal.entries], call.origin, call.advances)
     print_line(
         f"The checkpoint is from {run.name!r}, after {interrupted.parts:,} of {len(ends):,} parts. That run continues "
         "on the batches that it recorded."

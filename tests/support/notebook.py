@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, cast
 
@@ -16,6 +17,20 @@ from solvent.runtime.pallets import tasks
 from tests.certificates.chains import start_development
 
 
+class _WithProofs(InTurns):
+    """A connection that also serves what a certificate needs, from the client of a ``node``."""
+
+    def __init__(self, connection: Any, turn: Callable[[], object], node: Client) -> None:
+        super().__init__(connection, turn)
+        self._node = node
+        self.batch = node.batch
+        self.header = node.header
+        self.finalized_hash = node.finalized_hash
+
+    def call(self, method: str, *params: Any) -> Any:
+        return self._node.call(method) if method == "chain_getGenesis" else super().call(method, *params)
+
+
 class Notebook:
     """A submitter's machine, and a chain of a runtime ``version`` (by default the draft). Mutable."""
 
@@ -24,7 +39,8 @@ class Notebook:
         monkeypatch.setattr(waiting, "FIRST_PAUSE", 0.0)
         self.move_to("home")
         self.site = start_development(folder / "market", version)
-        self.client = cast(Client, InTurns(self.site.market.connection(SUBMITTER), self._turn))
+        connection = self.site.market.connection(SUBMITTER)
+        self.client = cast(Client, _WithProofs(connection, self._turn, self.site.client))
         self.me = Submitter(SUBMITTER, self.client)
         self.terms: dict[str, Any] = {"account": self.me, "limit": 50, "request": Request(price_limit=10)}
         """The keywords of `solvent.train` for this market."""

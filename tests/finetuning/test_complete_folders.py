@@ -1,0 +1,283 @@
+"""A trainer's certified folder has its tokenizer, and gives the trained model's outputs for raw text."""
+
+from __future__ import annotations
+
+import json
+import warnings
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import lightning
+import pytest
+import torch
+import transformers
+from datasets import Dataset
+from huggingface_hub import ModelCard
+from peft import AutoPeftModelForCausalLM, LoraConfig
+from safetensors.torch import load_file
+from sentence_transformers import (
+    CrossEncoder,
+    SentenceTransformer,
+    SentenceTransformerTrainer,
+    SentenceTransformerTrainingArguments,
+)
+from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
+from torch.utils.data import DataLoader
+from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification, AutoTokenizer, Trainer
+from trl import SFTConfig, SFTTrainer
+
+import solvent
+from solvent.certificates import verify_folder
+from solvent.ml.capture import compiler
+from solvent.ml.capture.companions import fix_companions
+from solvent.ml.capture.saving import describe_format
+from solvent.ml.submitter import run as run_module
+from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.files import kept_bundle
+from solvent.ml.submitter.names import read_notes
+from solvent.ml.training.companions import read_companions
+from solvent.model_format import ModelFormat, read_format
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import tasks
+from tests.certificates.chains import SOLVER, VERIFIER
+from tests.finetuning import tiny
+from tests.support.chain import account
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+TEXTS = ["w0 w2 w4", "w1 w3 w5 w1 w3"]
+ARGUMENTS: dict[str, Any] = {
+    "output_dir": "out",
+    "max_steps": 2,
+    "per_device_train_batch_size": 4,
+    "learning_rate": 0.01,
+    "logging_steps": 1,
+    "save_strategy": "no",
+    "use_cpu": True,
+    "bf16": False,
+    "disable_tqdm": True,
+    "report_to": [],
+}
+
+
+def train(notebook: Notebook, *objects: Any, **keywords: Any) -> None:
+    solvent.train(*objects, **{"compare": False, **notebook.terms, **keywords})
+
+
+def build_classifier(*callbacks: Any, **options: Any) -> Any:
+    tokenizer = tiny.build_tokenizer()
+    rows = [{**tokenizer(row["text"]), "label": row["label"]} for row in tiny.list_rows("reviews", 8)]
+    contrary = [row | {"label": 1 - row["label"]} for row in rows]
+    return Trainer(
+        tiny.build_bert(hidden_dropout_prob=0, attention_probs_dropout_prob=0),
+        transformers.TrainingArguments(**ARGUMENTS | options),
+        train_dataset=rows,
+        eval_dataset=contrary,
+        processing_class=tokenizer,
+        callbacks=list(callbacks),
+    )
+
+
+def predict(model: Any, tokenizer: Any) -> torch.Tensor:
+    with torch.no_grad():
+        logits: torch.Tensor = model.eval()(**tokenizer(TEXTS, padding=True, return_tensors="pt")).logits
+    return logits
+
+
+def assert_predicts_alike(notebook: Notebook, folder: str, loader: Any, trainer: Any) -> None:
+    verify_folder(folder, notebook.site.genesis)
+    loaded = predict(loader.from_pretrained(folder), AutoTokenizer.from_pretrained(folder))
+    torch.testing.assert_close(loaded, predict(trainer.model, trainer.processing_class), rtol=1e-5, atol=1e-6)
+
+
+def save_base(model: Any) -> None:
+    model.save_pretrained("base")
+    tiny.build_tokenizer().save_pretrained("base")
+
+
+def fix(model: Any, processor: Any, folder: str) -> ModelFormat:
+    names = [name for name, _ in (*model.named_parameters(), *model.named_buffers())]
+    model_format = fix_companions(model, processor, names, describe_format(model, names), Path(folder))
+    assert model_format is not None
+    return model_format
+
+
+def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_stranger(notebook: Notebook) -> None:
+    every_part = {"eval_strategy": "steps", "eval_steps": 4, "save_strategy": "steps", "save_steps": 4}
+    options = {"max_steps": 8, "learning_rate": 0.002, "load_best_model_at_end": True, **every_part}
+    with pytest.raises(WrongRequest, match="saves its checkpoints in"):
+        train(notebook, build_classifier(**options), certify="out")
+    trainer = build_classifier(**options)
+    train(notebook, trainer, certify="model")
+    best, last = notebook.tasks
+    assert trainer.state.best_global_step == 4
+    assert verify_folder("model", notebook.site.genesis).certified.last.id == best
+    assert_predicts_alike(notebook, "model", AutoModelForSequenceClassification, trainer)
+    card = ModelCard.load("model/README.md")
+    assert (card.data.library_name, card.data.base_model) == ("transformers", None)
+    losses = {entry["step"]: entry["loss"] for entry in trainer.state.log_history if "loss" in entry}
+    assert f"Final loss: {losses[4]:.4g} " in card.text
+    assert "Learning rate, peak of the schedule: 0.002\n" in card.text
+    assert "Batch size of an update: 4\n" in card.text
+
+    notebook.move_to("elsewhere")
+    trained = notebook.me.task(last).result()  # this part has no init program of its own
+    trained.certify("fetched", notebook.client)
+    verify_folder("fetched", notebook.site.genesis)
+    companions = trained.model_format.companions
+    assert companions.keys() == {"chat_template.jinja", "tokenizer.json", "tokenizer_config.json"}
+    assert all(Path("fetched", path).read_bytes() == Path("model", path).read_bytes() for path in companions)
+
+    del notebook.client.blobs[bytes.fromhex(trained.model_format.companions_blob)]  # type: ignore[attr-defined]
+    with pytest.warns(UserWarning, match=r"lacks chat_template.jinja, tokenizer.json, .* unusable without"):
+        trained.certify("evicted", notebook.client)
+    assert "unusable without" in Path("evicted/README.md").read_text()
+    with warnings.catch_warnings(action="error"):
+        trained.certify("fetched", notebook.client)  # the folder's own files still serve
+    verify_folder("fetched", notebook.site.genesis)
+
+
+@pytest.mark.parametrize("has_adapter", [False, True], ids=["causal", "adapter"])
+def test_a_language_models_folder_reads_raw_text_and_chats(notebook: Notebook, has_adapter: bool) -> None:
+    save_base(tiny.build_llama())
+    tokenizer = AutoTokenizer.from_pretrained("base")
+    tokenizer.padding_side = "left"
+    trainer = SFTTrainer(
+        AutoModelForCausalLM.from_pretrained("base"),
+        SFTConfig(**ARGUMENTS, gradient_checkpointing=False),
+        train_dataset=Dataset.from_list(tiny.list_rows("chats", 8)),
+        processing_class=tokenizer,
+        peft_config=LoraConfig(r=2, task_type="CAUSAL_LM") if has_adapter else None,
+    )
+    train(notebook, trainer, certify="model")
+    assert_predicts_alike(notebook, "model", AutoPeftModelForCausalLM if has_adapter else AutoModelForCausalLM, trainer)
+    assert AutoTokenizer.from_pretrained("model").chat_template == tiny.TEMPLATE
+    card = ModelCard.load("model/README.md").data
+    assert (card.library_name, card.base_model) == (("peft", "base") if has_adapter else ("transformers", None))
+
+
+def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_stranger(notebook: Notebook) -> None:
+    save_base(tiny.build_bert("BertModel"))
+    model = SentenceTransformer("base", prompts={"query": "w7 "}, default_prompt_name="query")
+    model.max_seq_length = 4
+    rows = Dataset.from_list(tiny.list_rows("pairs", 8))
+    arguments = SentenceTransformerTrainingArguments(**ARGUMENTS)
+    train(notebook, SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model)))
+    (task_id,) = notebook.tasks
+    notebook.move_to("elsewhere")
+    notebook.me.task(task_id).result().certify("model", notebook.client)
+    assert "1_Pooling/config.json" in verify_folder("model", notebook.site.genesis).weights.model_format.companions
+    torch.testing.assert_close(SentenceTransformer("model").encode(TEXTS), model.encode(TEXTS), rtol=1e-5, atol=1e-6)
+    assert ModelCard.load("model/README.md").data.library_name == "sentence-transformers"
+
+
+def test_a_private_task_publishes_nothing_of_its_tokenizer(notebook: Notebook) -> None:
+    readers = tuple(to_ss58(account(who)) for who in (SOLVER, VERIFIER))
+    notebook.site.market.run(lambda: notebook.site.market.number > 6)  # until the workers have registered
+    trainer = build_classifier()
+    train(notebook, trainer, certify="model", request=replace(notebook.terms["request"], readers=readers))
+    ((task_id, spec),) = notebook.tasks.items()
+    public, bundle = read_format(notebook.client.read(tasks.PROGRAMS, spec.init_program)), kept_bundle(task_id)
+    assert public is not None
+    assert bundle is not None
+    assert (public.companions, public.companions_blob) == ({}, "")
+    assert not notebook.client.is_served(bytes.fromhex(bundle.model_format.companions_blob))  # type: ignore[attr-defined]
+    assert AutoTokenizer.from_pretrained("model")(TEXTS) == trainer.processing_class(TEXTS)
+
+
+class Interrupting(transformers.TrainerCallback):
+    def on_evaluate(self, *_: Any, **__: Any) -> None:
+        raise KeyboardInterrupt
+
+
+def interrupt(*_: Any, **__: Any) -> None:
+    raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize("end", ["finished", "between parts", "while sending"])
+def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], end: str
+) -> None:
+    options = {"eval_strategy": "steps", "eval_steps": 1}
+    with monkeypatch.context() as patch:  # as release 0.4.0 compiled it
+        patch.setattr(compiler, "fix_companions", lambda _model, _processor, _names, model_format, _: model_format)
+        if end == "finished":
+            train(notebook, build_classifier(**options))
+        else:
+            if end == "while sending":
+                patch.setattr(run_module, "submit_bundle", interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                train(notebook, build_classifier(Interrupting(), **options))
+    earlier = {task_id for task_id, _ in read_notes()}
+    assert earlier
+    train(notebook, build_classifier(**options), certify="model")
+    assert len(notebook.tasks) == 2
+    assert earlier <= notebook.tasks.keys()
+    assert not verify_folder("model", notebook.site.genesis).weights.model_format.companions
+    assert "The task fixed no tokenizer" in capsys.readouterr().out
+
+
+def test_weights_that_a_callback_changed_are_not_certified(notebook: Notebook) -> None:
+    class Rounding(transformers.TrainerCallback):
+        def on_train_end(self, *_: Any, model: Any, **__: Any) -> None:
+            tiny.as_pretrained(model)
+
+    with pytest.raises(NoResult, match="no settled task has the weights that it ends with"):
+        train(notebook, build_classifier(Rounding()), certify="model")
+    assert not Path("model").exists()
+
+
+def test_lightning_writes_the_folder(notebook: Notebook) -> None:
+    class Mean(lightning.LightningModule):
+        def __init__(self) -> None:
+            super().__init__()
+            self.value = torch.nn.Parameter(torch.zeros(1))
+
+        def training_step(self, batch: Any, _: int) -> Any:
+            return (self.value - batch).square().mean()
+
+        def configure_optimizers(self) -> Any:
+            return torch.optim.SGD(self.parameters(), lr=0.1)
+
+    trainer = lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, enable_progress_bar=False)
+    module, samples = Mean(), torch.arange(8.0)[:, None]
+    train(notebook, trainer, module, DataLoader(samples, batch_size=2), certify="model")  # type: ignore[arg-type]
+    verify_folder("model", notebook.site.genesis)
+    assert load_file("model/model.safetensors")["value"] == module.value != 0
+
+
+def test_the_saved_tokenizer_depends_neither_on_its_last_call_nor_on_its_path(tmp_path: Path) -> None:
+    model = tiny.build_bert()
+    save_base(model)
+    used = AutoTokenizer.from_pretrained(tmp_path / "base", local_files_only=True, merges_file=str(tmp_path / "m.txt"))
+    used(TEXTS, truncation=True, padding="max_length", max_length=7)
+    state = used.backend_tokenizer.to_str(), dict(used.init_kwargs)
+    assert fix(model, used, "used") == fix(model, AutoTokenizer.from_pretrained("base"), "fresh")
+    assert not any(bytes(tmp_path) in data for data in read_companions(Path("used")).values())
+    assert (used.backend_tokenizer.to_str(), used.init_kwargs) == state
+
+
+def test_an_image_processor_and_a_cross_encoders_files_are_fixed() -> None:
+    processor = transformers.ViTImageProcessorPil(size={"height": 16, "width": 16})
+    assert fix(tiny.build_vit(), processor, "images").companions.keys() == {"preprocessor_config.json"}
+    assert json.loads(Path("images/preprocessor_config.json").read_text())["size"] == {"height": 16, "width": 16}
+    save_base(tiny.build_bert(num_labels=1))
+    assert {"modules.json", "tokenizer.json"} <= fix(CrossEncoder("base"), None, "pairs").companions.keys()
+
+
+def test_code_is_not_fixed_and_a_tokenizer_that_cannot_be_saved_does_not_stop_the_training() -> None:
+    class Custom:
+        def __init__(self, afterwards: Callable[[], object]) -> None:
+            self.afterwards = afterwards
+
+        def save_pretrained(self, folder: str) -> None:
+            Path(folder).mkdir()
+            for name in ("tokenization.py", "vocab.txt"):
+                Path(folder, name).write_text("")
+            self.afterwards()
+
+    assert fix(tiny.build_bert(), Custom(lambda: None), "custom").companions.keys() == {"vocab.txt"}
+    with pytest.warns(UserWarning, match="cannot be saved"):
+        assert not fix(tiny.build_bert(), Custom(lambda: 1 / 0), "broken").companions
