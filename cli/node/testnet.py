@@ -8,6 +8,7 @@ import signal
 import tempfile
 import time
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
 from itertools import pairwise
@@ -26,6 +27,7 @@ from solvent.cli.processes import Family, interrupt
 from solvent.client import Client, ClientError
 from solvent.node.keystore import Keystore, read_password, write_private
 from solvent.node.networks import Validator, build_network_genesis, describe_known_keys, load_node_key
+from solvent.node.signals import get_stop_signals
 from solvent.p2p.interface import Limits
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
@@ -315,10 +317,11 @@ def _take_up(folder: Path, validators: int | None) -> list[Member]:
 
 def run_network(folder: Path, members: list[Member], workers: bool) -> None:
     """Run all members as processes and print their status, until Ctrl-C or until one exits."""
-    previous = signal.signal(signal.SIGTERM, interrupt)
+    previous = {number: signal.signal(number, interrupt) for number in get_stop_signals()}
     clients = {member.name: Client(member.url, patience=0.0) for member in members}
     try:
-        with Family(folder / "logs") as family:
+        with Family(folder / "logs") as family, ExitStack() as stack:
+            stack.callback(_stop_workers, family)
             for member in members:
                 family.start(member.name, *arguments_of(folder, member, members))
             say(f"Starting {len(members)} nodes; their logs are in {folder / 'logs'} ...")
@@ -335,9 +338,19 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
     except KeyboardInterrupt:
         say("Stopped.")
     finally:
-        signal.signal(signal.SIGTERM, previous)
+        for number, handler in previous.items():
+            signal.signal(number, handler)
         for client in clients.values():
             client.close()
+
+
+def _stop_workers(family: Family) -> None:
+    """Stop the workers while the nodes still make blocks, so that they can leave the draw."""
+    roles = WORKERS.keys() & family.children.keys()
+    for role in roles:
+        family.children[role].signal(signal.SIGTERM)
+    for role in roles:
+        family.stop(role)
 
 
 def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) -> None:
