@@ -21,7 +21,9 @@ x-once: &once
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  init: true
   healthcheck: {disable: true}
+  logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
 
 x-setup: &setup
   <<: *once
@@ -35,6 +37,7 @@ services:
     user: root
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
     network_mode: none
+    environment: {SUBNET: "${SOLVENT_SUBNET:-10.30.33}"}
     entrypoint: [sh, -euc]
     command:
       - |
@@ -42,7 +45,7 @@ services:
         test -e founded && exit
         rm -rf network
         solvent testnet 4 --out network --fresh-keys \
-          --host 10.30.33.11 --host 10.30.33.12 --host 10.30.33.13 --host 10.30.33.14 --host 10.30.33.15
+          --host $$SUBNET.11 --host $$SUBNET.12 --host $$SUBNET.13 --host $$SUBNET.14 --host $$SUBNET.15
         for node in validator-1 validator-2 validator-3 validator-4; do
           cp -a network/$$node/keystore network/$$node/password network/$$node/network /nodes/$$node
         done

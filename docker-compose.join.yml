@@ -3,9 +3,11 @@
 #
 #   export COMPOSE_FILE=docker-compose.join.yml SOLVENT_JOIN=URL
 #   docker compose up --build --detach
-#   docker compose --profile solver --profile verifier --profile validator up --build --detach
+#   export COMPOSE_PROFILES=solver,verifier,validator
+#   docker compose up --build --detach
 #
-# The volume `accounts` has the only copy of the accounts' keys, and `down --volumes` deletes it.
+# The volume `accounts` has the only copy of the accounts' keys, and `down --volumes` deletes it. To delete only the
+# chain, as after the founder has reset the network: `docker compose down`, then `docker compose run --rm reset`.
 name: solvent-join
 
 x-service: &service
@@ -14,16 +16,19 @@ x-service: &service
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  init: true # without it, a process that is still starting ignores SIGTERM
+  environment: &environment {TMPDIR: /data} # /tmp is memory, and temporary files can be larger than that
+  logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
 
 x-running: &running
   <<: *service
   restart: unless-stopped
-  stop_grace_period: 30s
+  stop_grace_period: 60s
 
 x-setup: &setup
   <<: *service
   image: solvent-node
-  environment: {SOLVENT_URL: "http://node:9944"}
+  environment: {<<: *environment, SOLVENT_URL: "http://node:9944"}
   depends_on: [node]
   healthcheck: {disable: true}
 
@@ -31,7 +36,7 @@ x-worker: &worker
   <<: *running
   image: solvent-worker
   build: {context: ., target: worker}
-  environment: {SOLVENT_URL: "http://node:9944"}
+  environment: {<<: *environment, SOLVENT_URL: "http://node:9944"}
 
 services:
   node:
@@ -52,7 +57,7 @@ services:
     <<: *worker
     profiles: [solver]
     command: [worker, solver, --suri, "@/worker/key"]
-    depends_on: {solver-setup: {condition: service_completed_successfully}}
+    depends_on: {node: {condition: service_started}, solver-setup: {condition: service_completed_successfully}}
     volumes: ["solver:/data", "solver-key:/worker:ro"]
 
   solver-gpu: # instead of `solver`, with the same account; needs the NVIDIA Container Toolkit
@@ -73,7 +78,7 @@ services:
     <<: *worker
     profiles: [verifier]
     command: [worker, verifier, --suri, "@/worker/key"]
-    depends_on: {verifier-setup: {condition: service_completed_successfully}}
+    depends_on: {node: {condition: service_started}, verifier-setup: {condition: service_completed_successfully}}
     volumes: ["verifier:/data", "verifier-key:/worker:ro"]
 
   validator: # a node of its own, which has the session key but not the account's
@@ -89,10 +94,26 @@ services:
     <<: *setup
     profiles: [validator]
     command: [setup, validator, /keys/validator.key]
-    environment: {SOLVENT_URL: "http://127.0.0.1:9944"}
+    environment: {<<: *environment, SOLVENT_URL: "http://127.0.0.1:9944"}
     network_mode: service:validator # a node generates session keys only for its own machine
     depends_on: [validator]
     volumes: ["accounts:/keys"]
+
+  reset: # not started by `up`: deletes the stopped nodes' chain, and keeps all keys
+    <<: *service
+    image: solvent-node
+    profiles: [cli]
+    network_mode: none
+    healthcheck: {disable: true}
+    entrypoint: [sh, -euc]
+    command:
+      - |
+        for folder in /nodes/*; do
+          if test -e $$folder/db || test -e $$folder/genesis.json; then
+            solvent purge-chain --base-path $$folder --leave-network --yes
+          fi
+        done
+    volumes: ["node:/nodes/node", "validator:/nodes/validator"]
 
   cli: # not started by `up`: what `docker compose run --rm cli ...` runs
     <<: *worker

@@ -4,38 +4,40 @@
 #   docker compose run --build --rm invite
 #
 # Every node publishes a peer port, because nodes fetch tasks' data and checkpoints only from their direct peers.
+# They are 30333 to 30338; SOLVENT_PEER_PORT_PREFIX=3034 makes them 30343 to 30348.
 
 services:
   rpc:
-    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST:?set it to the IP address or DNS name at which others reach this machine}:30333"}
-    ports: !override ["9944:9944", "30333:30333"]
+    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST:?set it to the IP address or DNS name at which others reach this machine}:${SOLVENT_PEER_PORT_PREFIX:-3033}3"}
+    ports: !override ["${SOLVENT_RPC_PORT:-9944}:9944", "${SOLVENT_PEER_PORT_PREFIX:-3033}3:30333"]
 
   validator-1:
-    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:30334"}
-    ports: ["30334:30333"]
+    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:${SOLVENT_PEER_PORT_PREFIX:-3033}4"}
+    ports: ["${SOLVENT_PEER_PORT_PREFIX:-3033}4:30333"]
 
   validator-2:
-    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:30335"}
-    ports: ["30335:30333"]
+    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:${SOLVENT_PEER_PORT_PREFIX:-3033}5"}
+    ports: ["${SOLVENT_PEER_PORT_PREFIX:-3033}5:30333"]
 
   validator-3:
-    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:30336"}
-    ports: ["30336:30333"]
+    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:${SOLVENT_PEER_PORT_PREFIX:-3033}6"}
+    ports: ["${SOLVENT_PEER_PORT_PREFIX:-3033}6:30333"]
 
   validator-4:
-    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:30337"}
-    ports: ["30337:30333"]
+    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:${SOLVENT_PEER_PORT_PREFIX:-3033}7"}
+    ports: ["${SOLVENT_PEER_PORT_PREFIX:-3033}7:30333"]
 
   rpc-2:
-    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:30338"}
-    ports: ["30338:30333"]
+    environment: {SOLVENT_PUBLIC_ADDR: "${SOLVENT_PUBLIC_HOST}:${SOLVENT_PEER_PORT_PREFIX:-3033}8"}
+    ports: ["${SOLVENT_PEER_PORT_PREFIX:-3033}8:30333"]
 
   invite: # starts everything, then prints the join URL
     image: solvent-node
     pull_policy: never
     profiles: [cli]
-    command: [invite, "http://${SOLVENT_PUBLIC_HOST}:9944", --url, "http://rpc:9944"]
+    command: [invite, "http://${SOLVENT_PUBLIC_HOST}:${SOLVENT_RPC_PORT:-9944}", --url, "http://rpc:9944"]
     depends_on: [validator-1, validator-2, validator-3, validator-4, solver, verifier, whistleblower]
     read_only: true
     cap_drop: [ALL]
+    logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
     networks: [solvent]

@@ -6,6 +6,9 @@
 #   docker compose run --rm cli task submit examples/mnist.py --suri //Submitter --yes
 #   docker compose run --rm cli task watch TASK
 #   docker compose down --volumes
+#
+# New volumes start on the newest runtime, and existing ones keep theirs: see docs/upgrading.md#a-compose-network.
+# A second network on this machine needs its own COMPOSE_PROJECT_NAME, SOLVENT_SUBNET and SOLVENT_RPC_PORT.
 name: solvent
 
 x-service: &service
@@ -14,7 +17,10 @@ x-service: &service
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  stop_grace_period: 30s
+  init: true # without it, a process that is still starting ignores SIGTERM
+  stop_grace_period: 60s
+  environment: &environment {TMPDIR: /data} # /tmp is memory, and temporary files can be larger than that
+  logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
 
 x-node: &node
   <<: *service
@@ -23,47 +29,53 @@ x-node: &node
 x-worker: &worker
   <<: *service
   image: solvent-worker
-  environment: {SOLVENT_URL: "http://rpc:9944"}
-  depends_on: {rpc: {condition: service_healthy}, rpc-2: {condition: service_healthy}}
+  environment: {<<: *environment, SOLVENT_URL: "http://rpc:9944"}
+  depends_on: # Compose stops in the reverse order, and a worker needs another block to leave the draw
+    validator-1: {condition: service_started}
+    validator-2: {condition: service_started}
+    validator-3: {condition: service_started}
+    validator-4: {condition: service_started}
+    rpc: {condition: service_healthy}
+    rpc-2: {condition: service_healthy}
 
 services:
   validator-1:
     <<: *node
     build: {context: ., target: node} # once for all nodes: each build would make another image
-    command: [node, --chain, local-2, --base-path, /data, --alice]
+    command: [node, --chain, local-latest, --base-path, /data, --alice]
     volumes: ["validator-1:/data"]
-    networks: {solvent: {ipv4_address: 10.30.33.11}}
+    networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.11"}}
 
   validator-2:
     <<: *node
-    command: [node, --chain, local-2, --base-path, /data, --bob, --bootnodes, &first /ip4/10.30.33.11/tcp/30333/p2p/12D3KooWAwkh5KqynskrynefG5YpyJe3LnWfaxQQAQu9DbzjwFEs]
+    command: [node, --chain, local-latest, --base-path, /data, --bob, --bootnodes, &first "/ip4/${SOLVENT_SUBNET:-10.30.33}.11/tcp/30333/p2p/12D3KooWAwkh5KqynskrynefG5YpyJe3LnWfaxQQAQu9DbzjwFEs"]
     volumes: ["validator-2:/data"]
-    networks: {solvent: {ipv4_address: 10.30.33.12}}
+    networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.12"}}
 
   validator-3:
     <<: *node
-    command: [node, --chain, local-2, --base-path, /data, --charlie, --bootnodes, *first, --bootnodes, &second /ip4/10.30.33.12/tcp/30333/p2p/12D3KooWFhm1231BgJXjhdHoVteSygD2ivN7uF5yYKEbMFDyjgxb]
+    command: [node, --chain, local-latest, --base-path, /data, --charlie, --bootnodes, *first, --bootnodes, &second "/ip4/${SOLVENT_SUBNET:-10.30.33}.12/tcp/30333/p2p/12D3KooWFhm1231BgJXjhdHoVteSygD2ivN7uF5yYKEbMFDyjgxb"]
     volumes: ["validator-3:/data"]
-    networks: {solvent: {ipv4_address: 10.30.33.13}}
+    networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.13"}}
 
   validator-4:
     <<: *node
-    command: [node, --chain, local-2, --base-path, /data, --dave, --bootnodes, *first, --bootnodes, *second]
+    command: [node, --chain, local-latest, --base-path, /data, --dave, --bootnodes, *first, --bootnodes, *second]
     volumes: ["validator-4:/data"]
-    networks: {solvent: {ipv4_address: 10.30.33.14}}
+    networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.14"}}
 
   rpc:
     <<: *node
-    command: [node, --chain, local-2, --base-path, /data, --name, rpc, --rpc-external, --faucet, //Ferdie, --bootnodes, *first, --bootnodes, *second]
-    ports: ["127.0.0.1:9944:9944"]
+    command: [node, --chain, local-latest, --base-path, /data, --name, rpc, --rpc-external, --faucet, //Ferdie, --bootnodes, *first, --bootnodes, *second]
+    ports: ["127.0.0.1:${SOLVENT_RPC_PORT:-9944}:9944"]
     volumes: ["rpc:/data"]
-    networks: {solvent: {ipv4_address: 10.30.33.15}}
+    networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.15"}}
 
   rpc-2: # of the verifier and the whistleblower, who need not trust the solver's node
     <<: *node
-    command: [node, --chain, local-2, --base-path, /data, --name, rpc-2, --rpc-external, --bootnodes, *first, --bootnodes, *second]
+    command: [node, --chain, local-latest, --base-path, /data, --name, rpc-2, --rpc-external, --bootnodes, *first, --bootnodes, *second]
     volumes: ["rpc-2:/data"]
-    networks: {solvent: {ipv4_address: 10.30.33.16}}
+    networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.16"}}
 
   solver:
     <<: *worker
@@ -86,7 +98,7 @@ services:
 
   cli: # not started by `up`: what `docker compose run --rm cli ...` runs
     <<: *worker
-    profiles: [cli]
+    deploy: {replicas: 0} # with a profile instead, `down --volumes` would leave its volume
     restart: "no"
     volumes: ["cli:/data", "./examples:/data/examples:ro"]
     networks: [solvent]
@@ -94,7 +106,7 @@ services:
 networks:
   solvent:
     ipam:
-      config: [{subnet: 10.30.33.0/24}]
+      config: [{subnet: "${SOLVENT_SUBNET:-10.30.33}.0/24"}]
 
 volumes:
   validator-1:

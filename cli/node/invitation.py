@@ -20,7 +20,6 @@ from urllib.parse import urlsplit
 import click
 
 from solvent.cli.chains import PINNED
-from solvent.cli.chains import pin_genesis as pin_genesis
 from solvent.cli.output import warn
 from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
 from solvent.node.config import has_one_author

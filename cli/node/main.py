@@ -9,19 +9,20 @@ from typing import Any
 
 import click
 
-from solvent.cli.chains import CHAIN_HELP, load_chain
+from solvent.cli.chains import CHAIN_HELP, load_chain, load_chain_for, pin_genesis
 from solvent.cli.checks import tell
 from solvent.cli.node.dev import base_path_of, run_development
-from solvent.cli.node.invitation import Invitation, load_invited, pin_genesis
+from solvent.cli.node.invitation import Invitation, load_invited
 from solvent.cli.node.joining import Joining, joining_options
 from solvent.cli.node.logs import configure_logging
+from solvent.cli.node.outdated import warn_of_outdated_runtime
 from solvent.cli.options import combine
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.service import ServiceGroup
 from solvent.node.config import has_one_author, http_url
 from solvent.node.genesis_check import validate_startable
-from solvent.node.networks import NetworkConfig, describe_known_keys
+from solvent.node.networks import LATEST, NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
@@ -87,7 +88,7 @@ def command(
     solvent node --chain genesis.json --bootnodes ADDRESS --validator    author and finalize blocks
     solvent node --chain genesis.json --bootnodes ADDRESS --sync warp    warp sync to the finalized head
     solvent node --chain genesis.json --bootnodes ADDRESS --holder @KEY  store tasks' blobs for pay
-    solvent node --chain local --alice --tmp                             run one of four test validators
+    solvent node --chain local-latest --alice --tmp                      run one of four test validators
     solvent node --dev                                                   run a development chain
     solvent node check --chain genesis.json --bootnodes ADDRESS ...      check the setup first
 
@@ -115,8 +116,9 @@ def command(
     if (join or joining.public_addr) and (danger := describe_known_keys(genesis)):
         warn(danger)
     with base_path_of(base_path, temporary, default_folder) as folder:
+        is_pinned = join is not None or chain == LATEST
         try:
-            _run(joining.configure(folder, genesis), name or known or folder.name, is_joined=join is not None)
+            _run(joining.configure(folder, genesis), name or known or folder.name, is_pinned)
         except (SolventError, OSError) as error:
             fail(str(error))
     say("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")
@@ -128,7 +130,8 @@ def _load_genesis(
     """Return the genesis that the options name, and the name of its default data directory."""
     if join is None:
         genesis = load_chain(chain or "dev")
-        return genesis, str(genesis["id"])
+        folder = None if temporary else base_path or default_base_path(str(genesis["id"]))
+        return load_chain_for(chain or "dev", folder), str(genesis["id"])
     if chain is not None:
         raise click.UsageError("--join and --chain cannot be combined")
     try:
@@ -159,14 +162,15 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
     tell(check_node(joining, genesis, folder), "solvent node", as_json)
 
 
-def _run(config: NetworkConfig, name: str, is_joined: bool) -> None:
+def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
     from solvent.node.base import run_node
     from solvent.node.network_service import NetworkNode  # the network library takes a second to load
 
     lines = StatusLines()
     node = NetworkNode(config, lambda number, _: lines.show(number, node.ledger.head_number, node.peer_count()))
-    if is_joined:  # only now is the data directory known to be this chain's
+    if is_pinned:  # only now is the data directory known to be this chain's
         pin_genesis(config.node.genesis, config.node.base_path)
+    warn_of_outdated_runtime(node.ledger)
 
     def welcome() -> None:
         say(f"{node.chain_name}  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")

@@ -6,62 +6,24 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
-TUTORIAL = ROOT / "docs" / "join-a-network.md"
+from solvent.runtime.releases.versions import newest_sealed
+from tests.deploy.machines import Machine, commands_under, require_docker, wait
+
 EXAMPLE_HOST = "192.0.2.1"
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 
-def commands_under(heading: str) -> str:
-    section = TUTORIAL.read_text("utf-8").split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return "".join(re.findall(r"```sh\n(.*?)```", section, flags=re.DOTALL))
-
-
-class Machine:
-    """A shell in the clone, with a Compose project of its own. Mutable: it keeps its variables between commands."""
-
-    def __init__(self, name: str, folder: Path, **variables: str) -> None:
-        inherited = {key: value for key, value in os.environ.items() if not key.startswith(("COMPOSE_", "SOLVENT_"))}
-        self.variables = {**inherited, "COMPOSE_PROJECT_NAME": f"solvent-test-{name}", **variables}
-        self.saved, self.errors = folder / f"{name}.env", ""
-
-    def run(self, commands: str) -> str:
-        """Run commands, fail if one does, and return their output."""
-        script = f"trap 'env -0 >{self.saved}' EXIT; set -aeo pipefail\n{commands}"
-        done = subprocess.run(
-            ["bash", "-c", script], cwd=ROOT, env=self.variables, input="", capture_output=True, text=True
-        )
-        self.variables = dict(one.split("=", 1) for one in self.saved.read_text().split("\0") if one)
-        self.errors = done.stderr
-        print(f"$ {commands}\n{done.stdout[-3000:]}")
-        assert done.returncode == 0, f"{commands}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}"
-        return done.stdout
-
-    def call(self, service: str, method: str, *params: str) -> Any:
-        return json.loads(self.run(f"docker compose exec -T {service} solvent rpc call {method} {' '.join(params)}"))
-
-    def remove(self) -> None:
-        if "COMPOSE_FILE" in self.variables:
-            self.run("docker compose --profile '*' logs --tail 8 | cut -c-220 | tail -n 30 || true")
-            self.run("docker compose --profile '*' down --volumes --timeout 2")
-
-
 @pytest.fixture
 def machines(tmp_path: Path) -> Iterator[tuple[Machine, Machine]]:
-    if subprocess.run("docker compose version && docker info", shell=True, capture_output=True).returncode:
-        pytest.skip("NOT RUN: joining with containers needs a Docker engine with Compose")
+    require_docker()
     founder = Machine("founder", tmp_path)
     newcomer = Machine("newcomer", tmp_path, SOLVENT_RPC_PORT="9950", SOLVENT_PEER_PORT="30400")
     try:
@@ -77,11 +39,8 @@ def find_host(machine: Machine) -> str:
     return str(ip_network(subnet.strip())[1])
 
 
-def wait(condition: Callable[[], Any], what: str, seconds: float) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, f"{what}: not within {seconds:.0f} seconds"
-        time.sleep(10.0)
+def has_worker(founder: Machine, account: str) -> bool:
+    return any(worker["account"] == account for worker in founder.call("rpc", "workers_list", "solver")["items"])
 
 
 def test_by_the_tutorial_a_newcomer_syncs_earns_a_fee_and_authors_a_block(machines: tuple[Machine, Machine]) -> None:
@@ -105,12 +64,10 @@ def test_by_the_tutorial_a_newcomer_syncs_earns_a_fee_and_authors_a_block(machin
     assert (task["status"], task["solver"]) == ("settled", solver)
     asks = sorted(int(one["price"]) for one in founder.call("rpc", "workers_list", "solver")["items"])
     assert asks[0] <= int(task["priceLimit"]) < asks[1], "the draw left nothing to luck"
-    has_proxies = founder.call("rpc", "system_rules")["version"] >= 4
-    assert newcomer.run("docker compose exec -T solver head -c 6 /worker/key").startswith(
-        "proxy:" if has_proxies else "0x"
-    )
+    assert founder.call("rpc", "system_rules")["version"] == newest_sealed()
+    assert newcomer.run("docker compose exec -T solver head -c 6 /worker/key").startswith("proxy:")
     earnings = json.loads(newcomer.run(f"docker compose run --rm cli worker earnings {solver} --json"))
-    assert int(earnings["earned"]) > 0
+    assert int(earnings["net"]) > 0
     assert int(earnings["penalties"]) == 0
     assert len(founder.call("rpc", "workers_list", "verifier")["items"]) == 2
 
@@ -123,6 +80,22 @@ def test_by_the_tutorial_a_newcomer_syncs_earns_a_fee_and_authors_a_block(machin
 
     wait(has_authored, "a finalized block of the new validator", 1200)
     assert re.search(r"Active +yes", newcomer.run(commands_under("Author blocks")))
+
+    newcomer.run("docker compose --profile verifier stop verifier")
+    newcomer.assert_workers_leave_the_draw("solver")
+    founder.assert_workers_leave_the_draw("solver", "verifier")
+
+    founder.run("docker compose --profile '*' down --volumes")
+    new_url = founder.run("docker compose run --rm invite").splitlines()[-1]
+    assert new_url != url
+    newcomer.variables["SOLVENT_JOIN"] = new_url
+    refusal = newcomer.run("docker compose run --rm node 2>&1 || true")
+    assert "docker compose run --rm reset" in refusal
+    newcomer.run(commands_under("After a network is reset"))
+    wait(lambda: has_worker(founder, solver), "the solver's old account on the new network", 300)
+    newcomer.run("docker compose logs --follow validator-setup")
+    assert "Became a candidate" in newcomer.run("docker compose logs validator-setup")
+    assert validator in newcomer.run("docker compose logs validator-setup")
 
 
 def test_a_network_with_known_keys_warns_and_can_be_joined(machines: tuple[Machine, Machine]) -> None:

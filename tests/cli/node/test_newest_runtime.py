@@ -1,0 +1,151 @@
+"""New networks start on the newest sealed runtime, old ones keep theirs, and everybody on an old one is warned."""
+
+from __future__ import annotations
+
+import io
+import re
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from click.testing import CliRunner
+
+from solvent import outdated
+from solvent.bench.market.harness.ledger import LedgerConnection
+from solvent.chain.db import Database
+from solvent.chain.signing_memory import signing_memory
+from solvent.chain.slot_author import AUTHORED
+from solvent.cli.chains import PINNED, load_chain, load_chain_for, pin_genesis
+from solvent.cli.families import solvent
+from solvent.cli.node.outdated import warn_of_outdated_runtime
+from solvent.client import Client
+from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.session import Session, run
+from solvent.node import networks
+from solvent.node.networks import LATEST
+from solvent.runtime.codec import encode
+from solvent.runtime.releases.versions import newest_sealed
+from tests.scenarios.market import AtOnce
+from tests.support import validators
+from tests.support.chain import seed
+
+ROOT = Path(__file__).resolve().parents[3]
+NEWEST = {str(newest_sealed()): 1}
+
+pytestmark = pytest.mark.usefixtures("sealed_only")
+
+
+def open_chain(folder: Path, genesis: dict[str, Any]) -> validators.Authorities:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(validators, "network_genesis", lambda *_: genesis)
+        return validators.Authorities(folder / "db")
+
+
+def test_every_named_chain_that_compose_and_the_manual_start_has_the_newest_runtime() -> None:
+    files = [*ROOT.glob("docker-compose*.yml"), *ROOT.glob("docs/*.md"), ROOT / "README.md", ROOT / "cli/node/main.py"]
+    pattern = r"(?:solvent|\[) ?(?:node|build-spec),? --chain,? ([\w-]+)[, \n`]"
+    names = {name for file in files for name in re.findall(pattern, file.read_text("utf-8"))}
+    names &= networks.CHAINS.keys() - {"dev"}  # a development chain upgrades itself
+    assert LATEST in names
+    for name in names:
+        assert load_chain(name, template=True).get("upgrades") == NEWEST, name
+
+
+@pytest.mark.extended
+def test_a_generated_testnet_has_the_newest_runtime(tmp_path: Path) -> None:
+    assert CliRunner().invoke(solvent, ["testnet", "1", "--out", str(tmp_path)]).exit_code == 0
+    assert load_chain(str(tmp_path / "genesis.json"))["upgrades"] == NEWEST
+
+
+def test_released_names_keep_their_runtime() -> None:
+    plans = [load_chain(name).get("upgrades") for name in ("local", "testnet", "local-2", "local-4")]
+    assert plans == [None, None, {"2": 1}, {"4": 1}]
+
+
+def test_after_a_seal_only_new_data_directories_start_on_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    pin_genesis(load_chain_for(LATEST, tmp_path / "old"), tmp_path / "old")
+    monkeypatch.setattr(networks, "newest_sealed", lambda: 99)
+    assert load_chain_for(LATEST, tmp_path / "old")["upgrades"] == NEWEST
+    assert load_chain_for(LATEST, tmp_path / "new")["upgrades"] == {"99": 1}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_final", [True, False])
+@pytest.mark.parametrize("name", ["local", "local-2", "local-4"])
+def test_blocks_made_under_another_name_keep_their_runtime(tmp_path: Path, name: str, is_final: bool) -> None:
+    with open_chain(tmp_path, load_chain(name)) as chain:
+        head = chain.grow(2)[-1].hash
+        if is_final:
+            chain.finalize(head)
+    genesis = load_chain_for(LATEST, tmp_path)
+    assert genesis == load_chain(name)
+    with open_chain(tmp_path, genesis) as chain:
+        assert chain.ledger.head == head
+
+
+def test_a_database_without_blocks_starts_on_the_newest_runtime(tmp_path: Path) -> None:
+    with open_chain(tmp_path, load_chain("local")):
+        pass
+    assert load_chain_for(LATEST, tmp_path)["upgrades"] == NEWEST
+
+
+def test_another_networks_pinned_genesis_is_not_run_as_the_local_one(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pin_genesis(load_chain("testnet"), tmp_path)
+    with pytest.raises(SystemExit):
+        load_chain_for(LATEST, tmp_path)
+    assert "another network" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_leaving", [False, True])
+def test_only_leaving_a_network_deletes_its_genesis_and_signing_history(tmp_path: Path, is_leaving: bool) -> None:
+    keys = [tmp_path / name for name in ("keystore/key.json", "network/node_key", "password")]
+    network_files = [tmp_path / PINNED, tmp_path / "network/peers.json"]
+    for path in (*keys, *network_files):
+        path.parent.mkdir(exist_ok=True)
+        path.write_text("{}")
+    with Database(tmp_path / "db") as database:
+        database.write({AUTHORED: encode(7)})
+    options = ["--leave-network"] if is_leaving else []
+    done = CliRunner().invoke(solvent, ["purge-chain", "--base-path", str(tmp_path), "--yes", *options])
+    assert done.exit_code == 0, done.output
+    assert all(path.exists() for path in keys)
+    assert {path.exists() for path in network_files} == {not is_leaving}
+    with Database(tmp_path / "db") as database:
+        assert bool(signing_memory(database)) != is_leaving
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("upgrades", "version"), [({}, 1), ({"2": 1}, 2), (NEWEST, None), ({"2": 1, str(newest_sealed()): 50}, None)]
+)
+def test_a_node_warns_unless_the_newest_runtime_is_active_or_scheduled(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, upgrades: dict[str, int], version: int | None
+) -> None:
+    with open_chain(tmp_path, {**load_chain("local"), "upgrades": upgrades}) as chain:
+        warn_of_outdated_runtime(chain.ledger)
+    assert re.findall(r"runtime version (\d+) is outdated", caplog.text) == ([str(version)] if version else [])
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("version", "blocks", "warnings"), [(2, 1, 1), (newest_sealed(), 1, 0), (newest_sealed(), 0, 0)]
+)
+def test_a_worker_and_a_submitter_warn_once(
+    caplog: pytest.LogCaptureFixture, version: int, blocks: int, warnings: int
+) -> None:
+    chain = LedgerConnection({}, rules=version)
+    chain.skip(blocks)
+    journal = Journal("solver", stream=io.StringIO())
+    turns = [True, True, True]
+    session = Session(chain, seed("//Solver"), Path(), journal, AtOnce(), stopped=lambda: not turns)
+    run(cast(Any, SimpleNamespace(session=session, turn=turns.pop)))
+    assert journal.names().count("runtime_outdated") == warnings
+
+    outdated._warn_once.cache_clear()
+    client = cast(Client, SimpleNamespace(read=chain.read, genesis_hash=lambda: chain.ledger.genesis_hash))
+    outdated.warn_of_outdated_runtime(client)
+    outdated.warn_of_outdated_runtime(client)
+    assert caplog.text.count("is outdated") == warnings

@@ -1,0 +1,94 @@
+"""The network of a plain ``docker compose up``, in real containers and by the manual. ``make test-join`` runs it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from solvent.runtime.releases.versions import newest_sealed
+from tests.deploy.machines import NODES, Machine, commands_under, require_docker, wait
+
+RELEASE = "194f409"
+"""The commit of 0.4.0."""
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    require_docker()
+    machine = Machine("plain", tmp_path, COMPOSE_FILE="docker-compose.yml")
+    yield machine
+    machine.remove()
+
+
+@pytest.fixture
+def neighbour(tmp_path: Path) -> Iterator[Machine]:
+    neighbour = Machine("neighbour", tmp_path, COMPOSE_FILE="docker-compose.yml")
+    settings = commands_under("Several networks on one machine", "running-a-network.md")
+    neighbour.run(settings.replace("=second", "=solvent-test-neighbour"))
+    yield neighbour
+    neighbour.remove()
+
+
+def get_finalized_number(machine: Machine, node: str) -> int:
+    return int(machine.call(node, "chain_getHeader", machine.call(node, "chain_getFinalizedHead"))["number"], 16)
+
+
+def test_a_new_network_certifies_a_task_on_the_newest_runtime(machine: Machine, neighbour: Machine) -> None:
+    machine.run(commands_under("Docker Compose", "running-a-network.md"))
+    report = json.loads(machine.run("docker compose run --rm cli verify mnist-model --genesis $GENESIS --json"))
+    assert report["ok"]
+    assert not report["lacks"]
+    assert machine.call("rpc", "system_rules")["version"] == newest_sealed()
+    assert "outdated" not in machine.run("docker compose logs")
+    print_folder = "import tempfile; print(tempfile.gettempdir())"
+    assert machine.run(f"docker compose run --rm --entrypoint python cli -c '{print_folder}'") == "/data\n"
+
+    neighbour.run("docker compose up --wait validator-1 validator-2 validator-3 rpc")
+    wait(lambda: get_finalized_number(neighbour, "rpc") > 0, "a finalized block of the second network", 120)
+    assert neighbour.call("rpc", "chain_getBlockHash", "1") != machine.call("rpc", "chain_getBlockHash", "1")
+    neighbour.remove()
+
+    machine.assert_workers_leave_the_draw("solver", "verifier")
+    machine.run("docker compose down --volumes")
+    assert not machine.run("docker volume ls --quiet --filter label=com.docker.compose.project=$COMPOSE_PROJECT_NAME")
+
+
+def test_volumes_of_0_4_0_come_up_whole_and_can_be_upgraded(machine: Machine, tmp_path: Path) -> None:
+    # The release's sources and Compose file, with today's Dockerfile so that the images share their layers.
+    machine.run(f"""
+        mkdir {tmp_path}/old
+        git archive {RELEASE} | tar -x -C {tmp_path}/old
+        cp Dockerfile {tmp_path}/old
+        cd {tmp_path}/old
+        sed -i -E 's/image: solvent-(node|worker)$/&:0.4.0/' docker-compose.yml
+        docker compose up --build --wait
+        docker compose run --rm cli task submit examples/mnist.py --suri //Submitter --steps 100 --yes
+        docker compose run --rm cli task watch mnist
+    """)
+    assert machine.call("rpc", "system_rules")["version"] == 2
+    [task] = machine.call("rpc", "tasks_list")["items"]
+    height = get_finalized_number(machine, "rpc")
+    block = machine.call("rpc", "chain_getBlockHash", str(height))
+
+    resume, upgrade = commands_under("A Compose network", "upgrading.md").splitlines()
+    machine.run(resume)
+    assert machine.call("rpc", "chain_getSpec")["upgrades"] == {"2": 1}
+    for service in (*NODES, "solver", "verifier", "whistleblower"):
+        assert machine.run(f"docker compose logs {service}").count("runtime version 2 is outdated") == 1
+
+    machine.run(upgrade)
+    activation = machine.call("rpc", "chain_getSpec")["upgrades"][str(newest_sealed())]
+    for node in NODES:
+        wait(lambda: get_finalized_number(machine, node) > activation, f"{node} past the upgrade", 300)  # noqa: B023
+        assert machine.call(node, "system_rules")["version"] == newest_sealed()
+        assert machine.call(node, "chain_getBlockHash", str(height)) == block
+    [kept] = machine.call("rpc", "tasks_list")["items"]
+    assert kept["task"] == task["task"]
+    assert kept["status"] == "settled"
+    machine.run("docker compose run --rm cli task result mnist --out mnist.safetensors")
+    assert "already runs" in machine.run(upgrade)

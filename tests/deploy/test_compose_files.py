@@ -1,0 +1,52 @@
+"""What Compose makes of the project's files. It needs Docker's client with Compose, but no engine."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.deploy.machines import NODES, Machine, require_docker
+
+PLAIN = "docker-compose.yml"
+FOUNDER = "docker-compose.yml:docker-compose.public.yml:docker-compose.fresh.yml"
+JOINER = "docker-compose.join.yml"
+
+
+def load_project(files: str, folder: Path, **variables: str) -> Any:
+    require_docker("docker compose version")
+    machine = Machine("files", folder, COMPOSE_FILE=files, SOLVENT_PUBLIC_HOST="host", SOLVENT_JOIN="url", **variables)
+    return json.loads(machine.run("docker compose --profile '*' config --format json"))
+
+
+@pytest.mark.parametrize("files", [PLAIN, FOUNDER, JOINER])
+def test_every_log_is_rotated(files: str, tmp_path: Path) -> None:
+    for name, service in load_project(files, tmp_path)["services"].items():
+        assert service["logging"]["options"].keys() == {"max-size", "max-file"}, name
+
+
+@pytest.mark.parametrize("files", [PLAIN, FOUNDER, JOINER])
+def test_workers_stop_before_their_nodes_and_keep_temporary_files_on_a_volume(files: str, tmp_path: Path) -> None:
+    services = load_project(files, tmp_path)["services"]
+    nodes = {"node"} if files == JOINER else set(NODES)
+    workers = [service for service in services.values() if service["image"].startswith("solvent-worker")]
+    assert len(workers) == 4
+    for worker in workers:
+        assert nodes <= worker["depends_on"].keys()
+        assert worker["environment"]["TMPDIR"] in {volume["target"] for volume in worker["volumes"]}
+
+
+def test_a_second_network_shares_no_address_or_port_with_the_first(tmp_path: Path) -> None:
+    variables = {"SOLVENT_SUBNET": "10.30.34", "SOLVENT_RPC_PORT": "9945", "SOLVENT_PEER_PORT_PREFIX": "3034"}
+    second = load_project(FOUNDER, tmp_path, **variables)
+    assert "10.30.33" not in json.dumps([second["services"], second["networks"]])
+    assert "http://host:9945" in second["services"]["invite"]["command"]
+    published = []
+    for service in second["services"].values():
+        ports = [port["published"] for port in service.get("ports", [])]
+        published += ports
+        if ports:
+            assert service["environment"]["SOLVENT_PUBLIC_ADDR"] == f"host:{ports[-1]}"
+    assert sorted(map(int, published)) == [9945, *range(30343, 30349)]
