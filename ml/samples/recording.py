@@ -100,9 +100,8 @@ class Recorder:
 
     def add(self, batch: Mapping[str, Any], weight: float = 1.0) -> None:
         """Add a micro-batch to the current update. Raises `DataMalformed` if it is unlike the first."""
-        arrays = {name: as_array(one) for name, one in batch.items() if _is_numeric(one)}
+        arrays, constants = split_fields(batch)
         kinds = {name: (array.dtype.name, array.ndim) for name, array in arrays.items()}
-        constants = {name: one for name, one in batch.items() if name not in arrays}
         self._first = self._first or (kinds, constants)
         for ours, first in zip((kinds, constants), self._first, strict=True):
             for name in sorted(ours.keys() | first.keys()):
@@ -143,6 +142,12 @@ class Recorder:
 
         updates = (Update(tuple(read(*one) for one in batches), *rest) for batches, *rest in self._updates)
         return Recording(tuple(updates), self._first[1], own_loop)
+
+
+def split_fields(batch: Mapping[str, Any]) -> tuple[dict[str, Array], dict[str, Any]]:
+    """Return the fields of a batch that are recorded as arrays, and the others, which must be constants."""
+    arrays = {name: as_array(value) for name, value in batch.items() if _is_numeric(value)}
+    return arrays, {name: value for name, value in batch.items() if name not in arrays}
 
 
 def _is_numeric(value: Any) -> bool:
