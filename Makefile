@@ -120,7 +120,7 @@ test-deploy: $(DEV)  ## deploy/nginx.conf in a real nginx, and the systemd units
 	@PATH=$$PATH:/usr/sbin command -v nginx >/dev/null && command -v systemd-analyze >/dev/null || { echo "No nginx or systemd, so nothing was tested: apt-get install nginx openssl systemd"; exit 1; }
 	$(PYTEST) -m "not slow" tests/deploy
 
-test-join: $(DEV)  ## With Docker: found a network, join it, earn a fee and author a block (20 minutes)
+test-join: $(DEV)  ## With Docker: run, upgrade, found and join networks by the manual (40 minutes)
 	@docker compose version >/dev/null && docker info >/dev/null || { echo "No Docker engine with Compose, so nothing was tested."; exit 1; }
 	$(PYTEST) -m slow tests/deploy
 
