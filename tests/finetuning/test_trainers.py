@@ -246,9 +246,10 @@ def test_an_unknown_argument_of_a_library_is_refused_unless_it_has_its_default()
 
 def test_every_argument_of_the_tested_versions_is_in_exactly_one_list() -> None:
     from trl.experimental.cpo import CPOConfig  # importing it warns
+    from trl.experimental.gkd import GKDConfig
     from trl.experimental.orpo import ORPOConfig
 
     kinds = (Seq2SeqTrainingArguments, trl.SFTConfig, trl.DPOConfig, SentenceTransformerTrainingArguments)
-    kinds += (trl.KTOConfig, trl.RewardConfig, ORPOConfig, CPOConfig)
+    kinds += (trl.KTOConfig, trl.RewardConfig, ORPOConfig, CPOConfig, GKDConfig)
     names = {field.name for kind in kinds for field in dataclasses.fields(kind) if field.init}
     assert sorted([*arguments.HONOURED, *arguments.HARMLESS, *arguments.REFUSED]) == sorted(names)

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from solvent.ml.capture.frontends.library_versions import get_loaded_version, parse_version
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 
@@ -30,6 +31,8 @@ def find_loop(
     """
     given = [one for one in objects if one is not None]
     if given and _is_instance(given[0], "transformers.trainer", "Trainer"):
+        if parse_version(version := get_loaded_version("transformers")) < (5,):
+            raise UnsupportedTrainer(f"the Trainer of Transformers {version} is not supported: it needs version 5")
         from solvent.ml.capture.frontends.trainers.hugging_face import TransformersLoop
 
         trainer, *others = given

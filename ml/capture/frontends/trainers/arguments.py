@@ -24,11 +24,12 @@ _OF_DATA_AND_MODEL = """
     pad_token max_length truncation_mode shuffle_dataset packing packing_strategy padding_free pad_to_multiple_of
     eval_packing completion_only_loss assistant_only_loss disable_dropout precompute_ref_log_probs
     precompute_ref_batch_size prompts router_mapping max_completion_length padding_value is_encoder_decoder
+    teacher_model_name_or_path teacher_model_init_kwargs
 """
 _OF_THE_LOSS = """
     label_smoothing_factor average_tokens_across_devices loss_type loss_weights router_aux_loss_coef ld_alpha beta
     f_divergence_type f_alpha_divergence_coef label_smoothing use_weighting discopop_tau desirable_weight
-    undesirable_weight center_rewards_coefficient cpo_alpha simpo_gamma alpha
+    undesirable_weight center_rewards_coefficient cpo_alpha simpo_gamma alpha lmbda seq_kd
 """
 _OF_THE_REPLAY = """
     output_dir logging_strategy logging_steps logging_first_step log_on_each_node logging_nan_inf_filter log_level
@@ -53,7 +54,7 @@ _OF_SPEED = """
 _UNREAD = """
     do_train do_eval do_predict local_rank ddp_find_unused_parameters ddp_bucket_cap_mb ddp_broadcast_buffers
     ddp_static_graph ddp_backend ddp_timeout fsdp_config liger_kernel_config optim_target_modules
-    resume_from_checkpoint ref_model_mixup_alpha ref_model_sync_steps
+    resume_from_checkpoint temperature max_new_tokens ref_model_mixup_alpha ref_model_sync_steps
 """
 HARMLESS = frozenset((_OF_SPEED + _UNREAD).split())
 """Arguments of speed, memory and precision, and those that only the script or a refused argument reads."""

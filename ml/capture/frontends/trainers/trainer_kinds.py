@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from solvent.runtime.errors import SolventError
 
 GENERATES = "it trains on text that the model generates during training, but a task's batches must be known in advance"
 REFUSED_TRAINERS = {
@@ -14,7 +17,7 @@ REFUSED_TRAINERS = {
     "OnlineDPOTrainer": GENERATES,
     "DistillationTrainer": GENERATES,
     "AsyncDistillationTrainer": GENERATES,
-    "GKDTrainer": GENERATES,
+    "GKDTrainer": f"unless lmbda=0 and seq_kd=False, {GENERATES}",
     "GOLDTrainer": GENERATES,
     "IWOPDTrainer": GENERATES,
     "SDFTTrainer": GENERATES,
@@ -24,15 +27,35 @@ REFUSED_TRAINERS = {
 """The libraries' classes that are refused, with all their subclasses."""
 
 
-def list_library_classes(trainer: Any) -> list[type]:
+def _list_library_classes(trainer: Any) -> list[type]:
     """Return the classes of TRL or Sentence Transformers that a trainer is an instance of, the most specific first."""
     return [kind for kind in type(trainer).__mro__ if kind.__module__.startswith(("trl.", "sentence_transformers."))]
 
 
 def validate_kind(trainer: Any) -> None:
     """Raise `UnsupportedTrainer` for a trainer whose method of training cannot be a task."""
-    for kind in list_library_classes(trainer):
+    for kind in _list_library_classes(trainer):
+        if kind.__name__ == "GKDTrainer" and not trainer.lmbda and not trainer.seq_kd:
+            continue
         if reason := REFUSED_TRAINERS.get(kind.__name__):
             name = type(trainer).__name__
             base = "" if name == kind.__name__ else f", a {kind.__name__},"
             raise UnsupportedTrainer(f"{name}{base} is not supported: {reason}. Train it locally with trainer.train()")
+
+
+@contextmanager
+def naming_trainer(trainer: Any, *unrelated: type[Exception]) -> Iterator[None]:
+    """Put the name of a trainer of these libraries before a refusal, except one of the ``unrelated`` types.
+
+    Their losses are the libraries' code, so an operator or a field alone would not tell the user what is refused.
+    """
+    name = type(trainer).__name__
+    try:
+        yield
+    except unrelated:
+        raise
+    except SolventError as error:
+        is_trainer = any(kind.__name__.endswith("Trainer") for kind in _list_library_classes(trainer))
+        if is_trainer and name not in str(error):
+            error.args = (f"{name}: {error}",)
+        raise
