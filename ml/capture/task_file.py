@@ -25,6 +25,8 @@ from solvent.ml.capture.config import (
     validate_sizes,
     validate_switch,
 )
+from solvent.ml.capture.frontends.accelerated import unwrap_prepared
+from solvent.ml.capture.frontends.library_versions import naming_untested_versions
 from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.frontends.overrides import run_with
 from solvent.ml.capture.frontends.settings import TaskFile
@@ -49,6 +51,7 @@ NO_DATA_WARNING = (
 )
 
 
+@naming_untested_versions()
 def from_task_file(
     path: Path, warn: Callable[[str], None], steps: int | None = None, batch_size: int | None = None,
     constants: Mapping[str, Any] | None = None, is_released: bool = False,
@@ -177,9 +180,12 @@ def is_set(names: Mapping[str, Any], name: str) -> bool:
 
 
 def run_build(build: Callable[[], Any]) -> Any:
-    """Call ``build``, recording where its tensors and layers come from."""
+    """Call ``build``, recording where its tensors and layers come from. Accelerate's wrappers are removed."""
     with noting_birthplaces(), noting_origins():
-        return build()
+        built = build()
+    if type(built) in (tuple, list):
+        return type(built)(map(unwrap_prepared, built))
+    return built
 
 
 def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.client import Client
+from solvent.errors import ClientError
 from solvent.ml.submitter.agreeing import describe_cost
-from solvent.ml.submitter.errors import NothingTrained, WrongRequest
+from solvent.ml.submitter.errors import ChainRefused, NoResult, NothingTrained, RunBusy, TooDear, WrongRequest
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.limits import Cap
 from solvent.ml.submitter.results import Trained
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 
 Given = ParamSpec("Given")
 Result = TypeVar("Result")
+NOT_REFUSALS = (TooDear, NoResult, ChainRefused, RunBusy, ClientError)
+"""The errors that come from the price or the network, whatever trainer and libraries the script uses."""
 UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
 AFRESH = (
     "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
@@ -70,21 +73,28 @@ def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result
     return call
 
 
-def _taking_module_by_name(function: Callable[Given, Result]) -> Callable[Given, Result]:
-    """Accept ``train(trainer, model=module)``, as Lightning's ``fit`` does, though ``model`` is the first parameter."""
+def _fitting_libraries(function: Callable[Given, Result]) -> Callable[Given, Result]:
+    """Make `train` take ``(trainer, model=module)`` as Lightning's ``fit`` does, though ``model`` is its first
+    parameter. Also make its refusals name the library's trainer, and the libraries of untested versions."""
 
     @wraps(function)
     def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
+        warn_if_torch_is_untested()
+        from solvent.ml.capture.frontends.library_versions import naming_untested_versions
+        from solvent.ml.capture.frontends.trainers.trainer_kinds import naming_trainer
+
         positional: list[Any] = list(args)
         if len(positional) == 1 and "model" in kwargs and hasattr(positional[0], "fit_loop"):
             positional.append(kwargs.pop("model"))
-        return function(*positional, **kwargs)
+        trainer = positional[0] if positional else kwargs.get("model")
+        with naming_untested_versions(*NOT_REFUSALS), naming_trainer(trainer, *NOT_REFUSALS):
+            return function(*positional, **kwargs)
 
     return call
 
 
 @in_one_sentence
-@_taking_module_by_name
+@_fitting_libraries
 def train(  # noqa: PLR0913 - a training loop has so many parts
     model: Any,
     loss: Any = None,
@@ -144,7 +154,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
-    warn_if_torch_is_untested()
+    from solvent.ml.capture.frontends.accelerated import unwrap_prepared
     from solvent.ml.capture.frontends.trainers import find_loop
     from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
     from solvent.ml.submitter.calls import Payer, TrainingCall
@@ -167,7 +177,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
             f"loader; it got a {type(model).__name__} without {'an optimizer' if optimizer is None else 'data'}"
         )
-    settings |= {"batch_size": batch_size, "scheduler": scheduler}
+    settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
     certified = CertifiedFolder.of(certify, model if loop is not None else None)
     with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         payer = Payer(*connection, request, cap, name)
@@ -189,13 +199,21 @@ def _train_objects(
     call: TrainingCall, objects: Sequence[Any], settings: Mapping[str, Any], metrics: Mapping[str, Callable[..., Any]]
 ) -> None:
     """Train (model, loss, optimizer, data) in one task, and print its cost and scores."""
-    setup = call.describe(objects, settings)
-    setup, run = call.open_released(setup, objects, settings) or (setup, call.open(setup, type(call.model).__name__))
+    from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
+
+    model, loss, optimizer, data = objects
+    objects = (model, loss, unwrap_prepared(optimizer), data)
+    # Beside a plain optimizer, such a loader is read as release 0.4.0 did, whose tasks must be found again.
+    prepared_loader = data if objects[2] is not optimizer else None
+    with keeping_epoch(prepared_loader):
+        setup = call.describe(objects, settings)
+        setup, run = call.open_released(setup, objects, settings) or (setup, call.open(setup, type(model).__name__))
     trained, config = _follow(run), setup.config
     call.load(trained, setup.trainer.optimizer, config.steps)
     call.finish()
     if call.advances:
-        call.advance(objects[-1], settings["scheduler"], config)
+        call.advance(data, settings["scheduler"], config)
+        advance_epoch(prepared_loader, config.steps)
     accuracy = trained.accuracy()
     scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
     if accuracy is None and (held_out := trained.loss()) is not None:
