@@ -8,7 +8,7 @@ from functools import partial
 
 import click
 
-from solvent.cli.output import print_json
+from solvent.cli.output import print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.options import CountOr, in_options, task_command, threads_option
 from solvent.client import Client
@@ -19,8 +19,8 @@ from solvent.ml.submitter.run import connect
 @task_command
 @click.option(
     "--segments", type=CountOr("all"), default="all", show_default=True,
-    help="Replay all segments, which needs nothing from the solver, or the last and N - 1 random others. A withheld "
-    "start state is demanded, which costs 5 % of a dispute bond if it is delivered.",
+    help="Replay all segments, which needs nothing from the solver, or the initialization, the last and N - 1 random "
+    "others. A withheld start state is demanded, which costs 5 % of a dispute bond if it is delivered.",
 )  # fmt: skip
 @click.option("--suri", help=f"Secret of the account that posts a dispute's bond: {SURI_HELP}. On dev: //Submitter.")
 @threads_option(help="Threads for the replay.")
@@ -32,16 +32,17 @@ def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url
     """
     from solvent.ml.submitter.verifying import Outcome, verify_task
 
-    say = partial(click.echo, err=as_json)
+    report = partial(say, err=as_json)
     with Client(url) as client:
         if suri is None and client.call("system_chainType") != "Development":
             raise click.UsageError("--suri is required, except on a development chain")
         seed, _ = connect(read_secret(suri) if suri else None, client)
         try:
             with in_options():
-                result = verify_task(client, seed, name, segments if isinstance(segments, int) else None, threads, say)
+                count = segments if isinstance(segments, int) else None
+                result = verify_task(client, seed, name, count, threads, report)
         except KeyboardInterrupt:
-            click.echo("\nStopped. Repeat the command to resume; in a dispute, do so before your clock ends.", err=True)
+            say("", "Stopped. Repeat the command to resume; in a dispute, do so before your clock ends.", err=True)
             sys.exit(130)
     if as_json:
         amounts = {"slashed": str(result.slashed), "reward": str(result.reward)}

@@ -70,8 +70,8 @@ class Outcome(StrEnum):
 class Verified:
     """The result of checking one ``attempt`` of a task, and a ``summary`` of it for people.
 
-    ``replayed`` segments hold, of ``segments`` in all; 0 is the initialization. ``slashed`` is what the solver lost and
-    ``reward`` what this account won, in nano-SOLV.
+    ``replayed`` segments hold, of ``segments`` in all; both include the initialization, which is 0. ``slashed`` is what
+    the solver lost and ``reward`` what this account won, in nano-SOLV.
     """
 
     outcome: Outcome
@@ -107,6 +107,11 @@ def verify_task(
     if check.result.outcome not in (Outcome.UNDISPUTED, Outcome.INCOMPLETE) or check.is_closed:
         shutil.rmtree(folder)
     return check.result
+
+
+def _count_segments(task: Task) -> int:
+    """Count as a certificate does: the initialization is a segment, unless the task continues another one."""
+    return segment_count(task.spec) - first_segment(task.spec)
 
 
 class _Narration(Journal):
@@ -346,7 +351,8 @@ class Verification(Whistleblower):
         return not self._is_doomed() and self._end(task, Outcome.INCOMPLETE, f"{text} `--segments all` needs none.")
 
     def _describe_confirmed(self, task: Task) -> str:
-        count, done = segment_count(task.spec) - 1, len(self._holds.keys() - {0})
+        count = _count_segments(task)
+        done = len(self._holds)
         if done == count:
             return f"All {count} segments hold: the final state is exactly what this training produces."
         missed = (count - done) / count
@@ -396,5 +402,5 @@ class Verification(Whistleblower):
     def _end(self, task: Task, outcome: Outcome, summary: str, slashed: int = 0, reward: int = 0) -> bool:
         held = tuple(sorted(self._holds.keys() - {self._false}))
         found = (held, self._false, tuple(one.segment for one in self._missing), slashed, reward)
-        self.result = Verified(outcome, summary, self._attempt, segment_count(task.spec) - 1, *found)
+        self.result = Verified(outcome, summary, self._attempt, _count_segments(task), *found)
         return True

@@ -286,6 +286,8 @@ def test_a_true_proof_is_confirmed_at_no_cost(segments: int | None, count: int) 
         market.step()
         result = Check(market, task, segments).finish()
         assert (result.outcome, len(result.replayed), result.replayed[-1]) == (Outcome.CONFIRMED, count, 10)
+        assert result.segments == 11, "a certificate counts the initialization too"
+        assert result.summary.startswith("5 of 11 segments" if segments else "All 11 segments")
         require_paid(market, task)
         assert system.nonce(market.state, account(SUBMITTER)) == 1
 
