@@ -11,14 +11,18 @@ from typing import Any
 
 import click
 
-from solvent.certificates import Verified, verify_folder
+from solvent.certificates import Unconfirmed, Verified, verify_folder
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings
-from solvent.cli.output import BlockHashType, print_json
+from solvent.cli.output import BlockHashType, print_json, say
+from solvent.cli.paths import UserPath
 from solvent.client import Client
 from solvent.runtime.errors import SolventError
 
-FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+FILE = UserPath(exists=True, dir_okay=False)
+FAILED_EXIT_CODE = 1
+UNCONFIRMED_EXIT_CODE = 3
+"""Not 2, which is click's code for wrong usage."""
 
 
 def _parse_replay(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
@@ -28,22 +32,35 @@ def _parse_replay(context: click.Context, option: click.Parameter, text: str | N
 
 
 @click.command(name="verify")
-@click.argument("folder", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.argument("folder", metavar="DIR", type=UserPath(exists=True, file_okay=False))
 @click.option("--genesis", type=BlockHashType(), help="Trust the network with this genesis hash.")
 @click.option(
-    "--checkpoint", type=BlockHashType(),
+    "--checkpoint",
+    type=BlockHashType(),
     help="Trust this block. Without --url, it must be the certificate's proof block or a validator set change.",
-)  # fmt: skip
+)
 @click.option("--url", help="Renew the proof against the latest finalized block of this node.")
 @click.option(
-    "--task", "source", metavar="FILE", type=click.Path(exists=True, path_type=Path),
-    help="Confirm that this task file or compiled folder gives the certified program, data and base model, and score "
-    "the model. A task file is run as Python.",
-)  # fmt: skip
+    "--allow",
+    metavar="NAME",
+    multiple=True,
+    help="Accept this file, by its path in DIR, although the certificate does not cover it. Repeat for each file.",
+)
 @click.option(
-    "--replay", metavar="N|all", callback=_parse_replay,
-    help="Train the first N segments again, or all, and compare bits. Needs --task or --data.",
-)  # fmt: skip
+    "--task",
+    "source",
+    metavar="FILE",
+    type=UserPath(exists=True),
+    help="Confirm that this task file or compiled folder gives the certified program, data, base model, configuration "
+    "and tokenizer, and score the model. A task file is run as Python.",
+)
+@click.option(
+    "--replay",
+    metavar="N|all",
+    callback=_parse_replay,
+    help="Train the first N segments again, or all, and compare bits. The initialization is the first. Needs --task or "
+    "--data.",
+)
 @click.option("--data", type=FILE, help="Replay on these samples: a compiled task's data.safetensors.")
 @click.option("--base", type=FILE, help="Replay from this state: start.safetensors, or a `task result --state` file.")
 @click.option(
@@ -51,70 +68,111 @@ def _parse_replay(context: click.Context, option: click.Parameter, text: str | N
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def command(
-    folder: Path, genesis: bytes | None, checkpoint: bytes | None, url: str | None, as_json: bool, **inputs: Any
+    folder: Path,
+    genesis: bytes | None,
+    checkpoint: bytes | None,
+    url: str | None,
+    allow: tuple[str, ...],
+    as_json: bool,
+    **inputs: Any,
 ) -> None:
     """Verify the certificate of the model in DIR, and print what is established and what is assumed.
 
     DIR is a folder from `solvent task result --folder`. Name what you trust with --genesis, --checkpoint or --url. Only
-    --url uses the network, and only --task and --replay need the ML dependencies. Exits with 1 if a check fails.
+    --url uses the network, and only --task and --replay need the ML dependencies.
+
+    Exits with 0 if DIR is verified, with 3 if its weights are certified but something that is present or was asked for
+    is not confirmed, and with 1 if a check fails.
     """
     if (inputs["data"] or inputs["base"]) and not inputs["replay"]:
         raise click.UsageError("--data and --base are inputs of --replay")
     try:
         with Client(url) if url else nullcontext() as client:
-            verified = verify_folder(folder, genesis, checkpoint, client)
+            verified = verify_folder(folder, genesis, checkpoint, client, allow=allow, accept_unconfirmed=True)
         measured = _check_inputs(verified, **inputs) if inputs["source"] or inputs["replay"] else {}
     except SolventError as error:
         if not as_json:
+            say(f"Failed {folder}")
             raise
-        print_json({"ok": False, "error": str(error)})
-        sys.exit(1)
+        print_json({"ok": False, "verdict": "failed", "error": str(error)})
+        sys.exit(FAILED_EXIT_CODE)
     if as_json:
         print_json(build_document(verified) | measured)
+    elif verified.ok:
+        say(f"Verified {folder}", *format_findings(verified.findings))
     else:
-        click.echo(f"Verified {folder}\n{format_findings(verified.findings)}")
+        verdict = f"Not confirmed {folder}: its weights are certified, but not all that it has or that you asked for"
+        say(verdict, *format_findings(verified.findings))
+    if not verified.ok:
+        sys.exit(UNCONFIRMED_EXIT_CODE)
 
 
 def _check_inputs(
     verified: Verified, source: Path | None, replay: str | None, data: Path | None, base: Path | None, threads: int
 ) -> dict[str, float]:
     from solvent.ml.certificates.inputs import confirm_inputs, open_source, score_model
-    from solvent.ml.certificates.retraining import retrain, retrain_shards
+    from solvent.ml.certificates.retraining import CannotReplay, retrain, retrain_shards
+    from solvent.ml.submitter.errors import CaptureFailed
 
     measured: dict[str, float] = {}
     with TemporaryDirectory(prefix="solvent-verify-") as scratch:
-        bundle, shards = None, {}
+        bundle = None
+        shards = {}
         if source is not None:
-            bundle = open_source(verified, source, Path(scratch))
-            shards = confirm_inputs(verified, bundle, source)
+            try:
+                bundle = open_source(verified, source, Path(scratch))
+            except CaptureFailed as error:
+                verified.findings.unconfirmed.append(f"Cannot compile the task file: {error}")
+                return measured
+            shards = confirm_inputs(verified, bundle, source, base)
             measured |= score_model(verified, bundle, threads)
-        if replay is not None:
-            limit = None if replay == "all" else int(replay)
-            measured["replayed"] = (
-                retrain_shards(verified, limit, shards, threads)
-                if shards
-                else retrain(verified, limit, bundle, data, base, threads)
-            )
+        if replay is None:
+            return measured
+        limit = None if replay == "all" else int(replay)
+        try:
+            if shards:
+                measured["replayed"] = retrain_shards(verified, limit, shards, threads)
+            else:
+                measured["replayed"] = retrain(verified, limit, bundle, data, base, threads)
+        except CannotReplay as error:
+            verified.findings.unconfirmed.append(f"Cannot replay: {error}.")
     return measured
 
 
-def format_findings(findings: Findings) -> str:
-    """Return the findings as lists under headings."""
-    parts = {"Established": findings.established, "Assumed": findings.assumed, "Warnings": findings.warnings}
-    return "\n".join("\n  - ".join([f"\n{title}:", *lines]) for title, lines in parts.items() if lines)
+def format_findings(findings: Findings) -> list[str]:
+    """Return the lines of the findings, as lists under headings."""
+    sections = {
+        "Not confirmed": findings.unconfirmed,
+        "Established": findings.established,
+        "Assumed": findings.assumed,
+        "Warnings": findings.warnings,
+    }
+    lines = []
+    for title, sentences in sections.items():
+        if sentences:
+            lines += ["", f"{title}:", *(f"  - {sentence}" for sentence in sentences)]
+    return lines
 
 
 def build_document(verified: Verified) -> dict[str, Any]:
     """Return a verification's result as JSON."""
-    certified, chain = verified.certified, verified.certified.chain
-    return {
-        "ok": True,
+    certified = verified.certified
+    chain = certified.chain
+    document = {
+        "ok": verified.ok,
+        "verdict": "verified" if verified.ok else "unconfirmed",
         "task": show_hash(certified.last.id),
         "root": show_hash(certified.last.task.final_root),
         "genesis": show_hash(chain.genesis),
         "block": {"number": chain.number, "hash": show_hash(chain.block)},
         "development": chain.is_development,
-        "lacks": sorted({part for one in certified.lineage.values() for part in certified.list_lacking(one)}),
+        "lacks": sorted({part for task in certified.lineage.values() for part in certified.list_lacking(task)}),
         "uncertified": verified.weights.uncertified,
+        "uncovered": verified.uncovered,
+        "harmless": verified.harmless,
+        "missing": verified.missing,
         **asdict(verified.findings),
     }
+    if not verified.ok:  # programs read this key whenever ``ok`` is false
+        document["error"] = str(Unconfirmed(verified))
+    return document

@@ -183,7 +183,7 @@ def check_certificate(stage: Stage, genesis: str) -> dict[str, Any]:
     verified = verify_folder(folder, bytes.fromhex(genesis.removeprefix("0x")))
     stage.printer.heading("The certificate, verified with the chain stopped")
     command = f"solvent verify {quote(str(folder))} --genesis {genesis}"
-    stage.printer.say(f"$ {command}", *verify.format_findings(verified.findings).split("\n"))
+    stage.printer.say(f"$ {command}", *verify.format_findings(verified.findings))
     return {"folder": str(folder), **verify.build_document(verified)}
 
 

@@ -1,1 +1,2 @@
-"""The checks of a certified model that need its inputs: `inputs` compares a task file, and `retraining` replays."""
+"""The checks of a certified model that need its inputs: `inputs` and `formats` compare a task file, and `retraining`
+replays."""

@@ -2,26 +2,34 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import require, show_hash
+from solvent.certificates.findings import STATED_FORMAT, is_fully_traced
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.half_names import find_halves
+from solvent.ml.capture.init.warm_start import find_common, inherit
+from solvent.ml.certificates.formats import confirm_format, is_same_init
 from solvent.ml.certificates.shards import rebuild_shards
 from solvent.ml.progress import stage
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, initialise
+from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.files import open_task
 from solvent.ml.submitter.results import SCORED
 from solvent.ml.training.bundle import Bundle, stays_at_home
 from solvent.ml.training.data import data_root_of
-from solvent.ml.training.hashing import hash_tensors
+from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.tensor_files import map_file, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
-from solvent.model_format import with_format
-from solvent.runtime.codec import replace
+from solvent.ml.training.updates import choose_order
+from solvent.ml.training.weight_cache import read_shared
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.job import DataSource
 
 
@@ -38,11 +46,57 @@ def list_parts(certified: Certified) -> list[SettledTask]:
 
 
 def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
-    """Open a compiled folder, or run a task file with the certified task's steps and batch size."""
+    """Open a compiled folder, or compile a task file: as it is, or else with the certified steps and batch size.
+
+    :raises CaptureFailed: The file does not compile.
+    """
     last = verified.certified.last
-    sizes = (None, None) if source.is_dir() or last.origins else (last.spec.scalar_rows, last.spec.data.batch_size)
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
-    return open_task(source, scratch, *sizes).with_halves(find_halves({**layout_of(_map_model(verified)), **omitted}))
+    halves = find_halves({**layout_of(_map_model(verified)), **omitted})
+    if source.is_dir() or last.origins:
+        return open_task(source, scratch).with_halves(halves)
+    bundles = []
+    for compiled in _compile_variants(source, scratch, last.spec):
+        bundle = compiled.with_halves(halves)
+        if _is_same_training(bundle, last.spec) and bundle.record.data_root == last.spec.data.root:
+            return bundle
+        bundles.append(bundle)
+    # None is the certified task. The one with its sizes shows best what differs.
+    return next((bundle for bundle in bundles if _has_sizes(bundle, last.spec)), bundles[0])
+
+
+def _compile_variants(file: Path, scratch: Path, spec: TaskSpec) -> Iterator[Bundle]:
+    """Compile a file in the ways in which it may have been submitted. Raises `CaptureFailed` if none works."""
+    certified_sizes = (spec.scalar_rows, spec.data.batch_size)
+    try:
+        bundle = open_task(file, scratch / "as-written")
+    except CaptureFailed:
+        yield open_task(file, scratch / "resized", *certified_sizes)
+        return
+    yield bundle
+    # A trainer refuses a batch size, and counts optimizer updates, each of which may take several steps.
+    updates = max(1, spec.scalar_rows * len(bundle.update_ends) // bundle.record.steps)
+    needs_batch_size = bundle.record.batch_size != spec.data.batch_size
+    sizes = certified_sizes if needs_batch_size else (updates, None)
+    try:
+        yield open_task(file, scratch / "resized", *sizes)
+    except CaptureFailed:
+        return
+
+
+def _has_sizes(bundle: Bundle, spec: TaskSpec) -> bool:
+    return (bundle.record.steps, bundle.record.batch_size) == (spec.scalar_rows, spec.data.batch_size)
+
+
+def _has_scalars(bundle: Bundle, spec: TaskSpec) -> bool:
+    return (tensor_root(bundle.scalars), bundle.record.scalar_names) == (spec.scalars_root, spec.scalar_names)
+
+
+def _is_same_training(bundle: Bundle, spec: TaskSpec) -> bool:
+    is_same_step = hash_program(bundle.record.train) == spec.program
+    # The submitter chooses the seed of a shuffle, but recorded batches have only one order.
+    is_same_order = choose_order(bundle.record.scalar_names, spec.data.order_seed) == spec.data.order_seed
+    return is_same_step and is_same_order and _has_sizes(bundle, spec) and _has_scalars(bundle, spec)
 
 
 def _map_model(verified: Verified) -> Tensors:
@@ -72,41 +126,80 @@ def load_samples(path: Path, data: DataSource) -> Tensors:
     return samples
 
 
-def confirm_inputs(verified: Verified, bundle: Bundle, source: Path) -> dict[bytes, Bundle]:
+def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path | None = None) -> dict[bytes, Bundle]:
     """Compare the task that `open_source` made of ``source`` with the certified one, and add to the findings. Return
     the bundles of its shards and merges, if it has any and they match.
 
-    :raises InvalidCertificate: The data, the base model or the training differs.
+    ``base`` is the state that the reader accepts as the start, if the training began from another task's.
+
+    :raises InvalidCertificate: The data, the base model, the training, or how the model is saved differs.
     """
-    certified, findings = verified.certified, verified.findings
-    first, shards = list_parts(certified)[0], dict[bytes, Bundle]()
-    if not first.origins:
+    certified = verified.certified
+    findings = verified.findings
+    first = list_parts(certified)[0]
+    shards: dict[bytes, Bundle] = {}
+    if first.origins:
+        shards = _confirm_shards(verified, bundle, source)
+    else:
         load_samples(bundle.data_file, first.spec.data)
         findings.established.append("The task file's training data has the certified root.")
-    elif source.is_file() and (shards := rebuild_shards(certified, source, bundle.folder / "shards", bundle.halves)):
-        findings.established.append("The task file gives the certified program, data and merge of every shard.")
-    else:
-        findings.warnings.append(
-            "Cannot confirm the program or the data: the shards could not be built again from this task. That needs "
-            "the same task file, versions of Solvent and PyTorch, and a training that did not stop early."
+    init = _confirm_start(verified, bundle, first, base)
+    if confirm_format(verified, bundle) and STATED_FORMAT in findings.assumed:
+        findings.established.append(
+            f"The {'compiled folder' if source.is_dir() else 'task file'} gives the same tensor names, and the same "
+            "configuration and tokenizer where the task fixed them."
         )
-    if first.spec.base:
-        findings.warnings.append(
-            f"The task file's initial weights were not used: training started from task {show_hash(first.spec.base)}."
-        )
-    else:
-        ancestors = certified.lineage.values() if first.origins else [first]
-        starts = {one.spec.start for one in ancestors if not one.origins and not one.spec.base}
-        require(starts <= {bundle.start_root}, "the task file's base model is not the one that training started from")
-        if starts - {EMPTY_STATE_ROOT}:
-            findings.established.append("The task file's base model has the certified root.")
+        # A compiled folder only repeats what its author stated: it has no code that builds the model.
+        if source.is_file():
+            findings.assumed.remove(STATED_FORMAT)
     if not first.origins:
-        _confirm_program(verified, bundle, first)
-        ran = [(one.spec.first_step, one.spec.first_step + one.spec.steps) for one in list_parts(certified)]
+        _confirm_program(verified, bundle, first, init)
+        ran = [(part.spec.first_step, part.spec.first_step + part.spec.steps) for part in list_parts(certified)]
         if [0, *(last for _, last in ran)] != [*(start for start, _ in ran), first.spec.scalar_rows]:
             shown = ", ".join(f"{start:,} to {last:,}" for start, last in ran)
             findings.warnings.append(f"Of the schedule's {first.spec.scalar_rows:,} steps, the training ran {shown}.")
     return shards
+
+
+def _confirm_shards(verified: Verified, bundle: Bundle, source: Path) -> dict[bytes, Bundle]:
+    certified = verified.certified
+    shards = rebuild_shards(certified, source, bundle.folder / "shards", bundle.halves) if source.is_file() else {}
+    if not shards:
+        verified.findings.unconfirmed.append(
+            "Cannot confirm the program or the data: the shards could not be built again from this task. That needs "
+            "the same task file, versions of Solvent and PyTorch, and a training that did not stop early."
+        )
+        return {}
+    verified.findings.established.append("The task file gives the certified program, data and merge of every shard.")
+    if not all(is_fully_traced(certified, task) for task in certified.lineage.values() if task.origins):
+        verified.findings.unconfirmed.append("Cannot confirm that every merge starts from the shards before it.")
+    return shards
+
+
+def _confirm_start(verified: Verified, bundle: Bundle, first: SettledTask, base: Path | None) -> bytes | None:
+    """Compare the weights that training started from. Return the init program that the task file gives for that
+    start: empty if it needs none, and None if the start is unknown."""
+    findings = verified.findings
+    if not first.spec.base:
+        ancestors = verified.certified.lineage.values() if first.origins else [first]
+        starts = {task.spec.start for task in ancestors if not task.origins and not task.spec.base}
+        require(starts <= {bundle.start_root}, "the task file's base model is not the one that training started from")
+        if starts - {EMPTY_STATE_ROOT}:
+            findings.established.append("The task file's base model has the certified root.")
+        return bundle.record.init
+    state = read_shared(base) if base else None
+    if state is None or compute_state_root(state) != first.spec.start:
+        findings.unconfirmed.append(
+            f"The task file's initial weights were not used: training started from task {show_hash(first.spec.base)}, "
+            "which it does not describe. If you trust that task's state, pass it as --base, with --replay."
+        )
+        return None
+    findings.established.append(f"Training started from the given base: the state of {show_hash(first.spec.base)}.")
+    if not first.spec.init_program:
+        return b""
+    init = check_bytes(bundle.record.init)
+    inherited = find_common(init, layout_of(state), [tensor.state for tensor in bundle.record.model_tensors])
+    return encode(inherit(init, layout_of(state), inherited))
 
 
 @dataclass(frozen=True)
@@ -120,29 +213,31 @@ class _Certified(Bundle):
         return self.table
 
 
-def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask) -> None:
-    spec, record, programs = first.spec, bundle.record, verified.certified.programs
-    certified_init = programs.get(spec.init_program, b"")  # its format may differ, as with the libraries' versions
-    is_init_same = bool(spec.base) or hash_program(record.init) == spec.init_program
-    is_init_same |= bool(certified_init) and with_format(certified_init, None) == with_format(record.init, None)
-    is_table_same = (tensor_root(bundle.scalars), record.scalar_names) == (spec.scalars_root, spec.scalar_names)
-    if hash_program(record.train) == spec.program and is_init_same and is_table_same:
+def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask, expected_init: bytes | None) -> None:
+    spec = first.spec
+    record = bundle.record
+    programs = verified.certified.programs
+    is_init_same = expected_init is None or is_same_init(verified.certified, spec, expected_init)
+    if is_init_same and _is_same_training(bundle, spec):
+        if verified.ok:
+            outcome = "compiles to the certified program and learning rates."
+        else:
+            outcome = "has the certified training step and learning rates. That leaves open what is not confirmed."
         verified.findings.established.append(
-            f"With {record.steps:,} steps in batches of {record.batch_size:,}, the task file compiles to the certified "
-            "program and learning rates."
+            f"With {record.steps:,} steps in batches of {record.batch_size:,}, the task file {outcome}"
         )
         return
-    sizes = (record.steps, record.batch_size) == (spec.scalar_rows, spec.data.batch_size)
-    require(sizes, "the compiled task has another number of steps or batch size than the certified one")
-    table = bundle.scalars if is_table_same else verified.scalars if spec.scalar_names else b""
-    train, init = programs.get(spec.program), record.init if spec.base else programs.get(spec.init_program)
+    require(_has_sizes(bundle, spec), "the task file has another number of steps or batch size than the certified task")
+    table = bundle.scalars if _has_scalars(bundle, spec) else verified.scalars if spec.scalar_names else b""
+    train = programs.get(spec.program)
+    init = record.init if spec.base else programs.get(spec.init_program)
     if train and init and table is not None:
         theirs = replace(record, train=train, init=init, scalar_names=spec.scalar_names)
         require(
             compare_programs(_Certified(bundle.folder, theirs, table), bundle, spec) is not Verdict.DIFFERENT,
             "the task file describes another training: its model, learning rates or first losses differ",
         )
-    verified.findings.warnings.append(
+    verified.findings.unconfirmed.append(
         "Cannot confirm the program: the task file compiles to another one. The file has changed, or the version of "
         "Solvent or PyTorch has."
     )
@@ -155,12 +250,14 @@ def score_model(verified: Verified, bundle: Bundle, threads: int) -> dict[str, f
     if layout_of(model) != layout_of({one.state: state[one.state] for one in bundle.record.model_tensors}):
         findings.warnings.append("Cannot score the model: the task file's tensors are not exactly the certified ones.")
         return {}
+    # Only of a verified folder is it known that a loader gives these weights' results.
+    whose = "The model's" if verified.ok else "In the task file's model, the certified weights'"
     with stage("scoring the model"):
         if (accuracy := bundle.accuracy(state | model, threads)) is not None:
-            findings.established.append(f"The model's accuracy on the task file's test set is {accuracy:.1%}.")
+            findings.established.append(f"{whose} accuracy on the task file's test set is {accuracy:.1%}.")
             return {"accuracy": accuracy}
         if (loss := bundle.held_out_loss(state | model, threads, SCORED)) is not None:
-            findings.established.append(f"The model's loss on the task file's test set is {loss:.4f}.")
+            findings.established.append(f"{whose} loss on the task file's test set is {loss:.4f}.")
             return {"loss": loss}
     findings.warnings.append("Cannot score the model: the task file has no test set.")
     return {}

@@ -103,13 +103,20 @@ def _collect_origins(verified: Verified, one: SettledTask, ends: Mapping[bytes, 
 def _report(verified: Verified, matched: int, total: int, replayed_tasks: int) -> None:
     earlier = len(verified.certified.lineage) - replayed_tasks
     if matched < total:
-        outcome = f"the first {matched:,} of {count(total, 'segment')} gave the certified checkpoints bit for bit."
+        scope = f"the first {matched:,} of {count(total, 'segment')}"
     else:
-        outcome = f"all {count(total, 'segment')} gave this model bit for bit."
-        if not earlier:
+        scope = f"all {count(total, 'segment')}"
+    if not verified.ok:
+        outcome = f"{scope} reached the certified states. That leaves open what is not confirmed."
+    elif matched < total:
+        outcome = f"{scope} gave the certified checkpoints bit for bit."
+    else:
+        outcome = f"{scope} gave this model bit for bit."
+    if matched == total and not earlier:
+        if verified.ok:
             outcome += " So nothing is assumed about the solver or the verifiers."
-            for assumption in describe_trust_in_workers(verified.certified):
-                verified.findings.assumed.remove(assumption)
+        for assumption in describe_trust_in_workers(verified.certified):
+            verified.findings.assumed.remove(assumption)
     if earlier:
         outcome += f" It started from the given base, and left out {count(earlier, 'earlier task')}."
     verified.findings.established.append(f"A replay of {outcome}")

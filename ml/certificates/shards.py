@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
+from solvent.ml.certificates.formats import is_same_init
 from solvent.ml.submitter.errors import CaptureFailed, WrongRequest
 from solvent.ml.submitter.files import capture
 from solvent.ml.training.bundle import Bundle
@@ -31,7 +32,7 @@ def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Form
             lambda folder, count: capture(file, folder, steps, batch, shards=count).with_halves(halves),
             scratch, shards, len(rounds) - 1 - is_alone, MOMENTUM if is_alone else MEAN,
         )  # fmt: skip
-        return _match_rounds(course, rounds)
+        return _match_rounds(certified, course, rounds)
     except (WrongRequest, CaptureFailed):
         return {}
 
@@ -44,7 +45,7 @@ def _list_rounds(certified: Certified) -> list[list[SettledTask]]:
     return rounds
 
 
-def _match_rounds(course: Course, rounds: list[list[SettledTask]]) -> dict[bytes, Bundle]:
+def _match_rounds(certified: Certified, course: Course, rounds: list[list[SettledTask]]) -> dict[bytes, Bundle]:
     places, bundles = dict[bytes, tuple[int, int]](), dict[bytes, Bundle]()
     for number, tasks in enumerate(rounds[:-1]):
         built = [course.bundle(number, shard) for shard in course.scheme.shards_of(number)]
@@ -58,11 +59,11 @@ def _match_rounds(course: Course, rounds: list[list[SettledTask]]) -> dict[bytes
             init = (
                 encode(merge_program(course.layout, course.order(ends, shard)[1])) if ends else course.whole.record.init
             )
-            if hash_program(init) != one.spec.init_program:
+            if not is_same_init(certified, one.spec, init):
                 return {}
     last, blank = rounds[-1][0], course.whole.blank_state()
     final = course.final_bundle({places[origin.base][1]: blank for origin in last.origins})
-    is_same = (_summarize(final), hash_program(final.record.init)) == (_summarize_task(last), last.spec.init_program)
+    is_same = _summarize(final) == _summarize_task(last) and is_same_init(certified, last.spec, final.record.init)
     return bundles | {last.id: final} if is_same else {}
 
 

@@ -1,11 +1,12 @@
 """Training certificates: proof, checkable offline, that a folder holds the model that a task settled on.
 
 `evidence` is what a certificate carries, and `collecting` gets it from a node. `finality` and `records` verify it and
-return what it proves. `statement` is the file format, `weights` checks the model file, `findings` and `card` put the
-result into words, and `verifying` runs all checks. Nothing here needs NumPy or PyTorch.
+return what it proves. `statement` is the file format, and `parsing` reads it within limits. `weights` checks the model
+file, `folder` the other files, and `redirects` what they point to. `findings` and `card` put the result into words, and
+`verifying` runs all checks. Nothing here needs NumPy or PyTorch.
 """
 
 from solvent.certificates.evidence import InvalidCertificate
-from solvent.certificates.verifying import Verified, verify_folder
+from solvent.certificates.verifying import Unconfirmed, Verified, verify_folder
 
-__all__ = ["InvalidCertificate", "Verified", "verify_folder"]
+__all__ = ["InvalidCertificate", "Unconfirmed", "Verified", "verify_folder"]

@@ -15,9 +15,15 @@ from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.proofs.settlements import Settlement
 from solvent.runtime.state import State
 
+MAX_QUOTED = 200
+
 
 class InvalidCertificate(SolventError):
     """A certificate is malformed, or does not prove what it or its folder claims. The message names the cause."""
+
+    def __init__(self, message: str) -> None:
+        # The cause may come from a parser or from the runtime, which do not quote what they read.
+        super().__init__("".join(char if char.isprintable() else ascii(char)[1:-1] for char in message))
 
 
 def require(condition: object, cause: str) -> None:
@@ -29,6 +35,14 @@ def require(condition: object, cause: str) -> None:
 def show_hash(data: bytes) -> str:
     """Format a hash as ``0x`` and hex digits."""
     return "0x" + data.hex()
+
+
+def quote(text: str) -> str:
+    """Format a stranger's text as a Markdown code span of printable ASCII, which is also safe in a terminal."""
+    escaped = text[:MAX_QUOTED].encode("unicode_escape").decode().replace("`", r"\x60")
+    if len(text) > MAX_QUOTED:
+        escaped += "..."
+    return f"`{escaped or ' '}`"
 
 
 class Entries(Record):

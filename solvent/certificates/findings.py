@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 
 from solvent.amounts import show_amount
-from solvent.certificates.evidence import show_hash
+from solvent.certificates.evidence import quote, show_hash
 from solvent.certificates.records import Certified, SettledTask
-from solvent.certificates.weights import Weights
+from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
+from solvent.certificates.weights import Weights, is_partly_local
+from solvent.model_format import ADAPTER_FILE, PLAIN
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
@@ -23,20 +25,33 @@ LACKING = {
     "programs": "the programs",
 }
 MOST_LISTED = 12
+STATED_FORMAT = (
+    "The configuration, the tensors' names and any tokenizer describe the model that was trained. They are the "
+    "submitter's statement, which the chain fixes but cannot check; --task compares them with a task file."
+)
 
 
 @dataclass
 class Findings:
-    """The result of a verification, as sentences. Mutable: further checks add to it."""
+    """The result of a verification, as sentences. Mutable: further checks add to it.
+
+    A stranger's text appears only as `quote` formats it. Anything ``unconfirmed`` keeps a folder from being verified.
+    """
 
     established: list[str] = field(default_factory=list)
     assumed: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    unconfirmed: list[str] = field(default_factory=list)
 
 
 def describe_training(certified: Certified, weights: Weights) -> Findings:
     """Describe what the chain's records show about a model, and what they do not."""
-    return Findings([*_establish(certified, weights)], [*_assume(certified)], [*_warn(certified, weights)])
+    return Findings(
+        established=[*_establish(certified, weights)],
+        assumed=[*_assume(certified), *_assume_about_format(weights)],
+        warnings=[*_warn(certified, weights)],
+        unconfirmed=[*_list_unconfirmed(certified, weights)],
+    )
 
 
 def count(number: int, noun: str) -> str:
@@ -44,10 +59,10 @@ def count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def show_some(items: Iterable[object]) -> str:
-    """List the first few items. Names come from untrusted files, so they are quoted and escaped."""
-    listed = [f"{item!r:.80}" for item in items]
-    return ", ".join(listed[:MOST_LISTED]) + (f" and {len(listed) - MOST_LISTED:,} more" * (len(listed) > MOST_LISTED))
+def show_some(names: Sequence[str]) -> str:
+    """List the first few names. They come from untrusted files, so they are quoted."""
+    shown = ", ".join(map(quote, names[:MOST_LISTED]))
+    return f"{shown} and {len(names) - MOST_LISTED:,} more" if len(names) > MOST_LISTED else shown
 
 
 def show_runs(segments: Iterable[int]) -> str:
@@ -67,7 +82,7 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
         if chain.validators
         else "signed by its one author"
     )
-    yield f"Block {chain.number:,} of the chain {chain.id!r} shows that settlement, and was {signed}."
+    yield f"Block {chain.number:,} of the chain {quote(chain.id)} shows that settlement, and was {signed}."
     if len(lineage) == 1:
         yield from _describe_task(last)
     else:
@@ -78,7 +93,7 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
         else:
             yield f"Training started from uploaded weights with the root {show_hash(start)}."
     for url in _list_base_models(certified):
-        yield f"The submitter named {url!r} as the base model."
+        yield f"The submitter named {quote(url)} as the base model."
     if known := [one for one in lineage if one.replays is not None]:
         replayed, total = sum(len(one.replayed) for one in known), sum(len(one.segments) for one in known)
         yield f"Verifiers vouched for {replayed:,} of {count(total, 'segment')}, and no dispute refuted the result."
@@ -132,6 +147,30 @@ def _assume(certified: Certified) -> Iterator[str]:
     yield "The program, the data and any uploaded weights are benign. The chain fixes them, but does not judge them."
 
 
+def _assume_about_format(weights: Weights) -> Iterator[str]:
+    model_format = weights.model_format
+    if model_format != PLAIN:
+        yield STATED_FORMAT
+    if model_format.weights_file == ADAPTER_FILE:
+        base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
+        named = f" Its configuration names {quote(base)}, whose files this check does not read." if base else ""
+        yield f"You load the adapter onto the base model that it was trained on. That base is not in the folder.{named}"
+    elif weights.omitted:
+        yield f"The model's code rebuilds the {count(len(weights.omitted), 'tensor')} that the file leaves out."
+
+
+def _list_unconfirmed(certified: Certified, weights: Weights) -> Iterator[str]:
+    if not weights.is_format_known:
+        yield (
+            "The certificate lacks the init program, which fixes the tensors' names, the configuration and the "
+            "tokenizer. Write the folder again on the submitter's machine, or from an archive node."
+        )
+    if weights.uncertified:
+        yield f"Uncertified tensors, which the submitter made or converted locally: {show_some(weights.uncertified)}."
+    elif is_partly_local(certified):
+        yield "The model was trained on samples that the submitter converted locally. That conversion is not certified."
+
+
 def describe_trust_in_workers(certified: Certified) -> Iterator[str]:
     """Yield the assumptions that a replay of the whole training makes unnecessary."""
     lineage = certified.lineage.values()
@@ -159,13 +198,16 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
 
     if certified.chain.is_development:
         yield "This is a development chain. One party controls it, so it proves nothing about independence."
-    if weights.uncertified:
-        yield f"Uncertified tensors, which the submitter made or converted locally: {show_some(weights.uncertified)}."
+    if weights.model_format.files and not weights.model_format.companions:
+        yield (
+            "The task fixed no tokenizer or processor. Use the one that the model was trained with: from this folder, "
+            "a library may silently build an empty one."
+        )
     if unaudited := [one for one in lineage if not one.is_audited]:
         yield f"No verifier audited {which(unaudited)}."
     if own := [one for one in lineage if one.task.submitter in {one.task.solver, *(x[0] for x in one.replays or ())}]:
         yield f"The submitter's own account trained or audited {which(own)}."
-    if mixed := [one for one in lineage if one.origins and not _is_fully_traced(certified, one)]:
+    if mixed := [one for one in lineage if one.origins and not is_fully_traced(certified, one)]:
         yield f"Some starting tensors of {which(mixed)} are not shown to come from other tasks."
     if reduced := [one for one in lineage if certified.list_lacking(one)]:
         lacking = {part for one in reduced for part in certified.list_lacking(one)}
@@ -173,7 +215,7 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
         yield f"Reduced certificate. For {which(reduced)} it lacks: {named}."
 
 
-def _is_fully_traced(certified: Certified, one: SettledTask) -> bool:
+def is_fully_traced(certified: Certified, one: SettledTask) -> bool:
     """Return whether the origins cover every tensor that the task's init program reads."""
     init = certified.programs.get(one.spec.init_program)
     traced = sum(origin.tensors for origin in one.origins)

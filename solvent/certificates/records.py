@@ -103,8 +103,9 @@ def verify_evidence(evidence: Evidence) -> Certified:
     """Verify a certificate's evidence, and return what it proves. Raises `SolventError`."""
     chain, state = verify_chain(evidence)
     lineage = read_lineage(state, evidence.task, evidence.archived)
-    programs = {hash_program(data): data for data in evidence.programs}
     named = {root for one in lineage.values() for root in list_programs(one.spec)}
+    require(len(evidence.programs) <= len(named), "the certificate has more programs than its tasks name")
+    programs = {hash_program(data): data for data in evidence.programs}
     require(programs.keys() <= named, "a program in the certificate is not one that its tasks name")
     return Certified(chain, lineage, programs)
 

@@ -7,12 +7,15 @@ other tools. The plain part must be exactly what the evidence gives. So its layo
 
 from __future__ import annotations
 
+import binascii
 import json
-from base64 import b64decode, b64encode
+import re
+from base64 import b64encode
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash
+from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object, validate_packed_size
 from solvent.certificates.records import Certified, SettledTask
 from solvent.model_format import ADAPTER_FILE, CONFIG_FILES
 from solvent.model_format import MODEL_FILE as MODEL_FILE
@@ -24,9 +27,11 @@ CERTIFICATE_FILE, CARD_FILE, SCALARS_FILE = "certificate.json", "README.md", "sc
 OTHER_SUBJECTS = (CARD_FILE, SCALARS_FILE, *CONFIG_FILES)
 """The files that a certificate may cover besides the weights."""
 STATEMENT_TYPE, PREDICATE_TYPE = "https://in-toto.io/Statement/v1", "urn:solvent:training-certificate:v1"
-MAX_BYTES = 256 * 1024 * 1024
+MAX_BYTES = 24 * 2**20
 """The largest certificate that is read."""
 WIDE_FIELDS = ("seed", "price_limit")
+STATEMENT_KEYS = {"_type", "subject", "predicateType", "predicate"}
+EVIDENCE_START = re.compile(rb'"evidence"\s*:\s*"')
 
 
 class Statement(NamedTuple):
@@ -38,52 +43,78 @@ class Statement(NamedTuple):
 
 
 def encode_statement(digests: Mapping[str, str], certified: Certified, evidence: Evidence) -> bytes:
-    """Return the text of a certificate."""
+    """Return the text of a certificate. Raises `InvalidCertificate` if it exceeds the limits of its readers."""
     document = {
         "_type": STATEMENT_TYPE,
-        "subject": [{"name": name, "digest": {"sha256": digest}} for name, digest in digests.items()],
+        "subject": _build_subjects(digests),
         "predicateType": PREDICATE_TYPE,
         "predicate": {**build_claims(certified), "evidence": b64encode(encode(evidence)).decode()},
     }
-    return json.dumps(document, indent=1).encode() + b"\n"
+    text = json.dumps(document, indent=1).encode() + b"\n"
+    parse_statement(text)
+    return text
 
 
 def parse_statement(text: bytes) -> Statement:
-    """Parse a certificate from any source. Raises `InvalidCertificate`."""
-    document = parse_object(text, CERTIFICATE_FILE)
+    """Parse a certificate from any source. Raises `InvalidCertificate`, whose message has none of its text."""
+    require(len(text) <= MAX_BYTES, f"{CERTIFICATE_FILE} is larger than {MAX_BYTES:,} bytes")
+    plain, encoded = _split_evidence(text)
+    document = parse_object(plain, CERTIFICATE_FILE)
     require(document.get("_type") == STATEMENT_TYPE, f"{CERTIFICATE_FILE} is not an in-toto Statement of version 1")
     require(
         document.get("predicateType") == PREDICATE_TYPE,
         f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE}; a later release of Solvent may read it",
     )
+    require(
+        document.keys() == STATEMENT_KEYS,
+        f"{CERTIFICATE_FILE} has an unknown claim, or lacks one: it must have {', '.join(sorted(STATEMENT_KEYS))}",
+    )
+    claims = document["predicate"]
+    has_evidence = isinstance(claims, dict) and claims.pop("evidence", None) == ""
+    require(has_evidence, f"{CERTIFICATE_FILE} has no evidence in its predicate")
+    return Statement(_read_subjects(document["subject"]), claims, _decode_evidence(encoded))
+
+
+def _split_evidence(text: bytes) -> tuple[bytes, memoryview]:
+    """Return a certificate with an empty string for its evidence, and that evidence, which is too large for JSON."""
+    match = EVIDENCE_START.search(text)
+    start = match.end() if match else 0
+    end = max(text.find(b'"', start), start) if match else 0
+    require(
+        len(text) - (end - start) <= MAX_JSON_BYTES,
+        f"{CERTIFICATE_FILE} has more than {MAX_JSON_BYTES:,} bytes besides its evidence",
+    )
+    return text[:start] + text[end:], memoryview(text)[start:end]
+
+
+def _decode_evidence(encoded: memoryview) -> Evidence:
+    source = f"the evidence in {CERTIFICATE_FILE}"
     try:
-        digests = {subject["name"]: subject["digest"]["sha256"] for subject in document["subject"]}
-        claims = {**document["predicate"]}
-        evidence: Evidence = decode(b64decode(claims.pop("evidence"), validate=True), Evidence, MAX_BYTES)
-    except (KeyError, TypeError, ValueError, CodecError) as error:
-        raise InvalidCertificate(f"{CERTIFICATE_FILE} has malformed subjects or evidence: {error!r:.200}") from None
+        data = binascii.a2b_base64(encoded, strict_mode=True)
+        validate_packed_size(data, source)
+        evidence: Evidence = decode(data, Evidence, MAX_BYTES)
+    except (binascii.Error, CodecError):
+        raise InvalidCertificate(f"{source} is malformed") from None
+    return evidence
+
+
+def _read_subjects(subjects: Any) -> dict[str, str]:
+    try:
+        digests = {subject["name"]: subject["digest"]["sha256"] for subject in subjects}
+    except (KeyError, TypeError):
+        raise InvalidCertificate(f"{CERTIFICATE_FILE} has malformed subjects") from None
     require(
         digests.keys() - OTHER_SUBJECTS in ({MODEL_FILE}, {ADAPTER_FILE}),
         f"the subjects must be {MODEL_FILE} or {ADAPTER_FILE}, and may include {', '.join(OTHER_SUBJECTS)}",
     )
-    require(len(digests) == len(document["subject"]), "a subject is listed twice")
-    return Statement(digests, claims, evidence)
+    require(len(digests) == len(subjects), "a subject is listed twice")
+    is_known = subjects == _build_subjects(digests) and all(isinstance(digest, str) for digest in digests.values())
+    require(is_known, "a subject has an unknown claim: it may have only a name and a SHA-256 digest")
+    return digests
 
 
-def parse_object(text: bytes | str, source: str) -> dict[str, Any]:
-    """Parse a JSON object. Duplicate keys are refused, since other parsers might pick the other value."""
-    try:
-        document = json.loads(text, object_pairs_hook=_build_object)
-    except (ValueError, RecursionError) as error:
-        raise InvalidCertificate(f"{source} is not valid JSON: {error}") from None
-    require(isinstance(document, dict), f"{source} is not a JSON object")
-    return dict(document)
-
-
-def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    if len(found := dict(pairs)) != len(pairs):
-        raise ValueError("a key appears twice")
-    return found
+def _build_subjects(digests: Mapping[str, str]) -> list[dict[str, Any]]:
+    return [{"name": name, "digest": {"sha256": digest}} for name, digest in digests.items()]
 
 
 def build_claims(certified: Certified) -> dict[str, Any]:

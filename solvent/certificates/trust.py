@@ -5,36 +5,53 @@ from __future__ import annotations
 import math
 
 from solvent.certificates.collecting import prove_lineage
-from solvent.certificates.evidence import InvalidCertificate, require, show_hash, verify_entries
+from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash, verify_entries
 from solvent.certificates.findings import Findings
 from solvent.certificates.records import Certified, read_lineage
 from solvent.client import Client
+from solvent.errors import BadAnswer
 from solvent.light import LightClient
+from solvent.runtime.block import header_hash
 from solvent.runtime.pallets import system
 
 DAY = 86_400
 
 
-def anchor_offline(certified: Certified, trusted: bytes | None, now: float, findings: Findings) -> None:
-    """Require that the evidence leads from a ``trusted`` block to the proof block. Raises `InvalidCertificate`."""
-    chain = certified.chain
-    if trusted is None:
-        raise InvalidCertificate(
-            "the certificate is consistent, but anybody can start a chain: pass a genesis hash or checkpoint that you "
-            f"trust, or a node's URL. The certificate claims the genesis hash {show_hash(chain.genesis)}"
+def validate_origin(evidence: Evidence, genesis: bytes | None, checkpoint: bytes | None, client: Client | None) -> None:
+    """Refuse the evidence of a chain that the reader has not named, by hashes alone. Raises `SolventError`.
+
+    This comes first, so that a forger's own chain costs no time, and none of its records reaches a message.
+    """
+    claimed = header_hash(evidence.genesis)
+    if genesis is not None:
+        require(genesis == claimed, f"the certificate is from another chain, with genesis hash {show_hash(claimed)}")
+    if client is not None:
+        if client.genesis_hash() != claimed:
+            raise BadAnswer(f"the node is on another network: its genesis hash is not {show_hash(claimed)}")
+    elif checkpoint is not None:
+        require(
+            checkpoint == claimed or any(header_hash(block.header) == checkpoint for block in evidence.blocks),
+            f"the certificate does not contain the checkpoint {show_hash(checkpoint)}. Offline, a checkpoint must be "
+            "its proof block or a validator set change before it; any other needs a node's URL",
         )
-    require(
-        trusted in chain.anchors,
-        f"the certificate does not contain the checkpoint {show_hash(trusted)}. Offline, a checkpoint must be its "
-        f"proof block (number {chain.number}) or a validator set change before it; any other needs a node's URL",
-    )
-    findings.assumed.insert(0, f"Block {show_hash(trusted)} belongs to the network that you mean.")
+    elif genesis is None:
+        raise InvalidCertificate(
+            "anybody can start a chain: pass a genesis hash or checkpoint that you trust, or a node's URL. The "
+            f"certificate claims the genesis hash {show_hash(claimed)}"
+        )
+
+
+def anchor_offline(certified: Certified, checkpoint: bytes | None, now: float) -> Findings:
+    """Describe the trust in a ``checkpoint``, or else in the genesis block, that `validate_origin` has accepted."""
+    chain = certified.chain
+    trusted = checkpoint or chain.genesis
+    findings = Findings()
+    findings.assumed.append(f"Block {show_hash(trusted)} belongs to the network that you mean.")
     age = now - chain.anchors[trusted]
     if not chain.validators or trusted == chain.block:
-        return
+        return findings
     if age <= chain.slashable:
-        findings.assumed.insert(
-            1,
+        findings.assumed.append(
             f"That block is younger than the network's unbonding period. The certificate gives {age / DAY:,.1f} and "
             f"{chain.slashable / DAY:,.1f} days for these, but former validators could forge that; --url rules it out.",
         )
@@ -44,9 +61,10 @@ def anchor_offline(certified: Certified, trusted: bytes | None, now: float, find
             f"{chain.slashable / DAY:,.1f} days. Former validators could have signed it at no risk. Renew it with "
             f"--url, or pass the hash of block {chain.number} from a source that you trust as --checkpoint."
         )
+    return findings
 
 
-def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: float, findings: Findings) -> None:
+def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: float) -> Findings:
     """Confirm a certificate against a node's latest finalized block. Raises `SolventError`."""
     chain = certified.chain
     checkpoint = None if checkpoint == chain.genesis else checkpoint
@@ -62,19 +80,20 @@ def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: f
     for old, new in ((one, fresh[one.id]) for one in certified.lineage.values()):
         lasting = [
             (one.spec, one.task.final_root, one.task.submitter, one.task.solver, one.task.estimate, one.record,
-             one.origins, one.is_private, one.is_audited)
+             one.origins, one.is_private, one.is_audited, one.base_url)
             for one in (old, new)
         ]  # fmt: skip
         details = [(one.replays, one.checkpoints, one.stake) for one in (old, new)]
         is_same = lasting[0] == lasting[1] and (None in (old.replays, new.replays) or details[0] == details[1])
         require(is_same, f"block {head.number} shows another settlement of task {show_hash(old.id)}")
         unconfirmed |= old.replays is not None and new.replays is None and old.record is None
+    findings = Findings()
     findings.established.append(f"Finalized block {head.number:,}, from {client.url}, confirms the settlement.")
-    findings.assumed.insert(
-        0,
+    findings.assumed.append(
         f"Block {show_hash(checkpoint)} is a recent block of the network that you mean."
         if checkpoint
         else f"The node at {client.url} follows the network that you mean.",
     )
     if unconfirmed:
         findings.warnings.append("The chain has pruned the audits and checkpoints, so the node cannot confirm them.")
+    return findings

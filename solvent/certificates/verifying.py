@@ -1,40 +1,52 @@
-"""`verify_folder`: every check of a model's folder that needs neither the data nor a replay."""
+"""`verify_folder`: every check of a model's folder that needs neither the data nor a replay.
+
+What is covered follows from the chain, never from the certificate's subjects, which anybody can edit.
+"""
 
 from __future__ import annotations
 
-import hashlib
+import os
+import posixpath
 import time
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from solvent.certificates.card import render_card
-from solvent.certificates.evidence import InvalidCertificate, require, show_hash
+from solvent.certificates.evidence import InvalidCertificate, quote, require
 from solvent.certificates.findings import Findings, describe_training, show_some
+from solvent.certificates.folder import MAX_FILE_BYTES, Listing, list_others, read_file, require_file
+from solvent.certificates.folder import hash_file as hash_file
+from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.records import Certified, verify_evidence
+from solvent.certificates.redirects import ADAPTER_CONFIG, find_redirects, is_configuration, read_base_name
 from solvent.certificates.statement import (
     CARD_FILE,
     CERTIFICATE_FILE,
     MAX_BYTES,
     SCALARS_FILE,
+    Statement,
     build_claims,
     parse_statement,
     validate_claims,
 )
-from solvent.certificates.trust import anchor_offline, renew
-from solvent.certificates.weights import Weights, verify_weights
+from solvent.certificates.trust import anchor_offline, renew, validate_origin
+from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, verify_weights
 from solvent.client import Client
-from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_FILE
+from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_FILE, PLAIN, ModelFormat
 from solvent.runtime.commitments import tensor_root
 
 
 @dataclass(frozen=True)
 class Verified:
-    """A folder that has passed verification.
+    """A folder whose weights are certified.
 
     :ivar certified: The chain, and the tasks that made the model.
     :ivar weights: The names of the certified and the uncertified tensors.
     :ivar scalars: The table of step scalars, such as learning rates, if the folder has it.
-    :ivar findings: What is ``established`` and ``assumed``, and the ``warnings``, as sentences.
+    :ivar findings: What is ``established``, ``assumed`` and ``unconfirmed``, and the ``warnings``, as sentences.
+    :ivar uncovered: The paths that the chain does not cover and that a loader might read, allowed or not.
+    :ivar harmless: The other paths that the chain does not cover, such as the card and the licence.
+    :ivar missing: The files of the tokenizer or processor that the task fixed and the folder lacks.
     """
 
     folder: Path
@@ -42,6 +54,23 @@ class Verified:
     weights: Weights
     scalars: bytes | None
     findings: Findings
+    uncovered: list[str] = field(default_factory=list)
+    harmless: list[str] = field(default_factory=list)
+    missing: list[str] = field(default_factory=list)
+
+    @property
+    def ok(self) -> bool:
+        """Whether the folder is verified: nothing is unconfirmed."""
+        return not self.findings.unconfirmed
+
+
+class Unconfirmed(InvalidCertificate):
+    """The weights are certified, but the folder may load as another model. ``verified`` has the details."""
+
+    def __init__(self, verified: Verified) -> None:
+        reasons = " ".join(verified.findings.unconfirmed)
+        super().__init__(f"the weights are certified, but the folder is not verified. {reasons}")
+        self.verified = verified
 
 
 def verify_folder(
@@ -50,6 +79,9 @@ def verify_folder(
     checkpoint: bytes | None = None,
     client: Client | None = None,
     now: float | None = None,
+    *,
+    allow: Collection[str] = (),
+    accept_unconfirmed: bool = False,
 ) -> Verified:
     """Verify a model's folder against its certificate. Give at least one of ``genesis``, ``checkpoint``, ``client``.
 
@@ -58,63 +90,168 @@ def verify_folder(
     :param checkpoint: The hash of a trusted block. Without ``client``, it must be one that the certificate contains.
     :param client: A node, against whose latest finalized block the proof is renewed. Without it, nothing is sent.
     :param now: The time, in seconds since 1970. Default: the system clock.
+    :param allow: Relative paths of files that you accept although the chain does not cover them, or although they
+        point to other files. A covered file that was changed always fails.
+    :param accept_unconfirmed: Return a result whose ``ok`` is false, instead of raising `Unconfirmed`.
+    :raises Unconfirmed: The weights are certified, but something else in the folder is not confirmed.
     :raises InvalidCertificate: A check failed. The message names the cause.
     :raises ClientError: The node is unreachable, or follows another chain.
     """
-    try:
-        verified = _verify_files(Path(folder), genesis)
-    except OSError as error:
-        raise InvalidCertificate(f"cannot read {error.filename}: {error.strerror}") from None
+    folder = Path(folder)
     now = time.time() if now is None else now
-    if client is None:
-        anchor_offline(verified.certified, checkpoint or genesis, now, verified.findings)
-    else:
-        renew(verified.certified, client, checkpoint, now, verified.findings)
+    names = [allow] if isinstance(allow, str) else allow
+    try:
+        statement = _read_statement(folder)
+        validate_origin(statement.evidence, genesis, checkpoint, client)
+        certified = verify_evidence(statement.evidence)
+        if client is None:
+            trust = anchor_offline(certified, checkpoint, now)
+        else:
+            trust = renew(certified, client, checkpoint, now)
+        validate_claims(statement.claims, build_claims(certified))
+        verified = _verify_files(folder, statement.digests, certified, {Path(name).as_posix() for name in names})
+    except OSError as error:
+        raise InvalidCertificate(f"cannot read {quote(str(error.filename))}: {error.strerror}") from None
+    verified.findings.established += trust.established
+    verified.findings.assumed[:0] = trust.assumed
+    verified.findings.warnings += trust.warnings
+    if not verified.ok and not accept_unconfirmed:
+        raise Unconfirmed(verified)
     return verified
 
 
 def find_weights_file(folder: Path) -> Path:
     """Return the file with the weights that a folder's certificate covers. Raises `InvalidCertificate`."""
-    digests = parse_statement(_read(folder / CERTIFICATE_FILE)).digests
-    return folder / (ADAPTER_FILE if ADAPTER_FILE in digests else MODEL_FILE)
+    return folder / _name_weights_file(_read_statement(folder).digests)
 
 
-def hash_file(path: Path) -> str:
-    """Return a file's SHA-256 in hex."""
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+def _read_statement(folder: Path) -> Statement:
+    return parse_statement(read_file(folder, CERTIFICATE_FILE, MAX_BYTES))
 
 
-def _verify_files(folder: Path, genesis: bytes | None) -> Verified:
-    statement = parse_statement(_read(folder / CERTIFICATE_FILE))
-    for name, digest in statement.digests.items():
-        require(hash_file(_require_file(folder / name)) == digest, f"{name} was changed: its SHA-256 digest differs")
-    certified = verify_evidence(statement.evidence)
-    found = certified.chain.genesis
-    require(genesis in (None, found), f"the certificate is from another chain, with genesis hash {show_hash(found)}")
-    validate_claims(statement.claims, build_claims(certified))
-    weights = verify_weights(folder / (ADAPTER_FILE if ADAPTER_FILE in statement.digests else MODEL_FILE), certified)
-    files = weights.model_format.files
-    for name in sorted(files.keys() | (statement.digests.keys() & CONFIG_FILES)):
-        is_same = name in files and _read(folder / name) == files[name].encode()
-        require(is_same, f"{name} is not the configuration that the task names")
-    scalars = _read(folder / SCALARS_FILE) if SCALARS_FILE in statement.digests else None
-    is_named = scalars is None or tensor_root(scalars) == certified.last.spec.scalars_root
-    require(is_named, f"{SCALARS_FILE} is not the table of step scalars that the task names")
+def _name_weights_file(subjects: Collection[str]) -> str:
+    return ADAPTER_FILE if ADAPTER_FILE in subjects else MODEL_FILE
+
+
+def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certified, allowed: set[str]) -> Verified:
+    for name, digest in subjects.items():
+        if name not in (CARD_FILE, _name_weights_file(subjects)):
+            _validate_digest(require_file(folder, name), digest)
+    weights = _verify_weights_file(folder, subjects, certified)
+    model_format = weights.model_format
+    _validate_configuration(folder, subjects, model_format)
+    missing = _verify_companions(folder, model_format)
+    scalars = _read_scalars(folder, certified)
+    covered = {CERTIFICATE_FILE, SCALARS_FILE, model_format.weights_file, *model_format.files, *model_format.companions}
+    others = list_others(folder, covered)
+
     findings = describe_training(certified, weights)
-    card = render_card(certified, findings, weights.model_format.weights_file)
-    if CARD_FILE in statement.digests and _read(folder / CARD_FILE) != card:
-        findings.warnings.append(f"{CARD_FILE} was edited, or written by another release. Its text is not certified.")
-    if others := sorted({path.name for path in folder.iterdir()} - {CERTIFICATE_FILE, *statement.digests}):
-        findings.warnings.append(f"The certificate does not cover these files: {show_some(others)}.")
-    return Verified(folder, certified, weights, scalars, findings)
+    if missing:
+        findings.unconfirmed.append(
+            f"The folder lacks files that the task fixed, and the model is unusable without them: "
+            f"{show_some(missing)}. Get them from the submitter."
+        )
+    _report_others(others, allowed, findings)
+    for name, doubt in _list_doubts(folder, certified, model_format):
+        if name in allowed:
+            findings.warnings.append(f"{doubt} You allowed {quote(name)}.")
+        else:
+            findings.unconfirmed.append(doubt)
+    if CARD_FILE in others.harmless:
+        _report_card(folder, subjects, findings)
+    return Verified(folder, certified, weights, scalars, findings, others.uncovered, others.harmless, missing)
 
 
-def _require_file(path: Path) -> Path:
-    require(path.is_file(), f"{path} is missing, or is not a regular file")
-    return path
+def _validate_digest(path: Path, digest: str) -> None:
+    require(hash_file(path) == digest, f"{path.name} was changed: its SHA-256 digest differs")
 
 
-def _read(path: Path) -> bytes:
-    require(_require_file(path).stat().st_size <= MAX_BYTES, f"{path.name} is larger than {MAX_BYTES:,} bytes")
-    return path.read_bytes()
+def _verify_weights_file(folder: Path, subjects: Mapping[str, str], certified: Certified) -> Weights:
+    name = _name_weights_file(subjects)
+    path = require_file(folder, name, MAX_WEIGHTS_BYTES)
+    # A wrong digest is the clearest cause. But a large file is read only once its header shows that the chain agrees.
+    is_small = path.stat().st_size <= MAX_FILE_BYTES
+    if is_small:
+        _validate_digest(path, subjects[name])
+    weights = verify_weights(path, certified)
+    if not is_small:
+        _validate_digest(path, subjects[name])
+    return weights
+
+
+def _validate_configuration(folder: Path, subjects: Mapping[str, str], model_format: ModelFormat) -> None:
+    files = model_format.files
+    for name in sorted(files.keys() | (subjects.keys() & CONFIG_FILES)):
+        is_same = name in files and read_file(folder, name, MAX_JSON_BYTES) == files[name].encode()
+        require(is_same, f"{name} is not the configuration that the task names")
+
+
+def _verify_companions(folder: Path, model_format: ModelFormat) -> list[str]:
+    """Require that the companions in a folder are those that the task fixed, and return the missing ones."""
+    missing = []
+    for name, digest in sorted(model_format.companions.items()):
+        if os.path.lexists(folder / name):
+            is_same = hash_file(require_file(folder, name)) == digest
+            require(is_same, f"{quote(name)} was changed: it is not the file that the task fixed")
+        else:
+            missing.append(name)
+    return missing
+
+
+def _read_scalars(folder: Path, certified: Certified) -> bytes | None:
+    if not os.path.lexists(folder / SCALARS_FILE):
+        return None
+    spec = certified.last.spec
+    scalars = read_file(folder, SCALARS_FILE, min(4 * spec.scalar_rows * len(spec.scalar_names), MAX_FILE_BYTES))
+    is_named = tensor_root(scalars) == spec.scalars_root
+    require(is_named, f"{SCALARS_FILE} is not the table of step scalars that the task names")
+    return scalars
+
+
+def _report_others(others: Listing, allowed: set[str], findings: Findings) -> None:
+    if refused := [path for path in others.uncovered if path not in allowed]:
+        findings.unconfirmed.append(
+            f"The certificate does not cover these files, which may change what a loader does: {show_some(refused)}. "
+            "Remove them, or accept each with --allow."
+        )
+    if accepted := [path for path in others.uncovered if path in allowed]:
+        findings.warnings.append(
+            f"You allowed these files, which the certificate does not cover: {show_some(accepted)}. With them, the "
+            "folder may load as another model."
+        )
+
+
+def _list_doubts(folder: Path, certified: Certified, model_format: ModelFormat) -> Iterator[tuple[str, str]]:
+    """Yield why a loader might not build the certified model from the covered files, each with the file concerned."""
+    for name in filter(is_configuration, (*model_format.files, *model_format.companions)):
+        if not os.path.lexists(folder / name):
+            continue
+        try:
+            keys = find_redirects(name, read_file(folder, name, MAX_JSON_BYTES))
+        except InvalidCertificate as error:
+            yield name, f"Cannot tell what {quote(name)} makes a loader do: {quote(str(error))}."
+            continue
+        if keys:
+            yield name, f"{quote(name)} points a loader to files or code that are not certified: {show_some(keys)}."
+
+    # Removing a private task's uncovered configuration must not turn its folder into a verified one.
+    is_adapter = model_format.weights_file == ADAPTER_FILE
+    name = ADAPTER_CONFIG if is_adapter else "config.json"
+    is_private = certified.last.is_private and model_format != PLAIN
+    may_need_it = is_adapter or bool(model_format.saved) or (is_private and not model_format.files)
+    if may_need_it and name not in model_format.files and not os.path.lexists(folder / name):
+        yield name, f"The task fixed no {quote(name)}, and the folder has none. A Hugging Face model needs one."
+
+    base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
+    name = posixpath.normpath(base)
+    if base and not name.startswith(("/", "..")) and os.path.lexists(folder / name):
+        yield name, f"A loader that runs in this folder takes its entry {quote(name)} for the adapter's base model."
+
+
+def _report_card(folder: Path, subjects: Mapping[str, str], findings: Findings) -> None:
+    card = folder / CARD_FILE
+    if card.stat().st_size <= MAX_JSON_BYTES and hash_file(require_file(folder, CARD_FILE)) == subjects.get(CARD_FILE):
+        # Whoever edits the card can also rewrite its digest.
+        findings.assumed.append(f"You do not rely on {CARD_FILE}: it is the publisher's own text.")
+    else:
+        findings.warnings.append(f"{CARD_FILE} was edited: it is the publisher's own text, and is not certified.")

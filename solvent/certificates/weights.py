@@ -12,21 +12,27 @@ from __future__ import annotations
 
 import json
 import mmap
+import os
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from solvent.certificates.evidence import InvalidCertificate, require, show_hash
+from solvent.certificates.evidence import InvalidCertificate, quote, require, show_hash
+from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.records import Certified
-from solvent.certificates.statement import parse_object
 from solvent.half_names import join_name, split_name
 from solvent.model_format import PLAIN, ModelFormat, find_format
-from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
+from solvent.runtime.commitments import ITEM_BYTES, state_tree, tensor_bytes, tensor_root
+from solvent.runtime.vm.operator_base import MAX_RANK
 from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
 MODEL_PREFIX, METADATA, STATE_KEY = "model.", "__metadata__", "solvent.state"
-LENGTH_BYTES, MAX_HEADER_BYTES = 8, 100_000_000
-"""The size of a safetensors header's length prefix, and the format's limit on the header."""
+LENGTH_BYTES = 8
+"""The size of a safetensors header's length prefix."""
+MAX_WEIGHTS_BYTES = 2**37
+MAX_TENSORS = 16_384
+DTYPES = {dtype.upper(): dtype for dtype in (*ITEM_BYTES, *HALF_FORMATS)}
+"""The dtypes of a model file, by their names in its header."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"
 """Data fields which show that the submitter converts one trained tensor, or adds tensors that stayed local."""
 
@@ -39,6 +45,15 @@ class Leaf(NamedTuple):
     root: bytes
 
 
+class Stored(NamedTuple):
+    """A tensor in a file: its dtype and shape as a state has them, and the range of its bytes."""
+
+    dtype: str
+    shape: tuple[int, ...]
+    begin: int
+    end: int
+
+
 class Weights(NamedTuple):
     """A model file's tensors: the ``certified`` ones with their names in the state, and the ``uncertified`` ones."""
 
@@ -47,6 +62,8 @@ class Weights(NamedTuple):
     omitted: dict[str, Leaf]
     """The model's tensors that its format does not save, such as an adapter's base, by their names in the state."""
     model_format: ModelFormat
+    is_format_known: bool = True
+    """False if the certificate lacks an init program that may have the format."""
 
 
 def name_model(state: Iterable[str]) -> dict[str, str]:
@@ -58,8 +75,17 @@ def name_model(state: Iterable[str]) -> dict[str, str]:
 
 def find_certified_format(certified: Certified, state: Iterable[str]) -> ModelFormat:
     """Return the format that a certificate's programs give to the model in a state."""
-    roots = (one.spec.init_program for one in certified.lineage.values())
-    return find_format((certified.programs.get(root) for root in roots if root), name_model(state))
+    return find_format(_list_init_programs(certified), name_model(state))
+
+
+def _list_init_programs(certified: Certified) -> list[bytes | None]:
+    roots = (task.spec.init_program for task in certified.lineage.values())
+    return [certified.programs.get(root) for root in roots if root]
+
+
+def is_partly_local(certified: Certified) -> bool:
+    """Return whether the certified task trained on samples that the submitter mapped or preprocessed locally."""
+    return any(field.name in (MAPPED_FIELD, FEATURES_FIELD) for field in certified.last.spec.data.fields)
 
 
 def build_metadata(certified: Certified, state: dict[str, Leaf]) -> dict[str, str]:
@@ -75,56 +101,122 @@ def _name_task(certified: Certified) -> dict[str, str]:
 
 def verify_weights(path: Path, certified: Certified) -> Weights:
     """Hash the tensors of a model file, and prove them into the settled root. Raises `InvalidCertificate`."""
-    try:
-        metadata, found = _hash_file(path)
-        for key, value in _name_task(certified).items():
-            require(metadata.get(key) == value, f"{path.name} is of another task or chain: its {key} is not {value}")
-        listed = parse_object(metadata[STATE_KEY], f"the metadata of {path.name}").items()
-        state = {name: Leaf(dtype, tuple(shape), bytes.fromhex(root)) for name, (dtype, shape, root) in listed}
-        root = state_tree((name, *state[name]) for name in sorted(state)).root
-    except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
-        raise InvalidCertificate(f"{path.name} has a malformed header: {error!r:.200}") from None
-    settled = certified.last.task.final_root
-    require(root == settled, f"the tensors that {path.name} lists do not hash to the settled root {show_hash(settled)}")
-    model_format, whole = find_certified_format(certified, state), name_model(state)
-    require(path.name == model_format.weights_file, f"the task saves {model_format.weights_file}, not {path.name}")
-    omitted = {name: state[name] for name in {*whole.values()} - {*model_format.select_saved(whole).values()}}
+    metadata, stored = _read_header(path)
+    state = _verify_state(path.name, metadata, certified)
+    model_format = find_certified_format(certified, state)
+    is_format_known = model_format != PLAIN or None not in _list_init_programs(certified)
+    if path.name != model_format.weights_file:
+        require(is_format_known, f"the certificate lacks the init program that names the tensors of {path.name}")
+        raise InvalidCertificate(f"the task saves {model_format.weights_file}, not {path.name}")
+    whole = name_model(state)
+    saved = model_format.select_saved(whole)
+    leaves = _hash_tensors(path, stored, {name: state[source] for name, source in saved.items()})
     fields = {field.name for field in certified.last.spec.data.fields}
-    return Weights(*_match_tensors(found, state, fields, model_format), omitted, model_format)
+    matching, uncertified = _match_tensors(leaves, state, fields, model_format)
+    omitted = {name: state[name] for name in {*whole.values()} - {*saved.values()}}
+    return Weights(matching, uncertified, omitted, model_format, is_format_known)
+
+
+def _verify_state(file: str, metadata: Any, certified: Certified) -> dict[str, Leaf]:
+    """Return the state's tensors that a file's metadata lists, if they hash to the settled root."""
+    require(isinstance(metadata, dict), f"{file} has malformed metadata")
+    for key, value in _name_task(certified).items():
+        require(metadata.get(key) == value, f"{file} is of another task or chain: its {key} is not {value}")
+    # Loaders read the metadata too: some transpose the tensors of another ``format``.
+    is_known = metadata.keys() == build_metadata(certified, {}).keys() and metadata["format"] == "pt"
+    require(is_known, f"{file} has other metadata than a certified model has")
+    try:
+        listed = parse_object(metadata[STATE_KEY].encode(), f"the metadata of {file}")
+        require(len(listed) <= MAX_TENSORS, f"{file} lists more than {MAX_TENSORS:,} tensors")
+        state = {}
+        for name, (dtype, shape, root) in listed.items():
+            state[name] = Leaf(dtype, _read_shape(name, shape), bytes.fromhex(root))
+        state_root = state_tree((name, *state[name]) for name in sorted(state)).root
+    except (TypeError, ValueError, AttributeError, OverflowError, RecursionError):
+        raise InvalidCertificate(f"{file} has a malformed list of tensors in its metadata") from None
+    settled = certified.last.task.final_root
+    require(
+        state_root == settled, f"the tensors that {file} lists do not hash to the settled root {show_hash(settled)}"
+    )
+    return state
 
 
 def _match_tensors(
-    found: dict[str, Leaf], state: dict[str, Leaf], fields: set[str], model_format: ModelFormat = PLAIN
+    leaves: dict[str, Leaf], state: dict[str, Leaf], fields: set[str], model_format: ModelFormat = PLAIN
 ) -> tuple[dict[str, str], list[str]]:
     """Only a task whose spec shows local preprocessing may have tensors that the chain did not settle."""
-    model, file = model_format.select_saved(name_model(state)), model_format.weights_file
+    model = model_format.select_saved(name_model(state))
+    file = model_format.weights_file
     for name in model:
-        require(name in found, f"{file} lacks the trained tensor {name!r}")
-    changed, added = [name for name in model if found[name] != state[model[name]]], sorted(found.keys() - model.keys())
-    if len(changed) > (MAPPED_FIELD in fields):
-        raise InvalidCertificate(f"tensor {changed[0]!r} in {file} differs from the one that the chain settled")
+        require(name in leaves, f"{file} lacks the trained tensor {quote(name)}")
+    changed = [name for name in model if leaves[name] != state[model[name]]]
+    added = sorted(leaves.keys() - model.keys())
+    if len(changed) > (1 if MAPPED_FIELD in fields else 0):
+        raise InvalidCertificate(f"tensor {quote(changed[0])} in {file} differs from the one that the chain settled")
     if added and not fields & {MAPPED_FIELD, FEATURES_FIELD}:
-        raise InvalidCertificate(f"tensor {added[0]!r:.80} in {file} is not part of the settled model")
+        raise InvalidCertificate(f"tensor {quote(added[0])} in {file} is not part of the settled model")
     return {name: model[name] for name in model if name not in changed}, sorted(changed + added)
 
 
-def _hash_file(path: Path) -> tuple[dict[str, Any], dict[str, Leaf]]:
-    """Return a safetensors file's metadata and leaves. Its tensors must fill it without gaps or overlaps."""
+def _read_header(path: Path) -> tuple[Any, dict[str, Stored]]:
+    """Return a safetensors file's metadata and tensors, which must fill it without gaps or overlaps."""
     with path.open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
         length = int.from_bytes(file.read(LENGTH_BYTES), "little")
-        require(0 < length <= MAX_HEADER_BYTES, f"{path.name} is not a safetensors file")
-        header = parse_object(file.read(length).decode(), f"the header of {path.name}")
-        content = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))[LENGTH_BYTES + length :]
-    metadata, leaves, end = header.pop(METADATA, {}), {}, 0
-    for name, entry in sorted(header.items(), key=lambda item: item[1]["data_offsets"]):
-        key, dtype, shape = name, entry["dtype"].lower(), tuple(entry["shape"])
-        require(all(type(size) is int and size >= 0 for size in shape), f"tensor {name!r:.80} has an invalid shape")
-        require(not split_name(name, dtype, shape)[1], f"tensor {name!r:.80} must be stored as bfloat16 or float16")
-        if dtype in HALF_FORMATS:
-            key, dtype, shape = join_name(name, dtype), "u8", (*shape, 2)
-        require(key not in leaves, f"{path.name} has tensor {key!r:.80} twice")
-        begin, end = end, end + tensor_bytes(dtype, shape)
-        require(entry["data_offsets"] == [begin, end], f"tensor {name!r:.80} has wrong offsets in {path.name}")
-        leaves[key] = Leaf(dtype, shape, tensor_root(content[begin:end]))
-    require(end == len(content), f"{path.name} is truncated, or has bytes after its last tensor")
-    return metadata, leaves
+        require(0 < length <= size - LENGTH_BYTES, f"{path.name} is not a safetensors file")
+        require(length <= MAX_JSON_BYTES, f"the header of {path.name} is larger than {MAX_JSON_BYTES:,} bytes")
+        text = file.read(length)
+    require(text.startswith(b"{"), f"{path.name} is not a safetensors file")
+    header = parse_object(text, f"the header of {path.name}")
+    metadata = header.pop(METADATA, {})
+    require(len(header) <= MAX_TENSORS, f"{path.name} has more than {MAX_TENSORS:,} tensors")
+    position = LENGTH_BYTES + length
+    stored = dict(_read_entry(name, entry, position) for name, entry in header.items())
+    require(len(stored) == len(header), f"{path.name} has a tensor twice")
+    for begin, end in sorted((tensor.begin, tensor.end) for tensor in stored.values()):
+        require(begin == position, f"the tensors of {path.name} overlap, or have a gap between them")
+        position = end
+    require(position == size, f"{path.name} is truncated, or has bytes after its last tensor")
+    return metadata, stored
+
+
+def _read_entry(name: str, entry: Any, data_start: int) -> tuple[str, Stored]:
+    """Read one tensor's entry in a header. Return it under the name that a state would give it."""
+    match entry:
+        case {"dtype": str(stated), "shape": sizes, "data_offsets": [begin, end], **others} if not others:
+            is_valid = stated in DTYPES and type(begin) is int and type(end) is int
+        case _:
+            is_valid = False
+    if not is_valid:
+        raise InvalidCertificate(f"tensor {quote(name)} has a malformed entry, or an unknown dtype")
+    dtype = DTYPES[stated]
+    shape = _read_shape(name, sizes)
+    if split_name(name, dtype, shape)[1]:
+        raise InvalidCertificate(f"tensor {quote(name)} must be stored as bfloat16 or float16")
+    if dtype in HALF_FORMATS:
+        name = join_name(name, dtype)
+        dtype = "u8"
+        shape = (*shape, 2)
+    if end - begin != tensor_bytes(dtype, shape):
+        raise InvalidCertificate(f"tensor {quote(name)} has offsets that do not fit its shape")
+    return name, Stored(dtype, shape, data_start + begin, data_start + end)
+
+
+def _read_shape(name: str, sizes: Any) -> tuple[int, ...]:
+    if isinstance(sizes, list) and len(sizes) > MAX_RANK:
+        raise InvalidCertificate(f"tensor {quote(name)} has a rank above {MAX_RANK}")
+    if not isinstance(sizes, list) or not all(type(size) is int and 0 <= size <= MAX_WEIGHTS_BYTES for size in sizes):
+        raise InvalidCertificate(f"tensor {quote(name)} has an invalid shape")
+    return tuple(sizes)
+
+
+def _hash_tensors(path: Path, stored: dict[str, Stored], settled: dict[str, Leaf]) -> dict[str, Leaf]:
+    """Return the leaves of a file's tensors. One without a ``settled`` dtype and shape gets no root: it cannot match,
+    and a stranger chose its size."""
+    with path.open("rb") as file:
+        content = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+    leaves = {}
+    for name, (dtype, shape, begin, end) in stored.items():
+        may_match = name in settled and (settled[name].dtype, settled[name].shape) == (dtype, shape)
+        leaves[name] = Leaf(dtype, shape, tensor_root(content[begin:end]) if may_match else b"")
+    return leaves

@@ -7,7 +7,9 @@ from base64 import b64encode
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
+from solvent.bench.market.harness import tasks as harness
 from solvent.bench.market.harness.accounts import seed
 from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
 from solvent.bench.market.harness.ledger import LedgerConnection
@@ -15,7 +17,8 @@ from solvent.bench.market.harness.market import BALANCE, Market
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan, Tiny, build_order, build_task, key_of, trace_start
 from solvent.certificates.evidence import Evidence
-from solvent.certificates.statement import CERTIFICATE_FILE, SCALARS_FILE, parse_statement
+from solvent.certificates.records import verify_evidence
+from solvent.certificates.statement import CERTIFICATE_FILE, SCALARS_FILE, build_claims, parse_statement
 from solvent.certificates.verifying import hash_file
 from solvent.chain.ledger import Ledger
 from solvent.client import Client
@@ -25,11 +28,13 @@ from solvent.ml.training.bundle import Bundle, BundleRecord, ModelTensor, save_b
 from solvent.ml.training.model_folder import write_model_folder
 from solvent.ml.training.proof import fetch_hashed
 from solvent.ml.training.tensors import Tensors
+from solvent.model_format import ModelFormat, with_format
 from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, system
 from solvent.runtime.releases.versions import draft_version
+from solvent.runtime.vm.check import decode_program
 from tests.solvent.test_light import Node, client_of
 from tests.support.chain import account
 
@@ -73,6 +78,11 @@ class Site:
         self.market.run(lambda: self.ledger.finalized_number >= settled)
         return name
 
+    def settle_with(self, model_format: ModelFormat, plan: TaskPlan) -> bytes:
+        """Settle a task whose submitter states any format."""
+        with mock.patch.object(harness, "START", decode_program(with_format(encode(harness.START), model_format))):
+            return self.settle(plan)
+
     def compile(self, name: bytes, folder: Path) -> Bundle:
         """Write the compiled folder of a task."""
         tiny, start = self.tasks[name]
@@ -114,10 +124,17 @@ def write_evidence(folder: Path, evidence: Evidence) -> None:
     edit_statement(folder, lambda found: found["predicate"].update(evidence=b64encode(encode(evidence)).decode()))
 
 
+def forge_certificate(folder: Path, evidence: Evidence) -> None:
+    """Put other evidence into a certificate, with the claims that it proves."""
+    write_evidence(folder, evidence)
+    edit_statement(folder, lambda document: document["predicate"].update(build_claims(verify_evidence(evidence))))
+
+
 def rewrite_digests(folder: Path) -> None:
-    """Make the subjects match the files, as a forger would."""
+    """Make the subjects match the files, and drop those of missing files, as a forger would."""
 
     def rewrite(document: dict[str, Any]) -> None:
+        document["subject"] = [subject for subject in document["subject"] if (folder / subject["name"]).is_file()]
         for subject in document["subject"]:
             subject["digest"]["sha256"] = hash_file(folder / subject["name"])
 

@@ -101,7 +101,9 @@ def test_a_sealed_runtime_gives_a_reduced_certificate_that_names_what_it_lacks(t
         assert "Reduced certificate. For the task it lacks: a permanent" in verified.findings.warnings[-1]
         site.market.play(lambda: False, 15)
     if version == 2:
-        verified = verify_folder(site.certify(name, tmp_path / "late", has_bundle=False), site.genesis)
+        late = site.certify(name, tmp_path / "late", has_bundle=False)
+        verified = verify_folder(late, site.genesis, accept_unconfirmed=True)
+        assert "lacks the init program" in verified.findings.unconfirmed[0]
         assert read_tasks(tmp_path / "late")[0]["lacks"] == ["record", "stakes", "replays", "checkpoints", "programs"]
         assert "At least one verifier passed its audit." in verified.findings.established
         renewed = verify_folder(tmp_path / "fresh", client=site.client, now=0)

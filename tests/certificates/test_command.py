@@ -27,7 +27,8 @@ def verify(site: Site, folder: Path, *options: object) -> dict[str, Any]:
     arguments = [str(folder), "--json", "--genesis", site.genesis.hex(), *map(str, options)]
     result = CliRunner().invoke(command, arguments, catch_exceptions=False)
     document = json.loads(result.stdout)
-    assert result.exit_code == (0 if document["ok"] else 1)
+    assert result.exit_code == {"verified": 0, "unconfirmed": 3, "failed": 1}[document["verdict"]]
+    assert document["ok"] == (result.exit_code == 0) == ("error" not in document)
     return document
 
 
@@ -51,7 +52,11 @@ def test_a_task_is_confirmed_and_other_data_or_another_base_is_refused(dev: Sett
         part in confirmed for part in ("data has the", "base model has the", "compiles to the", "all 5 segments")
     )
     assert verify(site, folder, "--replay", 2, "--data", task / DATA_FILE, "--base", task / START_FILE)["replayed"] == 2
-    assert "as --base" in verify(site, folder, "--replay", 2, "--data", task / DATA_FILE)["error"]
+    assert "as --base" in verify(site, folder, "--replay", 2, "--data", task / DATA_FILE)["unconfirmed"][0]
+    (folder / "adapter_config.json").touch()
+    doubted = verify(site, folder, "--task", task, "--replay", "all")
+    assert (doubted["verdict"], doubted["replayed"]) == ("unconfirmed", 5)
+    assert not any(words in " ".join(doubted["established"]) for words in ("bit for bit", "compiles to"))
     write_tensors(task / START_FILE, {"w": 2 * WEIGHTS["w"]})
     assert "base model is not the one" in verify(site, folder, "--task", task)["error"]
     assert "the base is not a state" in verify(site, folder, "--replay", 1, "--base", task / START_FILE)["error"]
@@ -67,7 +72,7 @@ def test_another_compiler_cannot_be_confirmed_and_other_learning_rates_are_refus
     commuted = replace(program, nodes=(*program.nodes[:2], Node("mul", (), (2, 4)), program.nodes[3]))
     (tmp_path / RECORD_FILE).write_bytes(encode(replace(record, train=encode(commuted))))
     found = verify(dev.site, dev.original, "--task", tmp_path)
-    assert any(line.startswith("Cannot confirm the program") for line in found["warnings"])
+    assert any(line.startswith("Cannot confirm the program") for line in found["unconfirmed"])
     assert "The task file's training data has the certified root." in found["established"]
     (tmp_path / SCALARS_FILE).write_bytes(np.ones(record.steps, "f4").tobytes())
     assert "describes another training" in verify(dev.site, dev.original, "--task", tmp_path)["error"]
@@ -93,3 +98,13 @@ def test_a_replay_exposes_a_false_segment_that_the_chain_settled(tmp_path: Path)
     assert verify(site, folder, "--task", tmp_path / "model-task", "--replay", 3)["ok"]
     refused = verify(site, folder, "--task", tmp_path / "model-task", "--replay", "all")
     assert "the replay differs after segment 3" in refused["error"]
+
+
+@pytest.mark.extended
+def test_a_start_from_another_training_is_confirmed_only_by_its_state(dev: Settled, tmp_path: Path) -> None:
+    name = dev.site.settle(PLAN._replace(salt=12, segments=2, base=dev.task))
+    folder = dev.site.certify(name, tmp_path / "model")
+    options = ("--task", tmp_path / "model-task")
+    assert "initial weights were not used" in verify(dev.site, folder, *options)["unconfirmed"][0]
+    write_tensors(tmp_path / "base.safetensors", dev.site.ends[dev.task])
+    assert verify(dev.site, folder, *options, "--replay", "all", "--base", tmp_path / "base.safetensors")["ok"]

@@ -12,11 +12,12 @@ from typing import Any
 import numpy as np
 import pytest
 from safetensors import safe_open
+from safetensors.numpy import load_file
 
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.evidence import Entries
 from solvent.certificates.records import verify_evidence
-from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MODEL_FILE, SCALARS_FILE, build_claims
+from solvent.certificates.statement import CERTIFICATE_FILE, MODEL_FILE, SCALARS_FILE, build_claims
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensor_files import parse_tensors, write_tensors
 from solvent.ml.training.tensors import Tensors
@@ -61,6 +62,10 @@ def change_model(edit: Callable[[Tensors, dict[str, str]], object]) -> Change:
 def plant_weights(tensors: Tensors, metadata: dict[str, str]) -> None:
     tensors["w"] += 1
     metadata["solvent.state"] = json.dumps({"w": ["f32", tensors["w"].shape, hash_tensors(tensors)["w"].hex()]})
+
+
+def change_statement(edit: Callable[[dict[str, Any]], object]) -> Change:
+    return lambda folder, random: edit_statement(folder, edit)
 
 
 def change_claim(edit: Callable[[dict[str, Any]], object]) -> Change:
@@ -116,14 +121,18 @@ def move_head(blocks: tuple[Any, ...], random: Random) -> tuple[Any, ...]:
 
 
 FILES: dict[str, tuple[Change, str]] = {
-    "a weight's bit": (flip_file(MODEL_FILE, 4096), "tensor 'w' in model.safetensors differs"),
+    "a weight's bit": (flip_file(MODEL_FILE, 4096), "tensor `w` in model.safetensors differs"),
     "weights and their listed root": (change_model(plant_weights), "do not hash to the settled root"),
-    "a shape": (change_model(lambda found, _: found.update(w=found["w"].reshape(16, 64))), "tensor 'w' .* differs"),
-    "a name": (change_model(lambda found, _: found.update(v=found.pop("w"))), "lacks the trained tensor 'w'"),
-    "an added tensor": (change_model(lambda found, _: found.update(b=np.ones(1, "f4"))), "'b' .* is not part of"),
+    "a shape": (change_model(lambda found, _: found.update(w=found["w"].reshape(16, 64))), "tensor `w` .* differs"),
+    "a name": (change_model(lambda found, _: found.update(v=found.pop("w"))), "lacks the trained tensor `w`"),
+    "an added tensor": (change_model(lambda found, _: found.update(b=np.ones(1, "f4"))), "`b` .* is not part of"),
     "the task's id": (change_model(lambda _, metadata: metadata.update({"solvent.task": "0x"})), "of another task"),
+    "the format": (change_model(lambda _, metadata: metadata.update(format="tf")), "has other metadata"),
+    "added metadata": (change_model(lambda _, metadata: metadata.update(audited="yes")), "has other metadata"),
+    "a dtype": (change_model(lambda found, _: found.update(w=found["w"].view("i4"))), "tensor `w` .* differs"),
     "a learning rate": (flip_file(SCALARS_FILE, 32), "not the table of step scalars"),
 }
+UNKNOWN = "has an unknown claim"
 PROOF = "storage proof does not match"
 CERTIFICATE: dict[str, tuple[Change, str]] = {
     "the stated data": (change_claim(lambda task: task["spec"]["data"].update(root="0x00")), r"spec\.data\.root"),
@@ -131,6 +140,10 @@ CERTIFICATE: dict[str, tuple[Change, str]] = {
     "a stated audit": (change_claim(lambda task: task["replays"][0]["segments"].append(9)), r"replays\[0\]\.segments"),
     "a stated checkpoint": (change_claim(lambda task: task["checkpoints"].reverse()), r"checkpoints\[0\] differs"),
     "an invented claim": (change_claim(lambda task: task.update(accuracy=1)), r"tasks\[0\] differs"),
+    "a claim beside the predicate": (change_statement(lambda document: document.update(audited=True)), UNKNOWN),
+    "a claim in the predicate": (change_statement(lambda document: document["predicate"].update(a=1)), "predicate d"),
+    "a claim in a subject": (change_statement(lambda document: document["subject"][0].update(uri="x")), UNKNOWN),
+    "another digest": (change_statement(lambda document: document["subject"][0]["digest"].update(md5="0")), UNKNOWN),
     "the spec": (change_entry(tasks.TASKS, lambda task: replace(task, spec=replace(task.spec, steps=80))), PROOF),
     "the final root": (change_entry(tasks.TASKS, lambda task: replace(task, final_root=bytes(32))), PROOF),
     "an audit": (change_entry(proofs.AUDITS, audit_everything), PROOF),
@@ -200,16 +213,8 @@ def test_a_development_chain_needs_its_authors_seal(dev: Settled, tmp_path: Path
         verify_folder(folder, dev.site.genesis)
 
 
-def test_text_and_files_that_the_chain_cannot_vouch_for_are_named(dev: Settled, tmp_path: Path) -> None:
+def test_a_subject_cannot_name_any_other_file(dev: Settled, tmp_path: Path) -> None:
     folder = dev.copy(tmp_path / "model")
-    (folder / CARD_FILE).write_text("Every segment was replayed.")
-    with pytest.raises(InvalidCertificate, match=r"README\.md was changed"):
-        verify_folder(folder, dev.site.genesis)
-    rewrite_digests(folder)
-    (folder / "\x1b[2Jmodel.bin").touch()
-    *_, card, files = verify_folder(folder, dev.site.genesis).findings.warnings
-    assert "Its text is not certified" in card
-    assert files.endswith(r"these files: '\x1b[2Jmodel.bin'.")
     edit_statement(folder, lambda found: found["subject"].append({"name": "../x", "digest": {"sha256": ""}}))
     with pytest.raises(InvalidCertificate, match="the subjects must be"):
         verify_folder(folder, dev.site.genesis)
@@ -229,7 +234,7 @@ def mutate_json(value: Any, random: Random) -> Any:
     return copy
 
 
-@pytest.mark.parametrize("target", ["text", "document", "evidence", "header"])
+@pytest.mark.parametrize("target", ["text", "document", "evidence", "header", "header bytes"])
 def test_a_fuzzed_folder_is_refused_cleanly_or_proves_the_same(network: Settled, tmp_path: Path, target: str) -> None:
     folder, random, genesis = network.copy(tmp_path / "model"), Random(target), network.site.genesis
     text, model = (folder / CERTIFICATE_FILE).read_bytes(), (folder / MODEL_FILE).read_bytes()
@@ -244,6 +249,9 @@ def test_a_fuzzed_folder_is_refused_cleanly_or_proves_the_same(network: Settled,
         elif target == "evidence":
             forged = b64encode(flip(encoded, random)).decode()
             edit_statement(folder, lambda found, forged=forged: found["predicate"].update(evidence=forged))
+        elif target == "header bytes":
+            (folder / MODEL_FILE).write_bytes(flip(model[:end], random) + model[end:])
+            rewrite_digests(folder)
         else:
             header = json.loads(model[8:end])
             if random.random() < 0.5:
@@ -260,4 +268,5 @@ def test_a_fuzzed_folder_is_refused_cleanly_or_proves_the_same(network: Settled,
             refused += 1
         else:
             assert (found.certified, found.weights) == (expected.certified, expected.weights)
+            assert np.array_equal(load_file(folder / MODEL_FILE)["w"], network.site.ends[network.task]["w"])
     assert refused > 200

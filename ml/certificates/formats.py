@@ -1,0 +1,124 @@
+"""Comparing how a task file saves its model with what the certified task fixed (`solvent.model_format`).
+
+The program fixes what was computed. A loader builds its model from the configuration instead, so a submitter could
+train one model and describe another.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from typing import Any
+
+from solvent.certificates import InvalidCertificate, Verified
+from solvent.certificates.evidence import quote, require
+from solvent.certificates.findings import show_some
+from solvent.certificates.folder import read_file
+from solvent.certificates.parsing import parse_json
+from solvent.certificates.records import Certified, hash_program
+from solvent.certificates.redirects import is_configuration
+from solvent.ml.training.bundle import COMPANIONS, Bundle
+from solvent.model_format import PLAIN, ModelFormat, with_format
+from solvent.runtime.pallets.tasks import TaskSpec
+
+VERSION_STAMPS = ("transformers_version", "peft_version", "__version__")
+"""The keys under which Transformers, PEFT and Sentence Transformers note their own versions."""
+
+
+def confirm_format(verified: Verified, bundle: Bundle) -> bool:
+    """Compare the tensors' names, the configuration and the companions with those of a compiled task.
+
+    :returns: Whether all are confirmed. Otherwise the findings say what is not.
+    :raises InvalidCertificate: One of them differs.
+    """
+    expected = bundle.model_format
+    doubts = [
+        _compare_names(verified.weights.model_format, expected),
+        _compare_configuration(verified, expected),
+        _compare_companions(verified, bundle),
+    ]
+    verified.findings.unconfirmed += filter(None, doubts)
+    return verified.weights.is_format_known and not any(doubts)
+
+
+def is_same_init(certified: Certified, spec: TaskSpec, init: bytes) -> bool:
+    """Compare init programs without their formats, which `confirm_format` compares."""
+    if not init or hash_program(init) == spec.init_program:
+        return bool(init) == bool(spec.init_program)
+    certified_init = certified.programs.get(spec.init_program)
+    return certified_init is not None and with_format(certified_init, None) == with_format(init, None)
+
+
+def _compare_names(fixed: ModelFormat, expected: ModelFormat) -> str:
+    """Raise if the tensors are saved in another way. Return what cannot be confirmed, as the next two do."""
+    is_same_file = fixed.weights_file == expected.weights_file
+    if fixed == PLAIN:
+        if is_same_file and not expected.saved:
+            return ""
+        return "The certificate does not save the tensors under the names that the task file's model loads."
+    require(is_same_file, f"the task saves {fixed.weights_file}, but the task file saves {expected.weights_file}")
+    renamed = {name for name, _ in fixed.saved.items() ^ expected.saved.items()}
+    left_out = set(fixed.transient) ^ set(expected.transient)
+    differing = sorted(renamed | left_out)
+    require(not differing, f"the task file saves other tensors, or under other names: {show_some(differing)}")
+    return ""
+
+
+def _compare_configuration(verified: Verified, expected: ModelFormat) -> str:
+    """A private task fixes no configuration. What its folder has must still be the task file's."""
+    if fixed := verified.weights.model_format.files:
+        differing = sorted(fixed.keys() ^ expected.files.keys())
+        require(not differing, f"only one of the task and the task file has {show_some(differing)}")
+    absent = []
+    for name, text in sorted(expected.files.items()):
+        if os.path.lexists(verified.folder / name):
+            _require_same_settings(name, read_file(verified.folder, name), text.encode())
+        else:
+            absent.append(name)
+    return f"The task file's model has a configuration that the folder lacks: {show_some(absent)}." if absent else ""
+
+
+def _compare_companions(verified: Verified, bundle: Bundle) -> str:
+    fixed = verified.weights.model_format.companions
+    expected = bundle.model_format.companions
+    if not fixed:
+        return ""
+    if not expected:
+        return f"The task file has no tokenizer or processor, so it cannot confirm {show_some(sorted(fixed))}."
+    differing = sorted(fixed.keys() ^ expected.keys())
+    require(not differing, f"only one of the task and the task file has {show_some(differing)}")
+    unread = []
+    for name in sorted(name for name in fixed if fixed[name] != expected[name]):
+        require(is_configuration(name), f"{quote(name)} is not the task file's: it has another tokenizer or processor")
+        if name in verified.missing or not (bundle.folder / COMPANIONS / name).is_file():
+            unread.append(name)
+        else:
+            _require_same_settings(name, read_file(verified.folder, name), read_file(bundle.folder / COMPANIONS, name))
+    return f"The task file gives other digests for files that are missing: {show_some(unread)}." if unread else ""
+
+
+def _require_same_settings(name: str, certified_text: bytes, expected_text: bytes) -> None:
+    certified = parse_json(certified_text, name)
+    expected = parse_json(expected_text, f"the task file's {name}")
+    # Text is compared, because order and type count: PEFT takes the first pattern that matches, and 1 is not true.
+    if _serialize(certified) == _serialize(expected):
+        return
+    cause = f"{quote(name)} is not the task file's configuration"
+    if isinstance(certified, dict) and isinstance(expected, dict):
+        keys = sorted((certified.keys() | expected.keys()) - set(VERSION_STAMPS))
+        if differing := [
+            key for key in keys if _serialize(certified.get(key, ())) != _serialize(expected.get(key, ()))
+        ]:
+            cause += f": it differs in {show_some(differing)}"
+        if any(certified.get(key) != expected.get(key) for key in VERSION_STAMPS):
+            cause += ". It names another version of its library; compare again with that version"
+    raise InvalidCertificate(cause)
+
+
+def _serialize(settings: Any) -> str:
+    """Return JSON without version stamps, which a composite model also has in the configurations of its parts."""
+    return json.dumps(json.loads(json.dumps(settings), object_hook=_drop_stamps))
+
+
+def _drop_stamps(settings: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in settings.items() if key not in VERSION_STAMPS}

@@ -1,0 +1,130 @@
+"""Reading a stranger's folder within limits, and telling which of its files cannot change what a loader does.
+
+The loaders of Transformers, PEFT and Sentence Transformers find a file in three ways:
+
+1. By a fixed name, such as ``adapter_config.json``. No name in `HARMLESS` is one, but ``README.md``, which Sentence
+   Transformers keeps as text for the next ``save``.
+2. By searching the folder: for ``*.jinja``, ``*.model``, ``*.onnx`` or ``*.xml``, and, if there is no
+   ``tokenizer.json``, for a vocabulary's name *anywhere* in the listing. `SEARCHED_SUFFIX` and `SEARCHED_WORD` rule
+   these out.
+3. Because a configuration names it. `solvent.certificates.redirects` finds those.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections.abc import Collection
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
+
+from solvent.certificates.evidence import InvalidCertificate, quote, require
+
+MAX_ENTRIES = 20_000
+MAX_PATH = 1024
+MAX_FILE_BYTES = 128 * 2**20
+"""The size limit of a covered file other than the weights."""
+MAX_LINKS = 8
+
+HARMLESS = re.compile(
+    r"""
+      readme(\.md)?
+    | (licen[cs]e|copying|notice)([-_][\w-]+)?(\.\d+)*(\.md|\.txt)?
+    | .+\.(png|jpe?g|gif|webp|svg)
+    | .+\.(sig|asc|sigstore)
+    | .+\.log | events\.out\.tfevents\..+
+    | \.git | \.gitattributes | \.gitignore
+    """,
+    re.ASCII | re.IGNORECASE | re.VERBOSE,
+)
+"""The names of the card, licences, images, signatures, logs and git's files, in any subfolder."""
+HUB_CLIENT_FILE = re.compile(
+    r"\.cache/huggingface/(\.gitignore|CACHEDIR\.TAG|trees/[0-9a-f]+\.json|.+\.(metadata|lock|incomplete))"
+)
+"""What ``hf download --local-dir`` and ``hf upload`` add to a folder."""
+SEARCHED_SUFFIX = re.compile(r".*\.(json|jinja|model|onnx|xml|py|pyc|safetensors|bin|pt|gguf)", re.IGNORECASE | re.S)
+SEARCHED_WORD = re.compile(r"tokenizer\.|tekken\.|\.model|(vocab|merges|tokenizer|spm)_file", re.IGNORECASE)
+PROCESS_VIEWS = ("/proc", "/dev/fd")
+"""The folders whose content depends on the process that looks: a loader would read other bytes than this check."""
+
+
+class Listing(NamedTuple):
+    """The relative POSIX paths, sorted, of a folder's entries that the chain does not cover."""
+
+    harmless: list[str]
+    uncovered: list[str]
+
+
+def list_others(folder: Path, covered: Collection[str]) -> Listing:
+    """Walk a folder, and classify all but the ``covered`` files. Links to folders are listed, and never followed.
+
+    :raises InvalidCertificate: The folder has too many entries, or too long a path.
+    """
+    listing = Listing([], [])
+    parents = {str(parent) for path in covered for parent in PurePosixPath(path).parents}
+    prefixes = [""]
+    entry_count = 0
+    while prefixes:
+        prefix = prefixes.pop()
+        with os.scandir(folder / prefix) as entries:
+            for entry in entries:
+                path = prefix + entry.name
+                entry_count += 1
+                require(entry_count <= MAX_ENTRIES, f"the folder has more than {MAX_ENTRIES:,} entries")
+                require(len(path) <= MAX_PATH, f"the folder has a path of more than {MAX_PATH:,} characters")
+                if path in covered:
+                    continue
+                if entry.is_dir(follow_symlinks=False):
+                    prefixes.append(path + "/")
+                    if path not in parents and _has_searched_name(path):
+                        listing.uncovered.append(path)
+                elif _is_harmless(path) and Path(entry.path).is_file():
+                    listing.harmless.append(path)
+                else:
+                    listing.uncovered.append(path)
+    return Listing(sorted(listing.harmless), sorted(listing.uncovered))
+
+
+def _is_harmless(path: str) -> bool:
+    if HUB_CLIENT_FILE.fullmatch(path):
+        return True
+    is_listed = path.startswith(".git/") or HARMLESS.fullmatch(path.rpartition("/")[2])
+    return bool(is_listed) and not _has_searched_name(path)
+
+
+def _has_searched_name(path: str) -> bool:
+    """Return whether a loader may pick an entry for its name alone, even if that is an empty folder."""
+    name = path.rpartition("/")[2]
+    if SEARCHED_SUFFIX.fullmatch(name):
+        return True
+    # Only a model's own folder is listed. Git's branches may have any name.
+    return not path.startswith(".git/") and bool(SEARCHED_WORD.search(name))
+
+
+def require_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> Path:
+    """Return the path of a regular file, or of a link to one, as in the hub's cache. Raises `InvalidCertificate`."""
+    path = folder / name
+    require(path.is_file(), f"{quote(name)} is missing, or is not a regular file")
+    require(path.stat().st_size <= max_bytes, f"{quote(name)} is larger than {max_bytes:,} bytes")
+    target = Path(os.path.realpath(folder), name)
+    for _ in range(MAX_LINKS):
+        if not target.is_symlink():
+            return path
+        target = target.parent / target.readlink()
+        for parent in target.parents:
+            is_view = any(Path(os.path.realpath(parent)).is_relative_to(view) for view in PROCESS_VIEWS)
+            require(not is_view, f"{quote(name)} is a link to a file that differs from process to process")
+    raise InvalidCertificate(f"{quote(name)} leads through {MAX_LINKS} links or more")
+
+
+def read_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
+    """Return the content of a file that `require_file` accepts."""
+    with require_file(folder, name, max_bytes).open("rb") as file:
+        return file.read(os.fstat(file.fileno()).st_size)
+
+
+def hash_file(path: Path) -> str:
+    """Return a file's SHA-256 in hex."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
