@@ -169,9 +169,12 @@ def write_certificate(stage: Stage, name: bytes) -> None:
     """Write a task's model with its certificate."""
     from solvent.ml.submitter.files import open_compiled
     from solvent.ml.submitter.results import fetch_trained
+    from solvent.ml.training.model_folder import write_model_folder
 
     with Client(stage.url) as client:
-        fetch_trained(client, name, open_compiled(stage.folder / "bundle")).certify(stage.output / CERTIFIED, client)
+        trained = fetch_trained(client, name, open_compiled(stage.folder / "bundle"))
+        folder = stage.output / CERTIFIED
+        write_model_folder(client, name, trained.state, trained.bundle, folder, discards_earlier=True)
 
 
 def check_certificate(stage: Stage, genesis: str) -> dict[str, Any]:
