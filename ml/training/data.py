@@ -20,7 +20,7 @@ import numpy as np
 from solvent.ml.training.data_errors import DataMalformed as DataMalformed
 from solvent.ml.training.data_errors import DataMissing as DataMissing
 from solvent.ml.training.dtypes import narrow, type_in_torch
-from solvent.ml.training.large_arrays import LARGE, room_for
+from solvent.ml.training.large_arrays import LARGE, read_in_pieces, room_for
 from solvent.ml.training.npz import read_npz
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import sample_roots
@@ -128,9 +128,18 @@ def data_root_of(
 
 
 def _sample_roots(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Iterator[bytes]:
-    columns = [np.ascontiguousarray(arrays[field.name]) for field in fields]
-    roots = (sample_roots(column.reshape(-1).view("u1").data, len(column)) for column in columns)
+    roots = [_field_roots(np.ascontiguousarray(arrays[field.name])) for field in fields]
     return chain.from_iterable(zip(*roots, strict=True))
+
+
+def _field_roots(column: Array) -> Iterator[bytes]:
+    content = column.reshape(-1).view("u1").data
+    if not content:
+        yield from sample_roots(content, len(column))
+        return
+    sample_bytes = len(content) // len(column)
+    for piece in read_in_pieces(content, sample_bytes):
+        yield from sample_roots(piece, len(piece) // sample_bytes)
 
 
 def split(dataset: Dataset, test_samples: int) -> tuple[Dataset, Dataset]:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 import numpy as np
 
 from solvent.ml.exact.executor import Executor, ExecutorError
+from solvent.ml.training.large_arrays import take_rows
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.trees import hash_tagged
@@ -79,7 +80,7 @@ class JobInputs:
         if not self.arrays:
             return {}
         indices = self.indices(step)
-        return {name: array.take(indices, axis=0) for name, array in self.arrays.items()}
+        return {name: take_rows(array, indices) for name, array in self.arrays.items()}
 
     def scalars(self, step: int) -> Array:
         """Return the row of step scalars of a global step."""

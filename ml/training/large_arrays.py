@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import mmap
 import tempfile
+import threading
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -12,6 +14,13 @@ from solvent.runtime.commitments import element_count
 
 LARGE = 256 * 1024 * 1024
 """The size in bytes from which an array is backed by a file."""
+RESIDENT_BYTES = 32 * 1024 * 1024
+"""About how much of a mapped file a reader takes into its process before it pages that out."""
+FAULT_BYTES = 2 * 1024 * 1024
+"""The most that Linux maps for reading one byte of a file, with pages of 4 KiB."""
+MAPPED_PAGES_COUNT = threading.Event()
+"""Set in a process whose memory limit counts mapped pages, as Dask's does. Elsewhere the kernel reclaims them when it
+must, and paging out every batch would only slow training down."""
 
 
 def room_for(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
@@ -24,13 +33,37 @@ def room_for(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
         return np.frombuffer(mmap.mmap(file.fileno(), size), dtype).reshape(shape)
 
 
-def page_out(array: np.ndarray) -> None:
+def page_out(array: np.ndarray | memoryview) -> None:
     """Drop the pages of a read-only, memory-mapped file from this process. They come back when they are read."""
+    if (mapping := _find_read_only_mapping(array)) is not None:
+        mapping.madvise(mmap.MADV_DONTNEED)
+
+
+def _find_read_only_mapping(array: np.ndarray | memoryview) -> mmap.mmap | None:
     owner: Any = array
     while isinstance(owner, np.ndarray | memoryview):
         owner = owner.base if isinstance(owner, np.ndarray) else owner.obj
-    if isinstance(owner, mmap.mmap) and memoryview(owner).readonly:
-        owner.madvise(mmap.MADV_DONTNEED)
+    return owner if isinstance(owner, mmap.mmap) and memoryview(owner).readonly else None
+
+
+def read_in_pieces(content: memoryview, unit: int) -> Iterator[memoryview]:
+    """Yield bytes in pieces of whole ``unit``s. If they are mapped, each piece is paged out before the next is read."""
+    step = max(RESIDENT_BYTES // unit, 1) * unit
+    for offset in range(0, len(content), step):
+        yield content[offset : offset + step]
+        page_out(content)
+
+
+def take_rows(array: np.ndarray, indices: np.ndarray) -> np.ndarray:
+    """Return a copy of some rows. If `MAPPED_PAGES_COUNT`, those of a mapped array are paged out as they are read."""
+    if not MAPPED_PAGES_COUNT.is_set() or _find_read_only_mapping(array) is None:
+        return array.take(indices, axis=0)
+    rows = np.empty((len(indices), *array.shape[1:]), array.dtype)
+    step = max(RESIDENT_BYTES // (array[:1].nbytes + FAULT_BYTES), 1)
+    for first in range(0, len(indices), step):
+        rows[first : first + step] = array.take(indices[first : first + step], axis=0)
+        page_out(array)
+    return rows
 
 
 class GrowingArray:

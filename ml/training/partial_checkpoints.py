@@ -16,11 +16,13 @@ import safetensors
 
 from solvent.ml.training.checkpoints import CheckpointStore
 from solvent.ml.training.hashing import hash_tensors, note_root, require_root
+from solvent.ml.training.large_arrays import read_in_pieces
 from solvent.ml.training.tensor_files import HEADER_ALLOWANCE, parse_tensors
 from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_kinds
 from solvent.runtime.codec import U63, Hash, Record, decode, encode
-from solvent.runtime.commitments import element_count, state_tree, tensor_bytes, tensor_root
+from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, element_count, state_tree, tensor_bytes
 from solvent.runtime.errors import CodecError
+from solvent.runtime.trees import root_of_joined
 from solvent.runtime.vm.check import MAX_STEP_BYTES
 from solvent.runtime.vm.operator_base import MAX_RANK
 
@@ -116,10 +118,16 @@ def cut_tensor(content: bytes | bytearray | mmap.mmap, one: Elsewhere, is_checke
     """
     size = tensor_bytes(one.dtype, one.shape)
     part = memoryview(content)[one.offset : one.offset + size]
-    if len(part) != size or not (is_checked or tensor_root(part) == one.root):
+    if len(part) != size or not (is_checked or _hash_in_pieces(part) == one.root):
         raise ArtifactError(f"blob {one.blob.hex()} does not hold tensor {one.name!r} with root {one.root.hex()}")
     flat = np.frombuffer(part, DTYPES[one.dtype], element_count(one.shape))
     return note_root(np.require(flat, requirements="A").reshape(one.shape), one.root)
+
+
+def _hash_in_pieces(content: memoryview) -> bytes:
+    """Compute a tensor's root without holding all pages of its mapped file at once."""
+    leaves = b"".join(chunk_leaves(piece) for piece in read_in_pieces(content, CHUNK_BYTES))
+    return root_of_joined(leaves or chunk_leaves(b""))
 
 
 def note_roots(state: Mapping[str, np.ndarray]) -> Tensors:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import measure_speed
+from solvent.ml.training.large_arrays import MAPPED_PAGES_COUNT
 from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
@@ -53,6 +54,7 @@ async def prepare(setup: Setup, url: str, probe: Elsewhere, mark: str, dask_work
         speed, resources = await asyncio.to_thread(_test, setup, url, probe)
     except SolventError as error:
         return str(error)
+    MAPPED_PAGES_COUNT.set()
     # Dask starts to evict at 70 % of its limit.
     resources[MEMORY] = (dask_worker.memory_manager.memory_limit or total_memory()) * 2 // 3
     resources[mark] = dask_worker.state.nthreads
