@@ -60,6 +60,11 @@ class Dask:
         with Client(self.address, set_as_default=False) as client:
             until(lambda: len(client.nthreads()) == count)
 
+    def start_supervised(self, memory_limit: int) -> None:
+        """Start a machine under a nanny, which kills and restarts it near its memory limit, as Dask does by default."""
+        options = "--nthreads", "1", "--memory-limit", str(memory_limit), "--local-directory", "."
+        self.machines.append(self._start("worker", self.address, *options))
+
     def kill_at(self, event: str) -> None:
         """Have the first machine that reaches this event of `faults.py` killed."""
         (self.folder / f"kill at {event}").touch()

@@ -20,6 +20,7 @@ from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 import numpy as np
+from distributed import KilledWorker
 
 from solvent.ml.training.replay import Runner, StepRunner
 from solvent.ml.workers.cluster.connection import CONNECT_SECONDS, ClusterFailed, connect, describe, read_settings
@@ -40,7 +41,14 @@ RETEST_SECONDS = 60.0
 SILENCE_SECONDS = 60.0
 """How long a connected scheduler may not answer before its machines count as gone. It may only be busy."""
 GRACE_SECONDS = 30.0
-"""How long after the last change of the cluster a computation waits for a machine that fits it."""
+"""How long a computation waits for a machine that fits it, from the change of the cluster that left it without one."""
+MAX_INTERRUPTIONS = 3
+"""How often one computation may lose its machine or its scheduler before its task leaves the cluster. Dask's own limit
+counts for each submission, so it is never reached if the only machine that fits dies and returns."""
+
+
+class ComputationAbandoned(ClusterFailed):
+    """A computation has lost its machine so often that it is probably the cause."""
 
 
 class Machine(NamedTuple):
@@ -148,8 +156,12 @@ class Cluster(Compute):
         if due := [at for at in untested if now > self._unfit.get(at, ("", -math.inf))[1] + RETEST_SECONDS]:
             self._test(due)
             workers = self._list_workers()
-        fit = {at: found for at in self._speeds if (found := self._resources_of(workers, at))}
-        return {at: Machine(workers[at]["nthreads"], found, self._speeds[at]) for at, found in fit.items()}
+        machines = {}
+        for address, speed in self._speeds.items():
+            resources = self._resources_of(workers, address)
+            if resources and not _is_stuck(workers[address]):
+                machines[address] = Machine(workers[address]["nthreads"], resources, speed)
+        return machines
 
     def _resources_of(self, workers: dict[str, Any], address: str) -> dict[str, float]:
         """Return the resources that this worker asks for; none unless the machine has passed its test."""
@@ -184,6 +196,11 @@ class Cluster(Compute):
             self._cleaned = held
 
 
+def _is_stuck(worker: dict[str, Any]) -> bool:
+    """Return whether Dask has paused a worker for its memory use, and no running computation will free any."""
+    return worker["status"] == "paused" and not worker["metrics"].get("task_counts", {}).get("executing")
+
+
 class RemoteAllocation(Allocation):
     """A task whose computations run on a cluster. What stays in this process uses the CPU. Mutable."""
 
@@ -194,6 +211,8 @@ class RemoteAllocation(Allocation):
         self._residents = WeakKeyDictionary[object, tuple[dict[str, float], Any]]()
         """Runner, meter or player -> the resources that were asked for it, and the future of its `Resident`."""
         self._gpu_memory, self._complaint = 0, ""
+        self._is_abandoned = False
+        """Whether the task stays in this process, since each of its segments might kill more machines."""
 
     def reserve(self, executors: Executors) -> None:
         """Check that some GPU is large enough. Dask sets its memory aside for each computation."""
@@ -206,6 +225,8 @@ class RemoteAllocation(Allocation):
         return SegmentRunner(self, cast(StepRunner | Learner, runner), checkpoints)
 
     def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        if self._is_abandoned:
+            return super().run(function, *arguments)
         if inspect.ismethod(function):
             arguments, function = (function.__self__, *arguments), function.__func__
         try:
@@ -214,6 +235,7 @@ class RemoteAllocation(Allocation):
         except Exception as error:  # a machine may fail in any way, and an error of the task itself recurs here
             if isinstance(error, SolventError) and not isinstance(error, ClusterFailed | StorageFailed):
                 raise
+            self._is_abandoned = isinstance(error, ComputationAbandoned | KilledWorker)
             self._residents.clear()
             self._storage = self._cluster.storage / self._task.hex()  # what it remembers may be gone
             if self._complaint != describe(error):
@@ -229,14 +251,8 @@ class RemoteAllocation(Allocation):
     def _submit(self, function: Callable[..., object], subject: object, arguments: Message) -> tuple[Message, str]:
         """Wait for a call's result. It is submitted again if the scheduler forgets it, or no machine fits any more."""
         cluster, name = self._cluster, f"{function.__name__}-{self._task.hex()[:8]}"
-        while not cluster.is_stopped:
-            dask, resources = cluster.client, self._choose_resources()
-            if resources is None or dask.status != "running":
-                # While `look` has not seen a lost connection, the machines are listed and the grace has not begun.
-                if resources is None and time.monotonic() > cluster.changed_at + GRACE_SECONDS:
-                    raise ClusterFailed(cluster.supply.pause or f"no machine with {self.memory:,} bytes is connected")
-                time.sleep(LOOK_SECONDS)
-                continue
+        for _ in range(MAX_INTERRUPTIONS):
+            dask, resources = self._wait_for_machine()
             options = {"resources": resources, "priority": int(isinstance(subject, PLAYERS)), "pure": False}
             asked, resident = self._residents.get(subject, (None, None))
             if resident is None or asked != resources or resident.client is not dask or resident.cancelled():
@@ -252,6 +268,29 @@ class RemoteAllocation(Allocation):
                         if done.wait(LOOK_SECONDS):
                             return cast(tuple[Message, str], future.result(SILENCE_SECONDS))
             del self._residents[subject]
+            if cluster.is_stopped:
+                raise SolventError("the worker is stopping")
+        raise ComputationAbandoned(
+            f"a computation lost its machine or the scheduler {MAX_INTERRUPTIONS} times; check the machines' logs, and "
+            "their --memory-limit"
+        )
+
+    def _wait_for_machine(self) -> tuple[Any, dict[str, float]]:
+        """Return Dask's client and the resources to ask for. Raises `ClusterFailed` after `GRACE_SECONDS`."""
+        cluster = self._cluster
+        deadline = math.inf
+        while not cluster.is_stopped:
+            dask = cluster.client
+            resources = self._choose_resources()
+            if resources is not None and dask.status == "running":
+                return dask, resources
+            # While `look` has not seen a lost connection, the machines are listed and the grace has not begun.
+            if resources is None:
+                # Machines that come and go without fitting must not prolong it.
+                deadline = min(deadline, cluster.changed_at + GRACE_SECONDS)
+                if time.monotonic() > deadline:
+                    raise ClusterFailed(cluster.supply.pause or f"no machine with {self.memory:,} bytes is connected")
+            time.sleep(LOOK_SECONDS)
         raise SolventError("the worker is stopping")
 
     def _choose_resources(self) -> dict[str, float] | None:
