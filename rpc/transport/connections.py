@@ -1,7 +1,7 @@
 """RPC connection limits: connection counts, buffered bytes, slow readers, and error isolation.
 
-- At most ``connections`` at once, and half of that from one remote address that is no trusted reverse proxy; more are
-  closed as they come.
+- At most ``connections`` at once, and half of that from one remote address that is no trusted reverse proxy; more get
+  HTTP status 503.
 - Together they may make the node hold `RpcLimits.held_bytes`; past that, a caller with more than an equal share is cut
   off, so that short requests continue while somebody floods.
 - A caller that reads slower than `SLOWEST_READER`, or stops reading for `SEND_SECONDS`, is cut off.
@@ -11,8 +11,9 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import trio
 
@@ -26,6 +27,9 @@ LAST_SECONDS = 2.0
 """How long a WebSocket may continue after the other side has ended it."""
 MAX_RATES = 4096
 CORKED_BYTES = 64 * 1024
+MAX_REFUSING = 64
+"""Refused connections that may stay open to read their answer. Each holds a file descriptor."""
+REFUSAL_LOG_SECONDS = 60.0
 
 logger = logging.getLogger("solvent.rpc")
 
@@ -143,10 +147,15 @@ class GuardedStream:
 
 
 class Gate:
-    """Counts connections and calls. Mutable."""
+    """Counts connections and calls. Mutable. ``advice`` ends the warning about refused connections."""
 
-    def __init__(self, limits: RpcLimits, trusted_proxies: tuple[Network, ...] = ()) -> None:
+    def __init__(
+        self, limits: RpcLimits, trusted_proxies: tuple[Network, ...] = (), advice: str = "see --rpc-max-connections"
+    ) -> None:
         self.limits, self._trusted_proxies = limits, trusted_proxies
+        self._advice = advice
+        self._refusing = 0
+        self._next_warning = -math.inf
         self.open: dict[GuardedStream, str] = {}
         self.refused = 0
         self.held = self.overdrawn = 0
@@ -156,17 +165,36 @@ class Gate:
         self.sessions = 0
         self._allowances: dict[str, tuple[float, float]] = {}
 
-    def admit(self, stream: GuardedStream) -> bool:
-        """Return whether another connection may stay."""
+    def admit(self, stream: GuardedStream) -> str:
+        """Count a new connection and return "", or return why it may not stay."""
         address = address_of(stream)
         others = sum(other == address for other in self.open.values())
         is_shared = is_local(address) or is_trusted(address, self._trusted_proxies)
         from_one = self.limits.connections if is_shared else max(self.limits.connections // 2, 1)
-        if len(self.open) >= self.limits.connections or others >= from_one:
-            self.refused += 1
-            return False
+        if len(self.open) >= self.limits.connections:
+            return f"the limit of {self.limits.connections} connections is reached"
+        if others >= from_one:
+            return f"the limit of {from_one} connections from {address} is reached"
         self.open[stream] = address
-        return True
+        return ""
+
+    async def refuse(self, stream: trio.SocketStream, reason: str) -> None:
+        """Answer a connection with HTTP status 503, and close it. Log that at most every `REFUSAL_LOG_SECONDS`."""
+        self.refused += 1
+        if trio.current_time() >= self._next_warning:
+            self._next_warning = trio.current_time() + REFUSAL_LOG_SECONDS
+            logger.warning("refusing connections (%d so far): %s; %s", self.refused, reason, self._advice)
+        self._refusing += 1
+        try:
+            with trio.move_on_after(LAST_SECONDS), suppress(trio.BrokenResourceError):
+                await stream.send_all(_build_refusal(reason))
+                await stream.send_eof()
+                # Closing with an unread request would reset the connection, and the client could lose the answer.
+                while self._refusing <= MAX_REFUSING and await stream.receive_some():
+                    pass
+        finally:
+            self._refusing -= 1
+            await trio.aclose_forcefully(stream)
 
     def may_call(self, address: str, now: float) -> bool:
         """Return whether a call's address has not used up its minute."""
@@ -182,6 +210,19 @@ class Gate:
     def count(self, method: str, is_error: bool) -> None:
         """Note an answered call."""
         self.answered[method, is_error] = self.answered.get((method, is_error), 0) + 1
+
+
+def _build_refusal(reason: str) -> bytes:
+    """Return the HTTP response. It is not JSON, so clients retry or fail over, as they do if a node is down."""
+    body = f"{reason}; try again later\n"
+    head = (
+        "HTTP/1.1 503 Service Unavailable",
+        "Content-Type: text/plain",
+        f"Content-Length: {len(body)}",
+        "Retry-After: 1",
+        "Connection: close",
+    )
+    return "\r\n".join((*head, "", body)).encode()
 
 
 def address_of(stream: GuardedStream) -> str:
@@ -208,8 +249,8 @@ async def serve_connections(
 
     async def contain(stream: trio.SocketStream) -> None:
         guarded = GuardedStream(stream, gate)
-        if not gate.admit(guarded):
-            await trio.aclose_forcefully(stream)
+        if reason := gate.admit(guarded):
+            await gate.refuse(stream, reason)
             return
         try:
             await handle(guarded)

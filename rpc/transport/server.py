@@ -186,7 +186,8 @@ async def serve_metrics(
     node: NodeView, gate: Gate, listener: socket.socket, stop: Callable[[], Awaitable[None]]
 ) -> None:
     """Answer Prometheus on a bound socket until ``stop`` returns; ``gate`` is that of the RPC server."""
-    await _serve(build_metrics_app(node, gate), Gate(RpcLimits(connections=8)), listener, stop)
+    metrics_gate = Gate(RpcLimits(connections=8), advice="check what connects to the metrics port")
+    await _serve(build_metrics_app(node, gate), metrics_gate, listener, stop)
 
 
 async def _serve(app: ASGIApp, gate: Gate, listener: socket.socket, stop: Callable[[], Awaitable[None]]) -> None:
