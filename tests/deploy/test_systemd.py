@@ -40,3 +40,8 @@ def test_the_command_has_the_options_that_the_unit_gives(unit: str) -> None:
     role = unit.removesuffix(".service").partition("@")[2]
     shown = solvent(*line.partition(" --")[0].replace("%i", role).split(), "--help").stdout
     assert set(re.findall(r"--[\w-]+", line)) <= set(re.findall(r"--[\w-]+", shown))
+
+
+@pytest.mark.parametrize("unit", UNITS)
+def test_the_unit_uses_only_specifiers_that_systemd_247_knows(unit: str) -> None:
+    assert set(re.findall(r"%(.)", read(unit))) <= {"i", "S"}
