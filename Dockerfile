@@ -70,10 +70,11 @@ WORKDIR /data
 VOLUME /data
 ENTRYPOINT ["solvent"]
 
+# The health checks bypass the proxy that Docker may name in a container's environment.
 FROM base AS worker-base
 ENV SOLVENT_URL=http://127.0.0.1:9944
 HEALTHCHECK --interval=10s --timeout=15s --start-period=120s --retries=6 \
-    CMD ["python", "-c", "import os; from urllib.request import urlopen; urlopen(os.environ['SOLVENT_URL'] + '/health', timeout=12)"]
+    CMD ["python", "-c", "import os; from urllib.request import ProxyHandler, build_opener; build_opener(ProxyHandler({})).open(os.environ['SOLVENT_URL'] + '/health', timeout=12)"]
 CMD ["worker", "--help"]
 
 FROM worker-base AS worker
@@ -90,5 +91,5 @@ COPY --from=node-dependencies /opt/solvent /opt/solvent
 COPY --from=package /package /opt/solvent
 EXPOSE 30333 9944
 HEALTHCHECK --interval=10s --timeout=15s --start-period=120s --retries=6 \
-    CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:9944/health', timeout=12)"]
+    CMD ["python", "-c", "from urllib.request import ProxyHandler, build_opener; build_opener(ProxyHandler({})).open('http://127.0.0.1:9944/health', timeout=12)"]
 CMD ["node", "--help"]

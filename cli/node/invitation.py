@@ -22,12 +22,15 @@ import click
 from solvent.cli.chains import PINNED
 from solvent.cli.output import warn
 from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
+from solvent.endpoint import to_http_url
+from solvent.errors import ProxyFailed
 from solvent.node.config import has_one_author
 from solvent.node.networks import compute_genesis_hash, read_bootnodes
 from solvent.p2p.addresses import ALL_INTERFACES, Address, address_at
 from solvent.rpc.errors import METHOD_NOT_FOUND
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import parse_genesis
+from solvent.text_files import read_text_file
 
 UNTRUSTED_FIELDS = ("launched", "checkpoint")
 FIRST_PATIENCE_SECONDS = 10.0
@@ -57,7 +60,8 @@ class Invitation:
 
 def parse_invitation(text: str) -> Invitation:
     """Parse a join URL, or a node's plain RPC URL. Raises `JoinFailed`."""
-    url, has_hash, fragment = text.strip().partition("#")
+    url, has_hash, fragment = text.removeprefix("\ufeff").strip().partition("#")
+    url = to_http_url(url)
     try:
         parts = urlsplit(url)
         is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
@@ -68,7 +72,7 @@ def parse_invitation(text: str) -> Invitation:
     found = re.fullmatch(r"/join/0x([0-9a-fA-F]{64})", fragment)
     if has_hash and found is None:
         raise JoinFailed(f"{text[:200]!r} must end with #/join/0x and 64 hex digits; was it cut off?")
-    return Invitation(url.rstrip("/"), bytes.fromhex(found[1]) if found else None)
+    return Invitation(url, bytes.fromhex(found[1]) if found else None)
 
 
 class InvitationType(click.ParamType[Invitation]):
@@ -92,6 +96,8 @@ def fetch_genesis(invitation: Invitation, patience: float = FIRST_PATIENCE_SECON
     with Client(invitation.url, timeout=10.0, patience=patience) as client:
         try:
             served = client.call("chain_getSpec")
+        except ProxyFailed:
+            raise
         except NodeUnreachable as error:
             outage = str(error).partition("; ")[0]  # its advice is to start a development chain
             raise NodeUnreachable(f"{outage}; check the URL, and that the node runs and its RPC port is open") from None
@@ -133,7 +139,7 @@ def load_invited(invitation: Invitation, folder: Path | None) -> dict[str, Any]:
             warn(f"the URL has no genesis hash, so 0x{found} is trusted on first use; compare it with the founder's")
         return genesis
     try:
-        pinned = parse_genesis(path.read_bytes())
+        pinned = parse_genesis(read_text_file(path))
     except SolventError as error:
         raise JoinFailed(f"{path}: {error}; remove it to fetch it again") from None
     hash_ = compute_genesis_hash(pinned)

@@ -71,6 +71,10 @@ def test_a_join_url_is_read_back(url: str) -> None:
     assert parse_invitation(url + "/") == Invitation(url)
 
 
+def test_a_join_url_may_have_a_byte_order_mark_and_a_websocket_scheme() -> None:
+    assert parse_invitation("\ufeff" + str(INVITED).replace("http", "ws")) == INVITED
+
+
 @pytest.mark.parametrize(
     "text",
     ["", "192.0.2.1:9944", "file:///genesis", "http://a:b", "http://me:secret@host", str(INVITED)[:-1], URL + "#"],
