@@ -260,8 +260,16 @@ class ValidatorJson(TypedDict):
     newestRules: int
 
 
+class CandidateJson(TypedDict):
+    """A validator candidate that is not in the active set."""
+
+    account: AccountJson
+    stake: AmountJson
+
+
 class ValidatorsJson(TypedDict):
-    """The current session. A development chain with one author has no sessions and no finality votes."""
+    """The current session, and the ``waiting`` candidates, largest stake first. A development chain with one author has
+    no sessions and no finality votes."""
 
     hasOneAuthor: bool
     session: int
@@ -269,4 +277,5 @@ class ValidatorsJson(TypedDict):
     era: int
     setId: int
     validators: list[ValidatorJson]
+    waiting: list[CandidateJson]
     finality: RoundStateJson | None

@@ -38,7 +38,8 @@ PaymentJson = Annotated[ObjectJson, Rendered(Payment)]
 
 class TaskSummaryJson(TypedDict):
     """A task summary. ``step`` and ``loss`` are from the last heartbeat. ``name`` is the submitter's optional label, in
-    printable ASCII."""
+    printable ASCII. ``cost`` is what has left the escrow, less all refunds, in decimal units. It is negative if a
+    slashed solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks."""
 
     task: HashJson
     name: str | None
@@ -50,6 +51,7 @@ class TaskSummaryJson(TypedDict):
     segments: int
     priceLimit: AmountJson
     escrow: AmountJson
+    cost: str | None
     submitted: MomentJson | None
     step: int
     loss: LossJson | None

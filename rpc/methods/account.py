@@ -10,6 +10,7 @@ from solvent.rpc.answers.chain import ListedExtrinsicJson
 from solvent.rpc.answers.explorer import (
     AccountDetailJson,
     ActionJson,
+    CandidateJson,
     HistoryItemJson,
     HoldJson,
     StakeJson,
@@ -138,7 +139,7 @@ def _action(shown: ListedExtrinsicJson) -> ActionJson:
 
 @TABLE.method("explorer_validators")
 def validators(node: NodeView) -> ValidatorsJson:
-    """Return the active validator set with its weights, and the state of the current finality round."""
+    """Return the active validator set with its weights, the waiting candidates, and the current finality round."""
     state = node.ledger.state()
     if system.has_one_author(state):
         authors = [item.author for item in node.ledger.head_header().digest if isinstance(item, Slot)]
@@ -154,6 +155,7 @@ def validators(node: NodeView) -> ValidatorsJson:
             "era": 0,
             "setId": 0,
             "validators": known,
+            "waiting": [],
             "finality": None,
         }
     current, members = session.current(state), session.MEMBERS.get(state)
@@ -174,5 +176,15 @@ def validators(node: NodeView) -> ValidatorsJson:
             }
             for member in members
         ],
+        "waiting": _waiting_candidates(state),
         "finality": node.round_state(),
     }
+
+
+def _waiting_candidates(state: State) -> list[CandidateJson]:
+    """Return the candidates outside the active set, in the order in which an election ranks them."""
+    active = {member.account for member in session.MEMBERS.get(state)}
+    waiting = [candidate for candidate in staking.CANDIDATES.get(state) if candidate not in active]
+    stakes = {candidate: staking.stake_of(state, candidate) for candidate in waiting}
+    ranked = staking.elect(stakes.items(), len(stakes))
+    return [{"account": to_ss58(candidate), "stake": str(stakes[candidate])} for candidate in ranked]

@@ -63,7 +63,8 @@ def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes, op
     except DispatchError as error:
         parameter = "program or initProgram" if error.code == "InvalidProgram" else "spec"
         raise InvalidParameter(parameter, f"{error.code}: {error}") from None
-    return render_record(price) | {"assurance": render_record(tasks.assurance_of(found, price, network.market, asked))}
+    assurance = tasks.assurance_of(found, price, network.market, asked)
+    return render_record(price) | {"assurance": task_views.render_assurance(assurance)}
 
 
 @TABLE.method(

@@ -6,7 +6,7 @@ Some time after a task ends, the chain prunes most of its record, or all of it i
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any
@@ -19,7 +19,7 @@ from solvent.rpc.views import blocks
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import proofs, tasks
-from solvent.runtime.pallets.tasks import Payment, Progress, Task
+from solvent.runtime.pallets.tasks import Payment, PaymentRole, Progress, Task
 from solvent.runtime.registry import decode_event
 from solvent.runtime.state import State
 
@@ -60,6 +60,21 @@ def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[lis
     return [Payment(one.account, one.role, one.amount) for one in paid], [
         Payment(one.account, one.role, one.amount) for one in slashed
     ]
+
+
+def cost_of(node: NodeView, state: State, name: bytes, task: Task) -> int | None:
+    """Return what has left a task's escrow, less all refunds, or None if some of its payments are unknown."""
+    payments: Sequence[Payment] = task.payments
+    if is_forgotten(state, name):
+        row = None if node.indexes is None else node.indexes.task(name)
+        if row is None or blocks.time_at(node.ledger, row.height) is None:
+            return None
+        payments = list(_events(node, name, "tasks", "Paid"))
+        # The solver is paid at the end, so without that payment the search has stopped early.
+        if not any(payment.role == PaymentRole.SOLVER for payment in payments):
+            return None
+    refunded = sum(payment.amount for payment in payments if payment.role == PaymentRole.REFUND)
+    return task.estimate.escrow - task.escrow - refunded
 
 
 def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from itertools import islice
 
+from solvent.amounts import restate_amounts
 from solvent.rpc.answers.tasks import (
     AncestorJson,
     AuditJson,
@@ -21,7 +22,7 @@ from solvent.rpc.answers.tasks import (
     StoredTaskJson,
     TaskSummaryJson,
 )
-from solvent.rpc.answers.words import HashJson
+from solvent.rpc.answers.words import HashJson, ObjectJson
 from solvent.rpc.index.rows import TaskRow
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks, past
@@ -52,6 +53,7 @@ def row_of(node: NodeView, name: bytes) -> TaskRow | None:
 def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSummaryJson:
     """Render a task's summary."""
     row, progress = row_of(node, name), past.progress_of(node, state, name)
+    cost = past.cost_of(node, state, name, task)
     return {
         "task": hex_of(name),
         "name": tasks.NAMES.get(state, name),
@@ -63,6 +65,7 @@ def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSumm
         "segments": segment_count(task.spec),
         "priceLimit": str(task.spec.price_limit),
         "escrow": str(task.escrow),
+        "cost": None if cost is None else str(cost),
         "submitted": None if row is None else {"block": hex(row.height), "time": row.time or None},
         "step": task.spec.steps if task.status in TRAINED else progress.step if progress else 0,
         "loss": f32_number(progress.loss_bits) if progress else None,
@@ -74,7 +77,7 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
     """Render everything that the chain keeps about a task, without its history."""
     lineage = lineage_of(state, task)
     market, options = tasks.terms_of(state, name), tasks.options_of(state, name)
-    assurance = render_record(tasks.assurance_of(task.spec, task.estimate, market, options))
+    assurance = render_assurance(tasks.assurance_of(task.spec, task.estimate, market, options))
     payments, slashes = past.money_of(node, state, name, task)
     return {
         **summarize(node, state, name, task),
@@ -97,6 +100,12 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
         "readers": readers_of(state, name),
         "losses": hex_of(curve) if (curve := tasks.CURVES.get(state, name)) else None,
     }
+
+
+def render_assurance(assurance: tasks.Assurance) -> ObjectJson:
+    """Render an assurance. Its sentence gets the true whole amounts, which the runtime pads with zeros."""
+    text = restate_amounts(assurance.text, (assurance.loss, assurance.deterred), "down")
+    return render_record(assurance) | {"text": text}
 
 
 def readers_of(state: State, name: bytes) -> ReadersJson | None:

@@ -143,7 +143,7 @@ export interface MethodTypes {
   "explorer_statistics": { params: []; result: Statistics };
   /** End a subscription created by `explorer_subscribeBlocks`, and return whether it existed. */
   "explorer_unsubscribeBlocks": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /** Return the active validator set with its weights, and the state of the current finality round. */
+  /** Return the active validator set with its weights, the waiting candidates, and the current finality round. */
   "explorer_validators": { params: []; result: Validators };
   /**
    * Send test tokens to an account, and return the hash of the transfer. This does not wait for inclusion. Grants are
@@ -636,6 +636,9 @@ export interface Brought { task: string; root: string; tensors: number | null; b
  * `proxyFor` is the account that makes it.
  */
 export interface Call { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null }
+
+/** A validator candidate that is not in the active set. */
+export interface Candidate { account: string; stake: string }
 
 /** An account's vote. Its tokens unlock at clock height `free` if the current result stands. */
 export interface Cast { referendum: number; aye: boolean; conviction: number; amount: string; free: string }
@@ -1167,16 +1170,17 @@ export interface Takings { earned: string; slashed: string; fees: string }
 export interface TaskCounts { total: number; profiling: number; pooled: number; assigned: number; training: number; proved: number; auditing: number; disputed: number; settled: number; failed: number; cancelled: number; expired: number }
 
 /** A task's on-chain record, with its latest disputes and the latest tasks that continue it (both need the index). */
-export interface TaskDetail { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; disputes: Array<DisputeSummary> }
+export interface TaskDetail { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; disputes: Array<DisputeSummary> }
 
 /** One training task. Its canonical bytes are hashed into the task id; `salt` tells equal tasks apart. */
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }
 
 /**
  * A task summary. `step` and `loss` are from the last heartbeat. `name` is the submitter's optional label, in
- * printable ASCII.
+ * printable ASCII. `cost` is what has left the escrow, less all refunds, in decimal units. It is negative if a slashed
+ * solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks.
  */
-export interface TaskSummary { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null }
+export interface TaskSummary { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null }
 
 /**
  * An event of a task. `kind` is its type, and `attempt` the assignment that it belongs to. A heartbeat has a step and
@@ -1232,8 +1236,11 @@ export interface Validator { account: string | null; sessionKey: string; weight:
  */
 export interface ValidatorEarnings { blocks: number; taskFees: string; transactionFees: string; unpaidBlocks: number; pending: string }
 
-/** The current session. A development chain with one author has no sessions and no finality votes. */
-export interface Validators { hasOneAuthor: boolean; session: number; epoch: number; era: number; setId: number; validators: Array<Validator>; finality: RoundState | null }
+/**
+ * The current session, and the `waiting` candidates, largest stake first. A development chain with one author has no
+ * sessions and no finality votes.
+ */
+export interface Validators { hasOneAuthor: boolean; session: number; epoch: number; era: number; setId: number; validators: Array<Validator>; waiting: Array<Candidate>; finality: RoundState | null }
 
 export interface Value { dtype: string; shape: Array<number>; value: number }
 

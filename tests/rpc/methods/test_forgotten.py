@@ -55,6 +55,11 @@ def test_a_settled_task_is_shown_fetched_and_continued_when_most_of_it_is_forgot
     assert before["result"] == {"manifest": before["proof"]["manifest"], "audited": True}
     wait(market)
     assert shown(base) == {**before, **GONE}, "the index knows what was paid, and how far the solver came"
+    paid = sum(int(payment["amount"]) for payment in before["payments"] if payment["role"] != "refund")
+    assert ask(view, "tasks_list")["result"]["items"][0]["cost"] == str(paid)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(view, "indexes", None)
+        assert shown(base)["cost"] is None, "without the refund, the whole escrow would seem spent"
     refused = ask(view, "proofs_get", "0x" + base.hex())["error"]
     assert (refused["code"], "pruned" in refused["message"]) == (-32001, True)
     assert compute_state_root(market.final_state(base)) == final

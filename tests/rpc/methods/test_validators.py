@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from solvent.rpc.transport.connections import Gate
 from solvent.rpc.transport.metrics import NodeCollector
 from solvent.rpc.transport.settings import RpcLimits
@@ -11,6 +13,7 @@ from solvent.runtime.block import slot_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import session
 from tests.rpc.view import View, ask
+from tests.staking.network import MINIMUM, Network
 from tests.support.chain import account
 from tests.support.validators import NAMES, Authorities, session_signer
 
@@ -45,4 +48,15 @@ def test_each_validator_is_shown_with_the_newest_rules_that_it_is_ready_for(tmp_
         found = {sample.name: sample.value for metric in metrics for sample in metric.samples}
         names = ("rules_version", "next_upgrade_height", "next_upgrade_ready_ratio")
         assert [found[f"solvent_{name}"] for name in names] == [1, 50, 0.25]
+        view.indexes.close()
+
+
+def test_candidates_outside_the_active_set_are_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    chain = Network()
+    chain.stand("//Dave", MINIMUM)
+    with Authorities(tmp_path / "db") as network:
+        view = View(network, tmp_path)
+        monkeypatch.setattr(view.ledger, "state", lambda: chain.state)
+        waiting = ask(view, "explorer_validators")["result"]["waiting"]
+        assert waiting == [{"account": to_ss58(account("//Dave")), "stake": str(MINIMUM)}]
         view.indexes.close()
