@@ -4,6 +4,9 @@ import { h, p, f } from "./page_kit.js";
 
 const PARTS = 1e9;
 
+/** A probability of detection, rounded down: 99.96 % is not certainty. */
+const chance = (parts) => f.percent(Math.floor((1000 * Number(parts)) / PARTS), 1000);
+
 export function assurancePanel({ assurance }) {
   if (!assurance) return null;
   const isFull = assurance.level === "full";
@@ -12,8 +15,8 @@ export function assurancePanel({ assurance }) {
     isFull ? "every segment is replayed" : "sampled audits",
     p.facts(
       [
-        ["detection", h("span", { class: "num" }, f.percent(assurance.detection, PARTS))],
-        ["solver's stake", p.amount(assurance.loss, { rounding: "down" })],
+        ["detection", h("span", { class: "num" }, chance(assurance.detection))],
+        ["solver's stake", p.amount(assurance.loss)],
       ],
       "columns",
     ),

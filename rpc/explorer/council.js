@@ -16,7 +16,7 @@ const seat = (one, most) =>
       { class: "member-bar", "aria-hidden": "true" },
       h("span", { style: { width: `${most ? (100 * Number(one.support)) / most : 0}%` } }),
     ),
-    p.amount(one.support, { unit: false }),
+    p.amount(one.support, { rounding: "nearest", unit: false }),
   );
 
 /** Members, seats that are free, and runners-up, each with its support. */

@@ -63,7 +63,7 @@ export function atLarge(decision) {
   if (decision.kind === "Pay") {
     const { pay } = decision;
     const note = ["from the treasury to ", p.account(pay.to), inParts(pay.parts)];
-    return large(purpose(pay.purpose), p.amount(pay.amount, { exact: true }), note);
+    return large(purpose(pay.purpose), p.amount(pay.amount), note);
   }
   if (decision.kind === "ScheduleRules")
     return large(

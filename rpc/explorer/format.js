@@ -28,17 +28,28 @@ export function tokens(units) {
   return (whole < 0n ? MINUS : "") + grouped(size / UNITS) + (fraction ? "." + fraction : "");
 }
 
+const SIGNIFICANT_DIGITS = 4;
+const DECIMALS = 9;
+
+function roundTo(size, step, rounding) {
+  const offset = { nearest: step / 2n, up: step - 1n, down: 0n }[rounding];
+  return ((size + offset) / step) * step;
+}
+
 /**
- * Units to tokens with at most four significant digits, as `show_amount` in Python: "1234567890" -> "1.235". Round "up" a
+ * Units to tokens, as `show_amount` in Python: the true whole part, and at least four significant digits. Round "up" a
  * maximum cost, and "down" what is available.
  */
 export function roundedTokens(units, rounding = "nearest") {
-  const whole = toBigInt(units);
-  if (whole === null) return String(units);
-  const size = whole < 0n ? -whole : whole;
-  const step = 10n ** BigInt(Math.max(String(size).length - 4, 0));
-  const rounded = ((size + { nearest: step / 2n, up: step - 1n, down: 0n }[rounding]) / step) * step;
-  return tokens(whole < 0n ? -rounded : rounded);
+  const signed = toBigInt(units);
+  if (signed === null) return String(units);
+  const size = signed < 0n ? -signed : signed;
+  const dropped = Math.min(Math.max(String(size).length - SIGNIFICANT_DIGITS, 0), DECIMALS);
+  let step = 10n ** BigInt(dropped);
+  // A carry would show 999 999.7 as 1 000 000, so keep more decimals until there is none.
+  while (roundTo(size, step, rounding) / UNITS !== size / UNITS) step /= 10n;
+  const rounded = roundTo(size, step, rounding);
+  return tokens(signed < 0n ? -rounded : rounded);
 }
 
 /** Dispatch errors in whose messages every number is an amount in units. */

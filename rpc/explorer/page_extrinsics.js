@@ -101,7 +101,7 @@ function view(one, visit) {
     ),
     facts(one, visit.live.best?.number),
     one.pending ? null : failure(one.error),
-    p.section("Arguments", null, record(one.arguments, one.pallet, 0, true)),
+    p.section("Arguments", null, record(one.arguments, one.pallet)),
     one.pending ? null : p.section("Events", f.count(one.events.length, "event"), eventList(one.events)),
   ].filter(Boolean);
 }

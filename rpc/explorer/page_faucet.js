@@ -63,7 +63,7 @@ const limits = (faucet) =>
       ["per account", `1 grant in ${f.grouped(faucet.periodSeconds / 3600)} hours`],
       ["per IP address", `${f.grouped(faucet.perAddress)} in ${f.grouped(faucet.periodSeconds / 3600)} hours`],
       ["paid by", p.account(faucet.account)],
-      ["left", p.amount(faucet.balance, { rounding: "down" })],
+      ["left", p.amount(faucet.balance)],
     ]),
   );
 

@@ -134,9 +134,8 @@ const treasurySection = ({ treasury, income }, clock) =>
   p.section(
     "Treasury",
     [
-      "balance ",
-      p.amount(treasury.balance),
-      treasury.councilBudget ? [" · council budget ", p.amount(treasury.councilBudget)] : null,
+      h("span", {}, "balance ", p.amount(treasury.balance)),
+      treasury.councilBudget ? h("span", {}, "· council budget ", p.rounded(treasury.councilBudget, "down")) : null,
     ],
     h(
       "div",

@@ -18,8 +18,8 @@ const holderColumns = [
     num: true,
     cell: (one) => (one.faults ? h("span", { class: "bad-text num" }, f.grouped(one.faults)) : p.number(one.faults)),
   },
-  { head: "Slashed", num: true, hide: true, cell: (one) => p.amount(one.slashed) },
-  { head: "Earned", num: true, cell: (one) => p.amount(one.earned) },
+  { head: "Slashed", num: true, hide: true, cell: (one) => p.rounded(one.slashed) },
+  { head: "Earned", num: true, cell: (one) => p.rounded(one.earned) },
 ];
 
 async function load(visit) {

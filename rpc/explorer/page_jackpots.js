@@ -12,7 +12,7 @@ const columns = [
     hide: true,
     cell: (one) => h("span", { class: "numbers" }, one.segments.slice(0, 24).join(", ")),
   },
-  { head: "Jackpot", num: true, cell: (one) => p.amount(one.jackpot) },
+  { head: "Jackpot", num: true, cell: (one) => p.rounded(one.jackpot) },
   { head: "Challenges", num: true, cell: (one) => p.number(one.commitments) },
   {
     head: "Deadline",

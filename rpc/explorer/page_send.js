@@ -37,7 +37,7 @@ const transfer = {
   title: "Send tokens",
   fields: (_, to) => [field("To", input("to", { value: to, placeholder: "address" })), field("Amount", amount())],
   callOf: (values) => ["balances.transfer", { to: values.to.trim(), amount: unitsOf(values.amount) }],
-  words: ({ to, amount: units }) => [p.amount(units, { exact: true }), " to ", p.account(to)],
+  words: ({ to, amount: units }) => [p.amount(units), " to ", p.account(to)],
 };
 
 const vote = {
@@ -74,7 +74,7 @@ const vote = {
     "democracy.vote",
     { referendum, aye: aye === "yes", conviction, amount: unitsOf(tokens) },
   ],
-  words: (args) => [args.aye ? "yes" : "no", " on ", p.referendum(args.referendum), " with ", p.amount(args.amount, { exact: true })],
+  words: (args) => [args.aye ? "yes" : "no", " on ", p.referendum(args.referendum), " with ", p.amount(args.amount)],
 };
 
 const bond = {
@@ -92,7 +92,7 @@ const bond = {
     if (role !== "validator") return ["workers.bond_more", { role, amount: units }];
     return [account.validator ? "staking.bond_more" : "staking.bond", { amount: units }];
   },
-  words: ({ role = "validator", amount: units }) => ["Bond ", p.amount(units, { exact: true }), " more as ", role],
+  words: ({ role = "validator", amount: units }) => ["Bond ", p.amount(units), " more as ", role],
 };
 
 const leave = {
@@ -121,7 +121,7 @@ const leave = {
   words: ({ role, amount: units, capacity }) => {
     if (capacity === 0) return `Stop accepting tasks as a ${role}`;
     if (!units) return `Withdraw the ${role}'s unbonded funds`;
-    return ["Unbond ", p.amount(units, { exact: true }), ` as a ${role}`];
+    return ["Unbond ", p.amount(units), ` as a ${role}`];
   },
 };
 
@@ -197,7 +197,7 @@ function keySection(visit, { account }) {
       h("button", { type: "button", on: { click: forget } }, "Forget the key"),
       p.facts([
         ["account", p.account(account.account, { copy: true, full: true })],
-        ["free", p.amount(account.free, { rounding: "down" })],
+        ["free", p.amount(account.free)],
       ]),
     );
   }

@@ -33,8 +33,8 @@ const columns = [
     cell: (one) =>
       Number(one.faults) ? h("span", { class: "bad-text num" }, f.grouped(one.faults)) : p.number(one.faults),
   },
-  { head: "Slashed", num: true, hide: true, cell: (one) => p.amount(one.slashed) },
-  { head: "Earned", num: true, cell: (one) => p.amount(one.earned) },
+  { head: "Slashed", num: true, hide: true, cell: (one) => p.rounded(one.slashed) },
+  { head: "Earned", num: true, cell: (one) => p.rounded(one.earned) },
 ];
 
 const key = (one) => one.account + one.role;
@@ -128,9 +128,9 @@ function standingOf(one) {
 
 const keptPart = ({ today, week, free }) =>
   p.figures([
-    ["Free", p.amount(free, { rounding: "down" }), "for bonds and fees"],
-    today && ["Net earnings today", p.amount(kept(today)), "after fees and slashes, since midnight UTC"],
-    week && ["Net earnings, 7 days", p.amount(kept(week)), "today and the previous six days"],
+    ["Free", p.amount(free), "for bonds and fees"],
+    today && ["Net earnings today", p.rounded(kept(today)), "after fees and slashes, since midnight UTC"],
+    week && ["Net earnings, 7 days", p.rounded(kept(week)), "today and the previous six days"],
   ]);
 
 /** How to get out, with the money. */
@@ -169,7 +169,7 @@ const holderPart = (one) =>
         ["locked", p.amount(one.locked)],
         ["seats", p.number(one.seats)],
         ["faults", p.number(one.faults)],
-        ["slashed", p.amount(one.slashed)],
+        ["slashed", p.rounded(one.slashed)],
       ],
       "columns",
     ),
@@ -183,7 +183,7 @@ const receiptColumns = [
   {
     head: "Fee",
     num: true,
-    cell: (one) => (one.placement.pay ? p.amount(one.placement.pay) : h("span", { class: "dim" }, "–")),
+    cell: (one) => (one.placement.pay ? p.rounded(one.placement.pay) : h("span", { class: "dim" }, "–")),
   },
 ];
 

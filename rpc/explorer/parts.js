@@ -72,8 +72,8 @@ export function hash(value, { to = null, copy = null, full = false } = {}) {
   return copy ? h("span", { class: full ? "copyable wrap" : "copyable" }, body, copyButton(value, copy)) : body;
 }
 
-/** A mark drawn from an address: the eye tells two accounts apart before it reads them. */
-function mark(account) {
+/** An icon drawn from an address: the eye tells two accounts apart before it reads them. */
+function identicon(account) {
   let state = 2166136261;
   for (const letter of account) state = Math.imul(state ^ letter.codePointAt(0), 16777619) >>> 0;
   const cells = [];
@@ -86,7 +86,7 @@ function mark(account) {
   }
   return s(
     "svg",
-    { class: "mark", viewBox: "0 0 5 5", width: 11, height: 11, "aria-hidden": "true" },
+    { class: "identicon", viewBox: "0 0 5 5", width: 11, height: 11, "aria-hidden": "true" },
     s("path", { d: cells.join("") || "M2 2h1v1h-1z" }),
   );
 }
@@ -97,7 +97,7 @@ export function account(value, { copy = false, full = false, link = true } = {})
   const name = nameOf(value);
   const shown =
     name && !full ? h("span", { class: "name", title: text }, name) : mono(full ? text : f.shortAccount(text), text);
-  const inner = [mark(text), shown];
+  const inner = [identicon(text), shown];
   const body = link
     ? h("a", { class: "account", href: href("account", value) }, inner)
     : h("span", { class: "account" }, inner);
@@ -125,10 +125,10 @@ export const moment = (at) =>
 
 // --- values
 
-/** An amount in SOLV, rounded unless `exact` (for what a user signs). The tooltip has the exact amount. */
-export function amount(units, { exact = false, rounding = "nearest", sign = false, unit = true } = {}) {
+/** An amount in SOLV, exact unless a `rounding` is given. Balances, stakes, bonds and transfers are never rounded. */
+export function amount(units, { rounding = null, sign = false, unit = true } = {}) {
   if (units === null || units === undefined) return h("span", { class: "dim" }, "–");
-  const text = exact ? f.tokens(units) : f.roundedTokens(units, rounding);
+  const text = rounding ? f.roundedTokens(units, rounding) : f.tokens(units);
   return h(
     "data",
     { class: "amount", value: units, title: `${f.tokens(units)} SOLV` },
@@ -137,6 +137,9 @@ export function amount(units, { exact = false, rounding = "nearest", sign = fals
     unit ? h("span", { class: "unit" }, "\u202fSOLV") : null,
   );
 }
+
+/** A fee, a price or a statistic, without its insignificant decimals. The tooltip has the exact amount. */
+export const rounded = (units, rounding = "nearest") => amount(units, { rounding });
 
 export function number(value, unit = "") {
   if (value === null || value === undefined) return h("span", { class: "dim" }, "–");

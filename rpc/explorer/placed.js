@@ -45,7 +45,7 @@ export const placementColumns = [
   { head: "Status", cell: placementBadge },
   { head: "Receipts", cell: seats },
   { head: "Size", num: true, cell: (one) => h("span", { class: "num" }, f.bytes(one.size)) },
-  { head: "Fees", num: true, hide: true, cell: (one) => p.amount(one.pot) },
+  { head: "Fees", num: true, hide: true, cell: (one) => p.rounded(one.pot) },
   { head: "Opened", cell: (one) => p.time(one.opened.time) },
 ];
 

@@ -84,8 +84,8 @@ export function purseChart(spans, due, clock) {
 export function purseLegend(spans, treasury) {
   const sum = (name) => spans.reduce((total, one) => total + BigInt(one[name]), 0n);
   const item = (kind, name, units) =>
-    h("span", {}, h("span", { class: `swatch ${kind}` }), `${name} `, p.amount(units));
-  const from = (name, units) => [name, " ", p.amount(units)];
+    h("span", {}, h("span", { class: `swatch ${kind}` }), `${name} `, p.rounded(units));
+  const from = (name, units) => [name, " ", p.rounded(units)];
   const sources = [
     from("From fees", sum("fees")),
     from(", from tasks", sum("tasks")),

@@ -38,7 +38,7 @@ export function ballotBar(one) {
     ? `${f.percent(one.share, PARTS)} yes, ${mark} needed`
     : `No votes yet; ${mark} yes needed`;
   const side = (name, votes) =>
-    h("span", {}, h("strong", {}, name), " ", h("span", { class: "dim" }, p.amount(votes)));
+    h("span", {}, h("strong", {}, name), " ", h("span", { class: "dim" }, p.rounded(votes)));
   return h(
     "div",
     { class: `ballot ${isOpen(one) ? "open" : CARRIED.has(one.status) ? "carried" : "over"}` },
@@ -50,7 +50,7 @@ export function ballotBar(one) {
     ),
     h(
       "div",
-      { class: hasVotes(one) ? "ballot-bar" : "ballot-bar empty", role: "img", "aria-label": label },
+      { class: "ballot-bar", role: "img", "aria-label": label },
       yes ? h("span", { class: "yes", style: { width: `${yes}%` } }) : null,
       hasVotes(one) && yes < 100 ? h("span", { class: "no", style: { width: `${100 - yes}%` } }) : null,
       h("span", { class: "mark-needed", style: { left: `${needed}%` } }),

@@ -45,6 +45,11 @@ const AMOUNTS = new Set([
   "taken",
   "listing_fee",
   "deposit",
+  "returned",
+  "paid",
+  "pot",
+  "cap",
+  "lost",
 ]);
 /** Numbers that the page about governance explains, by the pallets that give them. */
 const GOVERNED = {
@@ -54,7 +59,7 @@ const GOVERNED = {
   payment: ["payments"],
 };
 /** Names of fields that hold units in every pallet (prices and limits per gas are left as they are). */
-const PER_GAS = new Set(["workers.price", "tasks.price_limit"]);
+const PER_GAS = new Set(["workers.price", "tasks.price", "tasks.price_limit"]);
 
 /**
  * Reasons of holds are bytes: a word, then perhaps what it is about: "bond:solver", "dispute:" and its number, "task:" or
@@ -103,11 +108,11 @@ export function longText(text, kind = "") {
   );
 }
 
-function listOf(items, name, pallet, depth, exact) {
+function listOf(items, name, pallet, depth) {
   if (items.length === 0) return h("span", { class: "dim" }, "none");
   if (items.every((one) => typeof one === "number" || /^-?\d+$/.test(String(one))))
     return h("span", { class: "numbers" }, items.slice(0, 64).join(", "), items.length > 64 ? " …" : "");
-  const shown = items.slice(0, MANY).map((one) => h("li", {}, value(one, name, pallet, depth + 1, exact)));
+  const shown = items.slice(0, MANY).map((one) => h("li", {}, value(one, name, pallet, depth + 1)));
   const rest = items.length - shown.length;
   return h(
     "ol",
@@ -118,19 +123,19 @@ function listOf(items, name, pallet, depth, exact) {
 }
 
 /** Any JSON value of the node's decoded records. `name` is the field's name, which decides how it reads. */
-export function value(one, name = "", pallet = "", depth = 0, exact = false) {
+export function value(one, name = "", pallet = "", depth = 0) {
   if (one === null || one === undefined) return h("span", { class: "dim" }, "none");
   if (typeof one === "boolean") return one ? "yes" : "no";
   if (depth > DEEPEST) return h("span", { class: "dim" }, "…");
-  if (Array.isArray(one)) return listOf(one, name, pallet, depth, exact);
-  if (typeof one === "object") return record(one, pallet, depth + 1, exact);
+  if (Array.isArray(one)) return listOf(one, name, pallet, depth);
+  if (typeof one === "object") return record(one, pallet, depth + 1);
   const text = String(one);
   if (text === "" || text === "0x") return h("span", { class: "dim" }, "empty");
   if (name === "reason" && /^0x([0-9a-f]{2})+$/.test(text)) return reasonText(text) ?? longText(text, "mono");
   if (HASH.test(text)) return hashLink(name, text);
   if (ACCOUNT.test(text)) return p.account(text, { copy: true });
   if (/^-?\d+$/.test(text)) {
-    if (AMOUNTS.has(name) && !PER_GAS.has(`${pallet}.${name}`)) return p.amount(text, { exact });
+    if (AMOUNTS.has(name) && !PER_GAS.has(`${pallet}.${name}`)) return p.amount(text);
     if (name === "dispute") return p.dispute(text);
     if (name === "referendum") return p.referendum(text);
     if (name in GOVERNED && GOVERNED[name].includes(pallet))
@@ -140,14 +145,14 @@ export function value(one, name = "", pallet = "", depth = 0, exact = false) {
   return longText(text, text.startsWith("0x") ? "mono" : "");
 }
 
-/** The fields of a record as names and values. With `exact`, amounts are not rounded. */
-export function record(fields, pallet = "", depth = 0, exact = false) {
+/** The fields of a record as names and values. */
+export function record(fields, pallet = "", depth = 0) {
   const entries = Object.entries(fields ?? {});
   if (entries.length === 0) return h("span", { class: "dim" }, "no arguments");
   const rows = entries
     .slice(0, 64)
     .map(([name, one]) =>
-      h("div", { class: "fact" }, h("dt", {}, f.words(name)), h("dd", {}, value(one, name, pallet, depth, exact))),
+      h("div", { class: "fact" }, h("dt", {}, f.words(name)), h("dd", {}, value(one, name, pallet, depth))),
     );
   return h("dl", { class: "facts nested" }, rows);
 }
@@ -178,18 +183,25 @@ export const eventItem = (event) =>
 const isAmount = (name, one, pallet) =>
   AMOUNTS.has(name) && /^\d+$/.test(String(one)) && !PER_GAS.has(`${pallet}.${name}`);
 
+/** Fields that sum up an event with several amounts. */
+const MAIN_AMOUNTS = new Set(["amount", "escrow", "slashed"]);
+
+/** An amount with its field's name, so that a fee or a share is not taken for the whole. */
+const namedAmount = (name, units) => [name === "amount" ? null : `${f.words(name)} `, p.amount(units)];
+
 /** What says most about an event or a call, for one line: between whom, how much, and a word of why. */
 export function gist(fields, pallet) {
   const entries = Object.entries(fields ?? {});
   const people = entries.filter(([, one]) => typeof one === "string" && ACCOUNT.test(one)).slice(0, 2);
-  const amount = entries.find(([name, one]) => isAmount(name, one, pallet));
+  const amounts = entries.filter(([name, one]) => isAmount(name, one, pallet));
+  const amount = amounts.find(([name]) => MAIN_AMOUNTS.has(name)) ?? amounts[0];
   const between = pallet === "balances" ? " → " : " · ";
   const word = entries.find(([name, one]) => WORDS.has(name) && typeof one === "string" && one !== "");
   const vote = fields?.referendum;
   const shown = [
     vote === undefined || vote === null ? null : `referendum #${f.clean(vote, 20)}`,
     people.map(([, one], place) => [place ? between : "", p.account(one, { link: false })]),
-    amount ? p.amount(amount[1]) : null,
+    amount ? namedAmount(...amount) : null,
     word ? reasonOrWords(word[1]) : null,
   ].filter((one) => one !== null && one.length !== 0);
   return shown.flatMap((one, place) => (place ? [" · ", one] : [one]));

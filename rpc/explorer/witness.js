@@ -30,6 +30,11 @@ function ending(find, audit, bets) {
   return { name: "Upheld", state: "todo", note: bets ? "unless refuted" : null };
 }
 
+function secretNote(exposed, audit) {
+  if (exposed) return exposed.fields.forced ? "forced error" : "true witness";
+  return audit.proven ? "not needed" : null;
+}
+
 /** One audit's stations, or null before its verdict and where it found the proof false. */
 function stations(audit, proof, entries) {
   const find = finder(entries, proof, audit.verifier);
@@ -54,7 +59,7 @@ function stations(audit, proof, entries) {
     {
       name: "Secret revealed",
       state: exposed ? "done" : isOpen && proof.phase === "revealing" ? "now" : "todo",
-      note: exposed ? (exposed.fields.forced ? "forced error" : "true witness") : null,
+      note: secretNote(exposed, audit),
     },
     ending(find, audit, bets),
   ];
@@ -78,7 +83,7 @@ export function witnessPanel(proof, entries) {
           { class: "witness-who" },
           p.account(audit.verifier),
           Number(audit.jackpot)
-            ? h("span", { class: "dim" }, "jackpot ", p.amount(audit.jackpot))
+            ? h("span", { class: "dim" }, "jackpot ", p.rounded(audit.jackpot))
             : null,
         ),
         track("The verifier's witness", line),
