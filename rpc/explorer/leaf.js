@@ -130,11 +130,16 @@ function instructionColumns(leaf) {
     },
     { head: "No.", num: true, cell: (one) => p.number(one.operation) },
     { head: "Operation", cell: (one) => h("strong", {}, f.words(one.opcode)) },
-    { head: "Inputs", cell: (one) => one.sources.map((source, place) => [place ? ", " : "", text(source, place, one)]) },
+    {
+      head: "Inputs",
+      wide: true,
+      cell: (one) => one.sources.map((source, place) => [place ? ", " : "", text(source, place, one)]),
+    },
     { head: "Output", cell: (one) => h("span", { class: "num" }, `r${one.destination}`) },
     {
       head: "Result",
       num: true,
+      wide: true,
       cell: (one) => (one.result ? scalar(one.result, kindsOf(one.opcode).result ?? leaf.dtype ?? "f32") : "–"),
     },
   ];

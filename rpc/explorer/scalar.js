@@ -96,18 +96,14 @@ export function bitField(bits, kind, other = null) {
   const [own, theirs] = [digits(bits), isHex(other) ? digits(other) : null];
   const ends = FIELDS[kind] ?? [width];
   let start = 0;
-  const groups = ends.map((end, place) => {
+  const groups = ends.map((end) => {
     const cells = [];
     for (let at = start; at < end; at++)
       cells.push(
         h("i", { class: `${own[at] === "1" ? "one" : "zero"}${theirs && theirs[at] !== own[at] ? " differs" : ""}` }),
       );
     start = end;
-    return h(
-      "span",
-      { class: `field field-${["sign", "exponent", "fraction"][ends.length === 1 ? 2 : place]}` },
-      cells,
-    );
+    return h("span", { class: "bit-group" }, cells);
   });
   const count = theirs ? [...own].filter((one, at) => one !== theirs[at]).length : 0;
   return h(

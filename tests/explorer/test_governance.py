@@ -10,6 +10,7 @@ from solvent.runtime.crypto import to_ss58
 from tests.explorer.browser import NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
+from tests.explorer.test_layout import MIXED_COMPONENTS
 from tests.explorer.test_rare import HOSTILE, U64_MAX
 from tests.governance.assembly import Assembly
 from tests.support.chain import account
@@ -108,6 +109,7 @@ def test_no_page_about_votes_is_wider_than_a_phone(assembly: Assembly, window: B
     for path in ("governance", "referendum/3", "referendum/2", f"account/{to_ss58(account('//Dave'))}"):
         window.open(path)
         assert window.overflow() <= 0, path
+        assert window.script(MIXED_COMPONENTS) == [], path
 
 
 def test_what_people_write_about_payments_stays_text(recorded: RecordedNode, window: Browser) -> None:

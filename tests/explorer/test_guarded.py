@@ -6,6 +6,7 @@ import pytest
 
 from solvent.runtime.crypto import to_ss58
 from tests.explorer.browser import PHONE, Browser
+from tests.explorer.test_layout import MIXED_COMPONENTS
 from tests.rpc.story import GuardedStory
 from tests.scenarios.market import HOLDERS
 from tests.support.chain import account
@@ -68,3 +69,4 @@ def test_these_pages_fit_a_phone_too(guarded: GuardedStory, window: Browser) -> 
     for path in ("holders", "jackpots", f"placement/0x{guarded.first.hex()}", f"task/0x{guarded.first.hex()}"):
         window.open(path)
         assert window.overflow() <= 0, path
+        assert window.script(MIXED_COMPONENTS) == [], path

@@ -9,6 +9,7 @@ from selenium.webdriver.common.keys import Keys
 
 from tests.explorer.browser import PHONE, Browser
 from tests.explorer.conftest import Chain
+from tests.explorer.test_layout import MIXED_COMPONENTS
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -48,6 +49,12 @@ def test_no_page_is_wider_than_a_phone(chain: Chain, window: Browser, paths: lis
         assert window.overflow() <= 0, path
         assert window.one("h1").is_displayed()
     assert window.errors() == []
+
+
+def test_no_element_has_the_class_names_of_two_components(chain: Chain, window: Browser, paths: list[str]) -> None:
+    for path in paths:
+        window.open(path)
+        assert window.script(MIXED_COMPONENTS) == [], path
 
 
 def test_the_page_follows_the_system_into_the_dark_and_a_choice_is_remembered(chain: Chain, window: Browser) -> None:

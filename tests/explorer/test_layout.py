@@ -1,0 +1,88 @@
+"""The stylesheets as a browser reads them: a class name belongs to one component, and nothing is cut or stacked."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.explorer.browser import DESKTOP, PHONE, Browser
+from tests.explorer.recorded import RecordedNode
+
+pytestmark = pytest.mark.timeout(300)
+
+SELECTORS = r"""
+const rulesOf = (parent) => [...parent.cssRules].flatMap((rule) => (rule.media ? rulesOf(rule) : [rule]));
+const selectors = [...document.styleSheets].flatMap((sheet) =>
+  rulesOf(sheet)
+    .flatMap((rule) => rule.selectorText?.split(", ") ?? [])
+    .map((selector) => [sheet.href.split("/").at(-1), selector]),
+);
+// A component is a class that is styled wherever it occurs. Utilities are meant to be combined with any other class.
+const isUtility = (sheet, name) => sheet === "theme.css" || name === "hide-narrow";
+const components = new Map();
+for (const [sheet, selector] of selectors) {
+  const name = /^\.([\w-]+)(::?[\w-]+)?$/.exec(selector)?.[1];
+  if (name && !isUtility(sheet, name)) components.set(name, new Set([...(components.get(name) ?? []), sheet]));
+}
+"""
+COLLISIONS = (
+    SELECTORS
+    + r"""
+const collisions = [...components].filter(([, sheets]) => sheets.size > 1).map(([name]) => `.${name} is defined twice`);
+for (const [sheet, selector] of selectors)
+  for (const [, modifier] of selector.matchAll(/(?<=\.[\w-]+)\.([\w-]+)/g))
+    if (components.has(modifier) && !components.get(modifier).has(sheet)) collisions.push(`${selector} of ${sheet}`);
+return [components.size, collisions];
+"""
+)
+MIXED_COMPONENTS = (
+    SELECTORS
+    + """
+const sheetsOf = (element) => new Set([...element.classList].flatMap((name) => [...(components.get(name) ?? [])]));
+const mixed = [...document.querySelectorAll("[class]")].filter((element) => sheetsOf(element).size > 1);
+return [...new Set(mixed.map((element) => element.getAttribute("class")))];
+"""
+)
+"""Lists the elements of a page that components of two stylesheets style at once."""
+
+
+def test_no_stylesheet_reuses_a_class_name_of_another(recorded: RecordedNode, window: Browser) -> None:
+    window.open()
+    component_count, collisions = window.script(COLLISIONS)
+    assert component_count > 100
+    assert collisions == []
+
+
+@pytest.mark.parametrize("size", [DESKTOP, PHONE], ids=["desktop", "phone"])
+def test_the_bits_of_a_disputed_number_stand_in_one_row(
+    recorded: RecordedNode, window: Browser, size: tuple[int, int]
+) -> None:
+    window.resize(size)
+    window.open("dispute/0")
+    numbers = window.all(".answer .bits")
+    assert len(numbers) == 2
+    for number in numbers:
+        boxes = window.script(
+            "return [...arguments[0].querySelectorAll('i')].map((bit) => bit.getBoundingClientRect())", number
+        )
+        lefts = [box["left"] for box in boxes]
+        assert len({box["top"] for box in boxes}) == 1
+        assert lefts == sorted(set(lefts))
+        assert len(lefts) == 32
+
+
+@pytest.mark.parametrize("size", [DESKTOP, PHONE], ids=["desktop", "phone"])
+def test_the_longest_balances_are_not_cut(recorded: RecordedNode, window: Browser, size: tuple[int, int]) -> None:
+    recorded.answers["explorer_account"].update(free=str(2**62 - 1), held=str(2**62 - 3))
+    recorded.answers["explorer_accountHistory"]["items"][0]["signed"] = False
+    window.resize(size)
+    window.open("account/5")
+    cut = window.script(
+        """const frame = document.querySelector('.figures').getBoundingClientRect();
+        return [...document.querySelectorAll('.figures .amount')].map((amount) => {
+          const right = amount.getBoundingClientRect().right;
+          return right > Math.min(frame.right, amount.closest('div').getBoundingClientRect().right);
+        })"""
+    )
+    assert cut == [False] * 3
+    assert window.one(".sign.in").size["height"] < 24, '"involved" stays on one line'
+    assert window.overflow() <= 0
