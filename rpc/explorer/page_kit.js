@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import * as f from "./format.js";
 import * as p from "./parts.js";
 import { gist } from "./value.js";
-import { DISPUTE_STATUS, TASK_STATUS } from "./words.js";
+import { DISPUTE_STATUS, FRUITLESS, TASK_STATUS } from "./words.js";
 
 export { h, s, patch } from "./dom.js";
 export * as f from "./format.js";
@@ -31,7 +31,7 @@ export const blockColumns = (live) => [
   { head: "Block", cell: (one) => p.block(one.number) },
   { head: "Age", cell: (one) => p.time(one.time) },
   { head: "Hash", hide: true, cell: (one) => p.hash(one.hash, { to: p.href("block", one.hash) }) },
-  { head: "Author", grow: true, cell: (one) => p.account(one.author) },
+  { head: "Author", cell: (one) => p.account(one.author) },
   {
     head: "Extrinsics",
     num: true,
@@ -99,7 +99,7 @@ export const extrinsicColumns = [
   },
   { head: "Signer", cell: (one) => (one.signer ? p.account(one.proxyFor ?? one.signer) : h("span", { class: "dim" }, "inherent")) },
   { head: "Result", cell: outcome },
-  { head: "Fee", num: true, hide: true, cell: (one) => p.amount(feesOf(one)) },
+  { head: "Fee", num: true, hide: true, cell: (one) => p.rounded(feesOf(one)) },
   { head: "Block", num: true, hide: true, cell: (one) => p.block(one.block) },
   hashColumn,
   { head: "Age", cell: (one) => p.time(one.time) },
@@ -123,14 +123,23 @@ export function progressBar(one) {
   );
 }
 
+export const isOver = ({ status }) => status === "settled" || FRUITLESS.has(status);
+
+/** What a task has cost. Until it ends, the most that it can cost. */
+function costCell(task) {
+  if (isOver(task)) return p.rounded(task.cost);
+  const limit = BigInt(task.cost) + BigInt(task.escrow);
+  return h("span", { class: "num" }, h("span", { class: "dim" }, "≤ "), p.rounded(limit, "up"));
+}
+
 export const taskColumns = [
   { head: "Task", cell: (one) => [one.name ? [p.called(one.name), " "] : null, p.task(one.task)] },
   { head: "Status", cell: (one) => p.wordBadge(TASK_STATUS, one.status) },
   { head: "Steps", cell: progressBar },
-  { head: "Loss", num: true, cell: (one) => h("span", { class: "num" }, f.float(one.loss)) },
+  { head: "Loss", num: true, hide: true, cell: (one) => h("span", { class: "num" }, f.float(one.loss)) },
   { head: "Solver", hide: true, cell: (one) => p.account(one.solver) },
   { head: "Submitter", hide: true, cell: (one) => p.account(one.submitter) },
-  { head: "Escrow", num: true, hide: true, cell: (one) => p.amount(one.escrow) },
+  { head: "Cost", num: true, cell: costCell },
   { head: "Submitted", hide: true, cell: (one) => (one.submitted ? p.time(one.submitted.time) : "–") },
 ];
 

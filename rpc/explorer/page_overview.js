@@ -1,6 +1,6 @@
 // The overview page: block production and finality, recent tasks and disputes.
 
-import { h, p, f, blockColumns, taskColumns, disputeColumns } from "./page_kit.js";
+import { h, p, f, blockColumns, disputeColumns, extrinsicColumns, fold, heartbeatOf, taskColumns } from "./page_kit.js";
 import { blockStrip } from "./strip.js";
 import { mergeBlocks, lagOf } from "./live.js";
 import { nextUpgrade, rulesInForce } from "./rules.js";
@@ -9,20 +9,24 @@ import { TASK_STATUS } from "./words.js";
 
 const STRIP = 60;
 const ROWS = 8;
+const BLOCK_ROWS = 5;
+/** More extrinsics than rows, because the heartbeats of a training share one. */
+const EXTRINSICS = 30;
 const FULL_RELOAD_MS = 2500;
 const NOTHING = { items: [], next: null };
 
 async function load(visit) {
-  const [statistics, blocks, tasks, disputes, rules] = await Promise.all([
+  const [statistics, blocks, tasks, disputes, extrinsics, rules] = await Promise.all([
     visit.call("explorer_statistics", []),
     visit.call("explorer_blocks", { limit: STRIP }),
     visit.indexed("tasks_list", { limit: ROWS }),
     visit.call("disputes_list", { limit: 5 }),
+    visit.indexed("explorer_extrinsics", { limit: EXTRINSICS }),
     visit.call("system_rules", []),
   ]);
   visit.live.statistics = statistics;
   visit.fullLoad = Date.now();
-  return { statistics, blocks: blocks.items, tasks, disputes: disputes ?? NOTHING, rules };
+  return { statistics, blocks: blocks.items, tasks, disputes: disputes ?? NOTHING, extrinsics, rules };
 }
 
 /** A block arrived: most of the page follows at once from its summary, the rest a moment later. */
@@ -61,8 +65,8 @@ function vitals(statistics, live) {
       "solvers + verifiers",
     ],
     ["Validators", h("a", { href: "#/validators" }, p.number(statistics.validators))],
-    ["Paid to workers", p.amount(statistics.paid), "by settled tasks"],
-    ["Slashed", p.amount(statistics.slashed), "for false claims and missed deadlines"],
+    ["Paid to workers", p.rounded(statistics.paid), "for tasks and won disputes"],
+    ["Slashed", p.rounded(statistics.slashed), "for false claims and missed deadlines"],
   ]);
 }
 
@@ -130,7 +134,19 @@ function taskPanel(statistics, tasks) {
   );
 }
 
-function view({ statistics, blocks, tasks, disputes, rules }, visit) {
+function extrinsicPanel(extrinsics) {
+  if (extrinsics === null) return p.section("Extrinsics", null, p.noIndex("The list of extrinsics"));
+  return p.section(
+    "Extrinsics",
+    h("a", { href: "#/extrinsics" }, "all extrinsics"),
+    p.table("Newest extrinsics", extrinsicColumns, fold(extrinsics.items, heartbeatOf).slice(0, ROWS), {
+      key: (extrinsic) => extrinsic.hash,
+      empty: "No signed extrinsics yet.",
+    }),
+  );
+}
+
+function view({ statistics, blocks, tasks, disputes, extrinsics, rules }, visit) {
   const { live } = visit;
   return [
     p.heading("Network", f.clean(statistics.chain, 60)),
@@ -145,10 +161,11 @@ function view({ statistics, blocks, tasks, disputes, rules }, visit) {
         empty: "No disputes yet.",
       }),
     ),
+    extrinsicPanel(extrinsics),
     p.section(
       "Blocks",
       h("a", { href: "#/blocks" }, "all blocks"),
-      p.table("Newest blocks", blockColumns(live), blocks.slice(0, ROWS), { key: (one) => one.hash }),
+      p.table("Newest blocks", blockColumns(live), blocks.slice(0, BLOCK_ROWS), { key: (one) => one.hash }),
     ),
     p.section("Chain totals", null, supply(statistics, rules)),
   ];

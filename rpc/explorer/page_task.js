@@ -1,23 +1,22 @@
 // The task page: specification, progress, proof, audits, payments and timeline.
 
-import { h, p, f, disputeColumns, progressOf, unknown as missing } from "./page_kit.js";
+import { h, p, f, disputeColumns, isOver, progressOf, unknown as missing } from "./page_kit.js";
 import { assurancePanel, certificatePanel } from "./assurance.js";
 import { lossCurve } from "./chart.js";
 import { completeCurve } from "./losses.js";
 import { segmentBar, segmentTable, auditColumns } from "./segments.js";
 import { demandColumns, placementTrack, seats } from "./placed.js";
 import { distancePanel } from "./distances.js";
-import { costPanel, spent } from "./cost.js";
+import { costPanel } from "./cost.js";
 import { lifeOf } from "./life.js";
 import { lineagePanel } from "./lineage.js";
 import { story } from "./story.js";
 import { weavePanel } from "./weave.js";
 import { witnessPanel } from "./witness.js";
 import { record } from "./value.js";
-import { BOARD_PHASE, FRUITLESS, TASK_STATUS } from "./words.js";
+import { BOARD_PHASE, TASK_STATUS } from "./words.js";
 
 const MOST_ENTRIES = 2000;
-const isOver = ({ status }) => status === "settled" || FRUITLESS.has(status);
 
 /** The whole timeline, page by page; a story is read from its beginning. */
 async function timeline(visit, id) {
@@ -84,12 +83,8 @@ function figures(task, origins) {
         ? `units per gas, limit ${f.grouped(task.priceLimit)}`
         : "units per gas",
     ],
-    [
-      "Escrow",
-      p.amount(task.escrow),
-      Number(task.escrow) ? "held for this task" : "fully paid out or refunded",
-    ],
-    ["Cost", p.amount(spent(task)), isOver(task) ? "in total" : "so far"],
+    isOver(task) ? null : ["Escrow", p.amount(task.escrow), "held for this task"],
+    ["Cost", p.rounded(task.cost), isOver(task) ? "in total" : "so far"],
   ]);
 }
 
@@ -146,7 +141,7 @@ function proofPanel(task) {
       "span",
       {},
       BOARD_PHASE[proof.phase] ?? f.words(proof.phase),
-      Number(proof.windowEnd) && proof.phase === "window" ? [" · challenges until ", p.until(proof.windowEnd)] : null,
+      Number(proof.windowEnd) && proof.phase === "window" ? [" until ", p.until(proof.windowEnd)] : null,
     ),
     segmentBar(proof, task.spec.mode),
     p.facts(

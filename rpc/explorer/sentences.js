@@ -19,7 +19,10 @@ const SHAPES = {
   who: (account) => p.account(account),
   people,
   amount: (units) => p.amount(units),
-  limit: (units) => p.amount(units, { rounding: "up" }),
+  limit: (units) => p.rounded(units, "up"),
+  earlier: (units) => (units ? [p.amount(units), " was paid earlier, "] : null),
+  listing: (units) => (units ? [" Listing fee: ", p.amount(units), "."] : null),
+  rest: (units) => (units ? [", the jackpot pot and the submitter together ", p.amount(units)] : null),
   number: (value) => p.number(value),
   bytes: (count) => h("span", { class: "num" }, f.bytes(count)),
   words: (text) => f.words(text),
@@ -48,7 +51,7 @@ const SHAPES = {
 /** kind -> what happened, in words. */
 const SENTENCES = {
   submitted:
-    "{who:submitter} submitted the task and put {amount:escrow} in escrow: at most {limit:solver_fee} for the solver and {limit:verifier_fee} for each verifier.",
+    "{who:submitter} submitted the task and put {amount:escrow} in escrow, including at most {limit:solver_fee} for the solver and {limit:verifier_fee} for each verifier.",
   continued: "{who:submitter} submitted task {task:successor}, which continues from this task's final state.",
   start_traced: "The task starts from {tensors:tensors} trained by task {task:base}.",
   readers_chosen: "Only the submitter and {chosen:readers}{group:group} can read the task.",
@@ -76,10 +79,10 @@ const SENTENCES = {
   training_missed: "{who:solver} missed the training deadline and was fined {amount:penalty}.",
   paid: "{who:account} was paid {amount:amount} as {words:role}.",
   settled:
-    "Settled with final state {root:final_root}. Paid: solver {amount:solver_paid}, verifiers {amount:verifiers_paid}, treasury {amount:treasury_paid}. Refunded: {amount:refund}.",
-  failed: "The task failed: {words:reason}. Refunded: {amount:refund}.",
-  cancelled: "The submitter cancelled the task. Refunded: {amount:refund}.",
-  expired: "The task expired before a worker took it. Refunded: {amount:refund}.",
+    "Settled with final state {root:final_root}. Of {amount:escrow} in escrow, {earlier:paid_earlier}the solver received {amount:solver_paid}, the verifiers {amount:verifiers_paid}, the treasury {amount:treasury_paid} and the jackpot pot {amount:jackpot_paid}; {amount:refund} was refunded.",
+  failed: "The task failed: {words:reason}.{listing:listing_fee} Refunded: {amount:refund}.",
+  cancelled: "The submitter cancelled the task.{listing:listing_fee} Refunded: {amount:refund}.",
+  expired: "The task expired before a worker took it.{listing:listing_fee} Refunded: {amount:refund}.",
 
   proof: "{who:solver} posted the proof: {checkpoints:checkpoints}, ending in {root:final_root}.",
   verifier_drawn:
@@ -98,7 +101,8 @@ const SENTENCES = {
   dispute_claimed: "{who:challenger} challenged segment {number:segment}.",
   dispute_closed: "The challenge of segment {number:segment} by {who:challenger} is closed.",
   proof_voided:
-    "The proof is void. {who:solver} was slashed {amount:slashed}; {people:challengers} received {amount:share} each, the treasury {amount:to_treasury}.",
+    "The proof is void. {who:solver} was slashed {amount:slashed}; {people:challengers} received {amount:share} each, the verifiers {amount:audits_repaid} for their audits{rest:rest} and the treasury {amount:to_treasury}.",
+  proof_dropped: "The proof is void. {who:solver} was not slashed.",
   verifier_refuted:
     "The reports of {who:verifier} were refuted. It was slashed {amount:slashed}; {people:challengers} received {amount:share} each.",
 
@@ -163,6 +167,7 @@ const SENTENCES = {
 const VARIANTS = {
   verdict: ({ failed }) => failed?.length && "verdict_against",
   verdict_near: ({ failed }) => failed?.length && "verdict_far",
+  proof_voided: ({ slashed }) => !Number(slashed) && "proof_dropped",
   task_profiled: ({ fit }) => !fit && "task_unfit",
   segment_reported: ({ passed }) => !passed && "segment_accused",
   witness_exposed: ({ forced }) => forced && "witness_forced",

@@ -3,6 +3,7 @@
 import { h } from "./dom.js";
 import * as f from "./format.js";
 import * as p from "./parts.js";
+import { withAllPayments } from "./payouts.js";
 import { kindOf, tell } from "./sentences.js";
 
 const TONE = {
@@ -10,6 +11,7 @@ const TONE = {
   paid: "good",
   verdict: "good",
   proof_voided: "bad",
+  proof_dropped: "bad",
   slashed: "bad",
   failed: "bad",
   dispute_opened: "bad",
@@ -154,7 +156,7 @@ function item(entry) {
 /** The whole story, oldest first, cut into attempts where there were several. */
 export function story(entries) {
   if (!entries.length) return h("p", { class: "empty" }, "No events yet.");
-  const items = condense(entries);
+  const items = condense(withAllPayments(entries));
   const several = new Set(items.map((one) => one.attempt ?? 0)).size > 1;
   const rows = [];
   let attempt = null;

@@ -33,6 +33,12 @@ def test_the_overview_tells_what_the_chain_holds(chain: Chain, window: Browser) 
     window.open()
     window.wait_for("Solvent Development", "settled 2", "claim refuted", "//Verifier", "//Eve", "every block is final")
     assert len(window.all(".strip a")) > 10
+    window.wait(lambda: chain.result("explorer_blocks", 1)["items"][0]["extrinsics"] == 0, "an empty block")
+    newest = chain.result("explorer_extrinsics", 1)["items"][0]["hash"]
+    assert window.one(f"[key='section-Extrinsics'] tbody tr:first-child[key='{newest}']")
+    for task in chain.result("tasks_list")["items"]:
+        cost = window.one(f"tr[key='{task['task']}'] td[data-head='Cost'] data")
+        assert int(cost.get_attribute("value") or 0) == int(task["cost"]) > 0
     window.wait(lambda: window.one(".connection-word").text == "live")
     assert window.errors() == []
 
