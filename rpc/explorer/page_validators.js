@@ -1,4 +1,4 @@
-// The validators page: the active set and the current finality round.
+// The validators page: the active set, the waiting candidates and the current finality round.
 
 import { h, p, f, unknown as missing } from "./page_kit.js";
 import { lagOf } from "./live.js";
@@ -6,16 +6,43 @@ import { nextUpgrade, readyColumn, rulesInForce, upgradePanel } from "./rules.js
 
 const PARTS = 1_000_000_000;
 
-/** The round to look at: the last one that had time to be voted in. */
-const settledRound = (finality) => finality?.background?.at(-1) ?? finality?.best ?? null;
+/** Finality is normally two or three blocks behind. Past this lag, the page names the validators that it waits for. */
+const STALLED_LAG = 10;
 
-function standing(one, round) {
-  const silent = ["prevotes", "precommits"].filter((stage) => round[stage].missing.includes(one.sessionKey));
-  if (!silent.length) return p.badge("voted", "good", "voted");
-  return silent.length === 2 ? p.badge("silent", "bad", "no votes") : p.badge("late", "mark", "1 of 2 votes");
+/** The rounds that the node tracks, oldest first: the previous, the current, and the next if it has early votes. */
+const roundsOf = (finality) =>
+  [finality?.best, ...(finality?.background ?? [])].filter(Boolean).sort((a, b) => a.round - b.round);
+
+const hasQuorum = (round, stage) => round[stage].currentWeight >= round.thresholdWeight;
+
+const hasVoted = (key, round, stage) => !round[stage].missing.includes(key);
+
+/** While blocks are finalized, a round completes without its slowest voters, so a vote in any tracked round counts. */
+function participation(key, rounds) {
+  if (rounds.some((round) => hasVoted(key, round, "prevotes") || hasVoted(key, round, "precommits")))
+    return p.badge("voting", "good");
+  const isRoundComplete = rounds.some((round) => hasQuorum(round, "precommits"));
+  return p.badge(isRoundComplete ? "no recent votes" : "awaiting vote");
 }
 
-const columns = (round, upgrade) => [
+/** Whether the stage at which a round is stuck has the validator's vote. */
+function stalledVote(key, round) {
+  const stage = hasQuorum(round, "prevotes") ? "precommit" : "prevote";
+  return hasVoted(key, round, `${stage}s`) ? p.badge("voting", "good") : p.badge(`no ${stage}`, "bad");
+}
+
+/** The round to draw, and the column with each validator's votes. Null on a chain without votes. */
+function votesOf(finality, lag) {
+  const rounds = roundsOf(finality);
+  if (!rounds.length) return null;
+  const column = (badgeOf) => ({ head: "Finality votes", cell: (validator) => badgeOf(validator.sessionKey) });
+  if (lag > STALLED_LAG && finality.best)
+    return { round: finality.best, column: column((key) => stalledVote(key, finality.best)) };
+  const completed = rounds.findLast((round) => hasQuorum(round, "precommits"));
+  return { round: completed ?? rounds[0], column: column((key) => participation(key, rounds)) };
+}
+
+const columns = (votes, upgrade) => [
   {
     head: "Validator",
     cell: (one) =>
@@ -42,7 +69,7 @@ const columns = (round, upgrade) => [
         h("span", { class: "num" }, f.percent(one.share, PARTS)),
       ),
   },
-  ...(round ? [{ head: `Round ${f.grouped(round.round)}`, cell: (one) => standing(one, round) }] : []),
+  ...(votes ? [votes.column] : []),
 ];
 
 function voteBar(name, votes, round) {
@@ -52,16 +79,30 @@ function voteBar(name, votes, round) {
   return p.shareBar(name, ratio, (100 * round.thresholdWeight) / round.totalWeight, note);
 }
 
-function roundPanel(finality) {
-  const round = finality?.best ?? settledRound(finality);
-  if (!round) return null;
+function roundPanel(round, setId) {
+  const progress = hasQuorum(round, "precommits") ? "completed" : "in progress";
   return p.section(
     `Round ${f.grouped(round.round)}`,
-    `authority set ${finality.setId}; the mark is at two thirds`,
+    `${progress}; authority set ${setId}; the mark is at two thirds`,
     voteBar("prevotes", round.prevotes ?? {}, round),
     voteBar("precommits", round.precommits ?? {}, round),
   );
 }
+
+const candidateColumns = [
+  { head: "Candidate", cell: (candidate) => p.account(candidate.account, { copy: true }) },
+  { head: "Stake", num: true, cell: (candidate) => p.amount(candidate.stake) },
+];
+
+const waitingPanel = (candidates) =>
+  p.section(
+    "Waiting",
+    "the largest stakes are elected for each era",
+    p.table("Waiting candidates", candidateColumns, candidates, {
+      key: (candidate) => candidate.account,
+      empty: "No candidate is waiting.",
+    }),
+  );
 
 async function load(visit) {
   const [found, rules] = await Promise.all([visit.call("explorer_validators", []), visit.call("system_rules", [])]);
@@ -71,6 +112,7 @@ async function load(visit) {
 function view({ rules, ...data }, visit) {
   const lag = lagOf(visit.live);
   const upgrade = nextUpgrade(rules);
+  const votes = votesOf(data.finality, lag);
   return [
     p.heading("Consensus", "Validators and finality"),
     p.figures([
@@ -104,13 +146,14 @@ function view({ rules, ...data }, visit) {
     p.section(
       "Validators",
       null,
-      p.table("Validators", columns(settledRound(data.finality), upgrade), data.validators, {
+      p.table("Validators", columns(votes, upgrade), data.validators, {
         key: (one) => one.sessionKey,
         empty: "No validators.",
       }),
     ),
+    data.hasOneAuthor ? null : waitingPanel(data.waiting),
     upgrade && upgradePanel(upgrade),
-    roundPanel(data.finality),
+    votes && roundPanel(votes.round, data.finality.setId),
   ].filter(Boolean);
 }
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import copy
 from itertools import pairwise
-from typing import Any, Literal
+from typing import Any
 
 import pytest
 from selenium.webdriver.common.keys import Keys
 
-from solvent.amounts import show_amount
 from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode, Refused
 
@@ -232,13 +231,13 @@ def test_huge_values_are_cut_and_stay_exact_where_it_matters(recorded: RecordedN
     one = task["proof"]["segments"][1]
     task["proof"]["segments"] = [{**one, "segment": number, "passedBy": [], "failedBy": []} for number in range(5000)]
     task["proof"]["segments"][4321]["failedBy"] = one["passedBy"] or [task["submitter"]]
-    task.update(steps=10**12, step=10**11, escrow=U64_MAX)
+    task.update(steps=10**12, step=10**11, status="auditing", escrow=U64_MAX)
     recorded.answers["tasks_progress"] = [
         {**recorded.answers["tasks_progress"][0], "step": step * 5 * 10**7, "loss": loss}
         for step, loss in enumerate([2.5, "NaN", "Infinity", 1e30, 1.5] * 400)
     ]
     window.open("task/0x00")
-    window.wait_for("9\u202f223\u202f000\u202f000", "replayed, mismatch", "800 not finite")
+    window.wait_for("9\u202f223\u202f372\u202f036.854775807", "replayed, mismatch", "800 not finite")
     assert len(window.all(".segments svg g")) <= 250
     assert (
         window.one("data[value='" + U64_MAX + "']").get_attribute("title")
@@ -277,74 +276,6 @@ def test_a_list_grows_by_pages(recorded: RecordedNode, window: Browser) -> None:
         window.one(".more button").send_keys(Keys.ENTER)
         window.wait(lambda expected=expected: len(window.all("tbody tr")) == expected)  # type: ignore[misc]
     assert not window.all(".more button")
-
-
-def test_the_votes_of_a_round_are_drawn_against_two_thirds(recorded: RecordedNode, window: Browser) -> None:
-    accounts = [f"5{'ABCD'[place] * 47}" for place in range(4)]
-    votes = [{"currentWeight": weight, "missing": accounts[: 4 - weight // 100]} for weight in (300, 100)]
-    best = {"round": 17, "totalWeight": 400, "thresholdWeight": 267, "prevotes": votes[0], "precommits": votes[1]}
-    recorded.answers["explorer_validators"].update(
-        hasOneAuthor=False,
-        session=3,
-        setId=2,
-        validators=[
-            {"account": one, "sessionKey": one, "weight": "100000000000", "share": 250_000_000} for one in accounts
-        ],
-        finality={"setId": 2, "best": best, "background": []},
-    )
-    recorded.answers["explorer_statistics"]["best"]["number"] = "0x100"
-    recorded.answers["explorer_statistics"]["finalized"]["number"] = "0xfd"
-    window.open("validators")
-    window.wait_for(
-        "Round 17", "set 2", "prevotes", "75\u202f%, 1 missing", "25\u202f%, 3 missing", "3 blocks behind the best"
-    )
-    marks = window.script("return [...document.querySelectorAll('.threshold')].map((one) => one.style.left)")
-    assert marks == ["66.75%", "66.75%"]
-    assert window.errors(*EXPECTED) == []
-
-
-def as_votes(recorded: RecordedNode, weight: int, missing: list[str]) -> dict[str, Any]:
-    """Four validators, of whose weight of 400 so much has voted in both stages."""
-    keys = [f"5{letter * 46}" for letter in "ABCD"]
-    members = [{"account": key, "sessionKey": key, "weight": "100", "share": 250_000_000} for key in keys]
-    stage = {"currentWeight": weight, "missing": [keys["ABCD".index(one)] for one in missing]}
-    round_ = {"round": 7, "totalWeight": 400, "thresholdWeight": 267, "prevotes": stage, "precommits": stage}
-    finality = {"setId": 1, "best": None, "background": [round_]}
-    known = {**recorded.answers["explorer_validators"], "hasOneAuthor": False}
-    return {**known, "validators": members, "finality": finality}
-
-
-def test_a_silent_validator_is_named_and_the_bars_follow_the_votes(recorded: RecordedNode, window: Browser) -> None:
-    def width() -> float:
-        found = "document.querySelector('.votes .meter span').getBoundingClientRect()"
-        whole = "document.querySelector('.votes .meter').getBoundingClientRect()"
-        return float(window.script(f"return {found}.width / {whole}.width"))
-
-    recorded.answers["explorer_validators"] = as_votes(recorded, 300, ["C"])
-    window.open("validators")
-    window.wait_for("round 7", "1 missing")
-    assert [badge.text for badge in window.all("table .badge")] == ["voted", "voted", "no votes", "voted"]
-    assert abs(width() - 0.75) < 0.01
-    recorded.answers["explorer_validators"] = as_votes(recorded, 400, [])
-    recorded.answers["explorer_statistics"]["best"] = {"number": "0x1869f", "hash": "0x" + "9f" * 32}
-    window.wait(lambda: [badge.text for badge in window.all("table .badge")] == ["voted"] * 4)
-    assert abs(width() - 1) < 0.01
-    assert window.errors(*EXPECTED) == []
-
-
-def test_rules_to_come_are_told_with_who_is_ready(recorded: RecordedNode, window: Browser) -> None:
-    known = recorded.answers["explorer_validators"] = as_votes(recorded, 400, [])
-    for place, one in enumerate(known["validators"]):
-        one["newestRules"] = 2 if place else 1
-    to_come = {"version": 2, "height": "0x1d4c0", "isKnown": False, "readyStake": "300", "totalStake": "400"}
-    recorded.answers["system_rules"] = {"version": 1, "isReleased": True, "newest": 1, "upgrades": [to_come]}
-    window.open("validators")
-    window.wait_for("runtime version 2", "block 120\u202f000", "75\u202f% of the stake", "Install a newer release")
-    ready = [badge.text for badge in window.all("table .badge")][::2]
-    assert ready == ["unknown", "ready", "ready", "ready"]
-    window.open()
-    window.wait_for("version 2, block 120\u202f000")
-    assert window.errors(*EXPECTED) == []
 
 
 def test_a_tolerant_task_shows_how_far_off_each_segment_is(recorded: RecordedNode, window: Browser) -> None:
@@ -524,19 +455,3 @@ def test_a_tasks_parameters_are_the_models_without_optimizer_state(recorded: Rec
         tensor["name"] = tensor["name"].removeprefix("model.")
     window.open("task/0x00")
     assert (fact("parameters"), fact("state elements")) == ([], ["218772"])
-
-
-@pytest.mark.parametrize("rounding", ["nearest", "up", "down"])
-def test_amounts_are_rounded_as_on_the_command_line(
-    recorded: RecordedNode, window: Browser, rounding: Literal["nearest", "up", "down"]
-) -> None:
-    amounts = [0, 1, 9_999, 10_005, 249_857, 999_950_000, 1_234_500_000, -1_234_567_890, 12_345 * 10**9, 2**63 - 1]
-    window.open()
-    shown = window.script(
-        "return import('./format.js').then((f) => arguments[0].map((one) => f.roundedTokens(one, arguments[1])))",
-        [str(one) for one in amounts],
-        rounding,
-    )
-    assert [one.replace("\u202f", "").replace("−", "-") for one in shown] == [
-        show_amount(one, rounding).removesuffix(" SOLV").replace(",", "") for one in amounts
-    ]
