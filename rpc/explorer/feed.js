@@ -3,6 +3,8 @@
 import { f, h, p } from "./page_kit.js";
 
 export class Feed {
+  #lastLoad = Promise.resolve();
+
   /** `ask(cursor)` gives a page `{items, next}`, or null on a node without an index; `keyOf(item)` tells items apart. */
   constructor(ask, keyOf) {
     this.ask = ask;
@@ -15,8 +17,19 @@ export class Feed {
     this.isMissing = false;
   }
 
+  /** Run one load at a time: a refresh that overtook `more` would move the cursor, and leave a gap in the list. */
+  #inTurn(load) {
+    const result = this.#lastLoad.then(load);
+    this.#lastLoad = result.catch(() => {});
+    return result;
+  }
+
   /** Load the newest page again. Older pages that were asked for stay, unless too much is new to join them. */
-  async refresh() {
+  refresh() {
+    return this.#inTurn(() => this.#loadNewest());
+  }
+
+  async #loadNewest() {
     const page = await this.ask(null);
     this.isMissing = page === null;
     const { items, next, indexedFrom } = page ?? { items: [], next: null, indexedFrom: null };
@@ -32,17 +45,23 @@ export class Feed {
     return this;
   }
 
+  /** Load the next older page. */
   async more() {
     this.isLoading = true;
     try {
-      const { items, next } = await this.ask(this.next);
-      const known = new Set(this.items.map(this.keyOf));
-      this.items = [...this.items, ...items.filter((one) => !known.has(this.keyOf(one)))];
-      this.next = next;
-      this.pages += 1;
+      await this.#inTurn(() => this.#loadOlder());
     } finally {
       this.isLoading = false;
     }
+  }
+
+  async #loadOlder() {
+    if (this.next === null) return;
+    const { items, next } = await this.ask(this.next);
+    const known = new Set(this.items.map(this.keyOf));
+    this.items = [...this.items, ...items.filter((one) => !known.has(this.keyOf(one)))];
+    this.next = next;
+    this.pages += 1;
   }
 
   /** What stands under the list: a button while there is more, then where the node's knowledge begins. */

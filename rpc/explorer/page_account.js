@@ -1,8 +1,7 @@
 // The account page: balances, holds, roles and history.
 
-import { h, p, f, callName, fold, times, unknown as missing } from "./page_kit.js";
-import { feedOf } from "./feed.js";
-import { eventList } from "./value.js";
+import { h, p, f, unknown as missing } from "./page_kit.js";
+import { History } from "./history.js";
 import { nameOf } from "./known.js";
 import { clockOf } from "./clock.js";
 import { voterSection } from "./voter.js";
@@ -10,14 +9,9 @@ import { voterSection } from "./voter.js";
 async function load(visit, id) {
   const account = await visit.call("explorer_account", [id]);
   if (account === null) return null;
-  const feed = feedOf(
-    visit,
-    "history",
-    (cursor) => visit.call("explorer_accountHistory", { account: id, limit: 20, cursor }),
-    (one) => `${one.blockHash}${one.index}`,
-  );
   const [voter, votes] = await Promise.all([visit.call("governance_voter", [id]), visit.call("governance_status", [])]);
-  const history = (await visit.indexed("explorer_statistics", [])).indexed ? await feed.refresh() : null;
+  visit.state.history ??= new History(visit, account.account);
+  const history = (await visit.indexed("explorer_statistics", [])).indexed ? await visit.state.history.refresh() : null;
   return { account, history, voter, votes };
 }
 
@@ -72,8 +66,8 @@ export const workerFacts = (one, kind = "") =>
       ["locked", p.amount(one.locked)],
       ["completed", p.number(one.completed)],
       ["faults", p.number(one.faults)],
-      ["slashed", p.amount(one.slashed)],
-      ["earned", p.amount(one.earned)],
+      ["slashed", p.rounded(one.slashed)],
+      ["earned", p.rounded(one.earned)],
     ],
     kind,
   );
@@ -109,53 +103,12 @@ function parts(account) {
 
 const earningsFacts = (earnings) => [
   ["blocks authored", p.number(earnings.blocks)],
-  ["task fees earned", p.amount(earnings.taskFees)],
-  ["tx fees earned", p.amount(earnings.transactionFees)],
-  ["due at session end", p.amount(earnings.pending)],
+  ["task fees earned", p.rounded(earnings.taskFees)],
+  ["tx fees earned", p.rounded(earnings.transactionFees)],
+  ["due at session end", p.rounded(earnings.pending)],
 ];
 
-/** Names reports about trainings that follow one another alike: they are one item of a history. */
-function nameReports() {
-  let before = 0;
-  return (one) => (one.extrinsic?.call === "heartbeat" ? String(before) : (before++, null));
-}
-
-const feesOf = (one) => [one, ...(one.folded ?? [])].reduce((sum, each) => sum + BigInt(each.extrinsic.fee ?? 0), 0n);
-
-function historyItem(one) {
-  const title = one.extrinsic ? callName(one.extrinsic) : h("span", { class: "call" }, "runtime hook");
-  return h(
-    "li",
-    { class: "history", key: `${one.blockHash}-${one.index}` },
-    h(
-      "div",
-      { class: "history-head" },
-      h(
-        "span",
-        {
-          class: `sign ${one.signed ? "out" : "in"}`,
-          title: one.signed ? "signed by this account" : "involves this account",
-        },
-        one.signed ? "signed" : "involved",
-      ),
-      one.extrinsic ? h("a", { href: p.href("extrinsic", one.extrinsic.hash) }, title) : title,
-      times(one),
-      one.extrinsic && !one.extrinsic.ok ? p.badge("failed", "bad", "failed") : null,
-      h("span", { class: "spacer" }),
-      one.signed && one.extrinsic
-        ? h("span", { class: "dim" }, "fee ", p.amount(feesOf(one)))
-        : null,
-      h("span", { class: "dim" }, "block ", p.block(one.block)),
-      p.time(one.time),
-    ),
-    eventList(
-      one.events.filter((event) => !(one.signed && event.name === "FeePaid")),
-      "",
-    ),
-  );
-}
-
-function view({ account, history, voter, votes }, visit) {
+function view({ account, history, voter, votes }) {
   const total = BigInt(account.free) + BigInt(account.held);
   const name = nameOf(account.account);
   return [
@@ -166,7 +119,7 @@ function view({ account, history, voter, votes }, visit) {
       h("a", { href: p.href("send", "transfer", account.account) }, "send tokens"),
     ),
     p.figures([
-      ["Free", p.amount(account.free, { rounding: "down" }), "transferable"],
+      ["Free", p.amount(account.free), "transferable"],
       ["Held", p.amount(account.held), account.holds.length ? "see Holds below" : null],
       ["Total", p.amount(total)],
       ["Nonce", p.number(account.nonce)],
@@ -185,15 +138,7 @@ function view({ account, history, voter, votes }, visit) {
     parts(account),
     voterSection(voter, clockOf(votes)),
     account.holds.length || account.exists ? p.section("Holds", null, holds(account)) : null,
-    p.section(
-      "History",
-      "newest first",
-      history === null
-        ? p.noIndex("History")
-        : history.items.length
-          ? [h("ol", { class: "histories" }, fold(history.items, nameReports()).map(historyItem)), history.button(visit)]
-          : h("p", { class: "empty" }, "This account has no history."),
-    ),
+    history === null ? p.section("History", null, p.noIndex("History")) : history.view(),
   ].filter(Boolean);
 }
 

@@ -81,6 +81,12 @@ class Browser:
     def is_settled(self) -> bool:
         return bool(self.script("return !document.getElementById('main').hasAttribute('aria-busy')"))
 
+    def download(self, selector: str, folder: Path) -> Path:
+        """Click an element, and return the CSV file that the browser saves in an empty folder."""
+        self._command("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
+        self.one(selector).click()
+        return self.wait(lambda: next(folder.glob("*.csv"), None), "a download")
+
     # --- reading
 
     def script(self, code: str, *arguments: Any) -> Any:
