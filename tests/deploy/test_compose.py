@@ -20,7 +20,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machine]:
     require_docker()
-    machine = Machine("plain", tmp_path, COMPOSE_FILE="docker-compose.yml")
+    # Not the defaults, which a developer's own network may have.
+    variables = {"SOLVENT_SUBNET": "10.30.35", "SOLVENT_RPC_PORT": "9946"}
+    machine = Machine("plain", tmp_path, COMPOSE_FILE="docker-compose.yml", **variables)
     yield machine
     machine.remove()
 
@@ -66,6 +68,7 @@ def test_volumes_of_0_4_0_come_up_whole_and_can_be_upgraded(machine: Machine, tm
         cp Dockerfile {tmp_path}/old
         cd {tmp_path}/old
         sed -i -E 's/image: solvent-(node|worker)$/&:0.4.0/' docker-compose.yml
+        sed -i "s/10.30.33/$SOLVENT_SUBNET/g; s/:9944:9944/:$SOLVENT_RPC_PORT:9944/" docker-compose.yml
         docker compose up --build --wait
         docker compose run --rm cli task submit examples/mnist.py --suri //Submitter --steps 100 --yes
         docker compose run --rm cli task watch mnist
