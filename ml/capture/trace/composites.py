@@ -43,11 +43,25 @@ def by_definition() -> Iterator[None]:
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(Distribution, "_validate_args", False))
         stack.enter_context(Float32Quantiles())
+        stack.enter_context(mock.patch.object(Tensor, "masked_fill_", fill_masked_in_place))
         for name, function in of_torch.items():
             stack.enter_context(mock.patch.object(torch, name, function))
         for name, function in own.items():
             stack.enter_context(mock.patch.object(functional, name, function))
         yield
+
+
+def fill_masked_in_place(target: Tensor, mask: Tensor, value: Any) -> Tensor:
+    """``masked_fill_`` that keeps the layout of a permuted view, such as the result of ``einsum``.
+
+    PyTorch's decomposition returns a contiguous tensor, which the trace cannot always view as the base again.
+    """
+    if not isinstance(target, Selection) and target._is_view():
+        strides = [stride for stride, size in zip(target.stride(), target.shape, strict=True) if size > 1]
+        if strides != sorted(strides, reverse=True):
+            return target.copy_(target.masked_fill(mask, value))
+    filled: Tensor = torch._C.TensorBase.masked_fill_(target, mask, value)
+    return filled
 
 
 def log_cumulative_sum_exp(source: Tensor, dim: int) -> Tensor:

@@ -59,6 +59,14 @@ def between(middle: nn.Module) -> nn.Module:
     return nn.Sequential(nn.Linear(WIDTH, WIDTH), middle, nn.Linear(WIDTH, CLASSES))
 
 
+def fill_products(x: Tensor) -> Tensor:
+    """``einsum`` returns a permuted view, which is then filled in place."""
+    tokens = x.view(len(x), 3, 4)
+    products = torch.einsum("ash,bth->abst", tokens, tokens)
+    products.masked_fill_(tokens[None, :, None, :, 0] > 0.5, 0.0)
+    return x * products.mean((1, 2, 3)).unsqueeze(1)
+
+
 def on_pictures(*layers: nn.Module) -> nn.Module:
     """Layers on images, then a linear one."""
     body = nn.Sequential(*layers, nn.Flatten()).eval()
@@ -199,6 +207,7 @@ LAYERS: dict[str, Build] = {
     "integers clamped by a float": lambda: between(Apply(lambda x: x / (x > 0).sum(1, keepdim=True).clamp(min=1.5))),
     "cumulative sums": lambda: between(Apply(lambda x: x.cumsum(1) * 0.1 + (x > 0).cumsum(0) * x)),
     "masked fill": lambda: between(Apply(lambda x: x.masked_fill((x > 0) & ~(x > 1), 0.5))),
+    "masked fill of a permuted view": lambda: between(Apply(fill_products)),
     "means and variances": lambda: between(Apply(lambda x: (x - x.mean(1, True)) * x.var(1, keepdim=True))),
     "norms": lambda: between(Apply(lambda x: functional.normalize(x, dim=1))),
     "logsumexp": lambda: between(Apply(lambda x: x - x.logsumexp(1, True) * torch.logsumexp(x.tanh(), (0, 1)))),
