@@ -25,6 +25,7 @@ from solvent.ml.capture.batches.packing import (
 )
 from solvent.ml.capture.batches.padding import Padding, choose_padding, find_shapes, observe_padding
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
+from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, without_bounds
 from solvent.ml.capture.builder import Shape
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording
@@ -64,6 +65,13 @@ def arrange(
     the batches cannot have one shape.
     """
     batches = [one.fields for one in recording.batches]
+    # Bounds that fit one shape stay: they are part of the samples by which a paid task is recognised.
+    if has_bounds(batches[0]) and _find_uneven_field(batches):
+        with probing(recording, model, loss, optimizer) as bounds_probe:
+            recording = without_bounds(recording, bounds_probe)
+        held_out = [drop_bounds(fields) for fields in held_out]
+        arranged = arrange(recording, model, loss, optimizer, may_pack=may_pack, held_out=held_out, int8=int8)
+        return replace(arranged, as_samples=lambda fields: arranged.as_samples(drop_bounds(fields)))
     _require_rows(batches)
     shapes = find_shapes([*batches, *held_out])
     may_weigh = not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks
@@ -100,18 +108,24 @@ def _require_rows(batches: Sequence[Fields]) -> None:
     """Raise `DataMalformed` unless the first dimension of every field counts rows."""
     if not count_elements(batches[0]):
         raise DataMalformed("a batch holds no tensor: tokenize texts, and convert images, in the dataset or collate_fn")
+    if not all(map(count_rows, batches)):
+        raise DataMalformed("a batch is empty: leave it out in the sampler or in collate_fn")
+    if name := _find_uneven_field(batches):
+        size, rows = max((len(fields[name]), count_rows(fields)) for fields in batches)
+        raise DataMalformed(
+            f"the first dimension of {name} is {size} in a batch of {rows} rows, and varies: it must be the batch "
+            "(for pad_sequence, pass batch_first=True)"
+        )
+
+
+def _find_uneven_field(batches: Sequence[Fields]) -> str | None:
+    """Return a field whose first dimension varies, and is not one multiple of the rows in all batches."""
     for name in (name for name, array in batches[0].items() if array.ndim):
-        sizes = {(len(one[name]), count_rows(one)) for one in batches}
-        if not all(rows for _, rows in sizes):
-            raise DataMalformed("a batch is empty: leave it out in the sampler or in collate_fn")
-        if len(sizes) > 1 and (
-            len({size / rows for size, rows in sizes}) > 1 or any(size % rows for size, rows in sizes)
-        ):
-            size, rows = max(sizes)
-            raise DataMalformed(
-                f"the first dimension of {name} is {size} in a batch of {rows} rows, and varies: it must be the batch "
-                "(for pad_sequence, pass batch_first=True)"
-            )
+        sizes = {(len(fields[name]), count_rows(fields)) for fields in batches if count_rows(fields)}
+        is_multiple = len({size / rows for size, rows in sizes}) == 1 and not any(size % rows for size, rows in sizes)
+        if len(sizes) > 1 and not is_multiple:
+            return name
+    return None
 
 
 def _pack(recording: Recording, packing: Packing, held_out: Sequence[Fields]) -> Arrangement:
