@@ -44,9 +44,9 @@ HUB_CLIENT_FILE = re.compile(
 )
 """What ``hf download --local-dir`` and ``hf upload`` add to a folder."""
 SEARCHED_SUFFIX = re.compile(r".*\.(json|jinja|model|onnx|xml|py|pyc|safetensors|bin|pt|gguf)", re.IGNORECASE | re.S)
-SEARCHED_WORD = re.compile(r"tokenizer\.|tekken\.|\.model|(vocab|merges|tokenizer|spm)_file", re.IGNORECASE)
-PROCESS_VIEWS = ("/proc", "/dev/fd")
-"""The folders whose content depends on the process that looks: a loader would read other bytes than this check."""
+SEARCHED_WORD = re.compile(r"tokenizer\.json|tekken\.json|\.model|(vocab|merges|tokenizer|spm)_file", re.IGNORECASE)
+PROCESS_VIEWS = ("/proc", "/sys", "/dev/fd")
+"""The folders whose content the kernel makes up for each reader: a loader would get other bytes than this check."""
 
 
 class Listing(NamedTuple):

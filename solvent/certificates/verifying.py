@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+import re
 import time
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -18,7 +19,13 @@ from solvent.certificates.folder import MAX_FILE_BYTES, Listing, list_others, re
 from solvent.certificates.folder import hash_file as hash_file
 from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.records import Certified, verify_evidence
-from solvent.certificates.redirects import ADAPTER_CONFIG, find_redirects, is_configuration, read_base_name
+from solvent.certificates.redirects import (
+    ADAPTER_CONFIG,
+    MODULES_FILE,
+    find_redirects,
+    is_configuration,
+    read_base_name,
+)
 from solvent.certificates.statement import (
     CARD_FILE,
     CERTIFICATE_FILE,
@@ -34,6 +41,9 @@ from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, verify_weig
 from solvent.client import Client
 from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_FILE, PLAIN, ModelFormat
 from solvent.runtime.commitments import tensor_root
+
+FIRST_MODULE = re.compile(r"(model\.)?0\.(auto_)?model\.")
+"""How the names of a Sentence Transformer's tensors begin. Without its modules, a loader guesses the pooling."""
 
 
 @dataclass(frozen=True)
@@ -234,18 +244,31 @@ def _list_doubts(folder: Path, certified: Certified, model_format: ModelFormat) 
         if keys:
             yield name, f"{quote(name)} points a loader to files or code that are not certified: {show_some(keys)}."
 
-    # Removing a private task's uncovered configuration must not turn its folder into a verified one.
-    is_adapter = model_format.weights_file == ADAPTER_FILE
-    name = ADAPTER_CONFIG if is_adapter else "config.json"
-    is_private = certified.last.is_private and model_format != PLAIN
-    may_need_it = is_adapter or bool(model_format.saved) or (is_private and not model_format.files)
-    if may_need_it and name not in model_format.files and not os.path.lexists(folder / name):
-        yield name, f"The task fixed no {quote(name)}, and the folder has none. A Hugging Face model needs one."
+    # Removing a file that the task did not fix must not turn a folder into a verified one.
+    for name in _list_needed(certified, model_format):
+        is_fixed = name in model_format.files or name in model_format.companions
+        if not is_fixed and not os.path.lexists(folder / name):
+            yield (
+                name,
+                f"The task fixed no {quote(name)}, and the folder has none. A loader may need it for this model.",
+            )
 
     base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
     name = posixpath.normpath(base)
     if base and not name.startswith(("/", "..")) and os.path.lexists(folder / name):
         yield name, f"A loader that runs in this folder takes its entry {quote(name)} for the adapter's base model."
+
+
+def _list_needed(certified: Certified, model_format: ModelFormat) -> Iterator[str]:
+    """Yield the files without which a loader would build another model, as far as a format shows its library."""
+    # The chain does not show whether a private task's format had a configuration.
+    is_hidden = certified.last.is_private and model_format != PLAIN
+    if model_format.weights_file == ADAPTER_FILE:
+        yield ADAPTER_CONFIG
+    elif model_format.saved or is_hidden:
+        yield "config.json"
+    if model_format.saved and all(map(FIRST_MODULE.match, model_format.saved.values())):
+        yield MODULES_FILE
 
 
 def _report_card(folder: Path, subjects: Mapping[str, str], findings: Findings) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
+from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder, verifying
 from solvent.certificates.findings import STATED_FORMAT
 from solvent.certificates.redirects import find_redirects
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
@@ -173,6 +173,12 @@ def test_a_private_model_without_its_configuration_is_unconfirmed(dev: Settled, 
     (tmp_path / "model-task" / FORMAT_FILE).write_text(FORMAT.encode())
     refused = verify(dev.site, folder, "--allow", "config.json", "--task", tmp_path / "model-task")
     assert "differs in `hidden_act`" in refused["error"]
+
+
+def test_a_sentence_transformer_needs_its_modules_also_if_the_task_fixed_none(dev: Settled) -> None:
+    certified = verify_folder(dev.original, dev.site.genesis).certified
+    embedder = ModelFormat("", saved={"pooler.bias": "0.model.pooler.bias"})
+    assert list(verifying._list_needed(certified, embedder)) == ["config.json", "modules.json"]
 
 
 def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, tmp_path: Path) -> None:
