@@ -12,7 +12,7 @@ from typing import Any
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import quote, require
-from solvent.certificates.findings import show_some
+from solvent.certificates.findings import NO_TOKENIZER, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
@@ -82,6 +82,8 @@ def _compare_companions(verified: Verified, bundle: Bundle) -> str:
     fixed = verified.weights.model_format.companions
     expected = bundle.model_format.companions
     if not fixed:
+        if expected and NO_TOKENIZER not in verified.findings.warnings:
+            verified.findings.warnings.append(NO_TOKENIZER)
         return ""
     if not expected:
         return f"The task file has no tokenizer or processor, so it cannot confirm {show_some(sorted(fixed))}."

@@ -218,7 +218,7 @@ def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask, exp
     record = bundle.record
     programs = verified.certified.programs
     is_init_same = expected_init is None or is_same_init(verified.certified, spec, expected_init)
-    if is_init_same and _is_same_training(bundle, spec):
+    if is_init_same and all(_is_same_training(bundle, part.spec) for part in list_parts(verified.certified)):
         if verified.ok:
             outcome = "compiles to the certified program and learning rates."
         else:

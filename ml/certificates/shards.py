@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
@@ -26,15 +28,22 @@ def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Form
     shards, is_alone = max(map(len, rounds)), len(rounds[0]) == 1
     if shards < 2:
         return {}
-    steps, batch = sum(tasks[0].spec.steps for tasks in rounds[:-1]), rounds[-2][0].spec.data.batch_size * shards
-    try:
-        course = plan_course(
-            lambda folder, count: capture(file, folder, steps, batch, shards=count).with_halves(halves),
-            scratch, shards, len(rounds) - 1 - is_alone, MOMENTUM if is_alone else MEAN,
-        )  # fmt: skip
-        return _match_rounds(certified, course, rounds)
-    except (WrongRequest, CaptureFailed):
-        return {}
+    steps = sum(tasks[0].spec.steps for tasks in rounds[:-1])
+    batch_size = rounds[-2][0].spec.data.batch_size * shards
+    round_count = len(rounds) - 2 if is_alone else len(rounds) - 1
+    # A file that returns a trainer refuses to be given its sizes.
+    for name, sizes in (("resized", (steps, batch_size)), ("as-written", (None, None))):
+        compile_shard = partial(_compile_shard, file, sizes, halves)
+        with suppress(WrongRequest, CaptureFailed):
+            course = plan_course(compile_shard, scratch / name, shards, round_count, MOMENTUM if is_alone else MEAN)
+            return _match_rounds(certified, course, rounds)
+    return {}
+
+
+def _compile_shard(
+    file: Path, sizes: tuple[int | None, int | None], halves: Formats, folder: Path, shards: int
+) -> Bundle:
+    return capture(file, folder, *sizes, shards=shards).with_halves(halves)
 
 
 def _list_rounds(certified: Certified) -> list[list[SettledTask]]:

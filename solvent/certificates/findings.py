@@ -25,6 +25,10 @@ LACKING = {
     "programs": "the programs",
 }
 MOST_LISTED = 12
+NO_TOKENIZER = (
+    "The task fixed no tokenizer or processor. Use the one that the model was trained with: from this folder, a "
+    "library may silently build an empty one."
+)
 STATED_FORMAT = (
     "The configuration, the tensors' names and any tokenizer describe the model that was trained. They are the "
     "submitter's statement, which the chain fixes but cannot check; --task compares them with a task file."
@@ -199,10 +203,7 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
     if certified.chain.is_development:
         yield "This is a development chain. One party controls it, so it proves nothing about independence."
     if weights.model_format.files and not weights.model_format.companions:
-        yield (
-            "The task fixed no tokenizer or processor. Use the one that the model was trained with: from this folder, "
-            "a library may silently build an empty one."
-        )
+        yield NO_TOKENIZER
     if unaudited := [one for one in lineage if not one.is_audited]:
         yield f"No verifier audited {which(unaudited)}."
     if own := [one for one in lineage if one.task.submitter in {one.task.solver, *(x[0] for x in one.replays or ())}]:
