@@ -1,0 +1,315 @@
+"""A verified folder loads as the model that was trained, whatever was done to it and whatever its submitter stated."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import pytest
+import torch
+from peft import AutoPeftModelForCausalLM, LoraConfig, get_peft_model
+from safetensors import SafetensorError, safe_open
+from safetensors.torch import load_file, save_file
+from sentence_transformers import SentenceTransformer
+from transformers import AutoModelForCausalLM, AutoTokenizer
+
+from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
+from solvent.certificates.findings import STATED_FORMAT
+from solvent.certificates.statement import CERTIFICATE_FILE
+from solvent.ml.capture.file import capture_file
+from solvent.ml.submitter import files
+from solvent.runtime.codec import replace
+from tests.certificates.chains import forge_certificate, read_evidence, rewrite_digests
+from tests.certificates.test_command import verify
+from tests.finetuning import tiny
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.usefixtures("library_warnings")
+TEXTS = ["w0 w2 w4", "w1 w3 w5 w1 w3"]
+COMMON = """
+import torch
+from datasets import Dataset
+from peft import LoraConfig, get_peft_model
+from sentence_transformers import SentenceTransformer, SentenceTransformerTrainer, SentenceTransformerTrainingArguments
+from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
+from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainingArguments
+
+STEPS = 2
+COMPARE = False
+OPTIONS = {"max_steps": STEPS, "per_device_train_batch_size": 4, "learning_rate": 0.01, "use_cpu": True}
+OPTIONS |= {"output_dir": "out", "save_strategy": "no", "disable_tqdm": True, "report_to": []}
+TOKENS = (torch.arange(8)[:, None] + torch.arange(4)) % 20 + 6
+
+def build_trainer(model):
+    rows = [{"input_ids": row, "labels": row} for row in TOKENS.tolist()]
+    tokenizer = AutoTokenizer.from_pretrained("llama")
+    return Trainer(model, TrainingArguments(**OPTIONS), train_dataset=rows, processing_class=tokenizer)
+"""
+TASKS = {
+    "plain": """
+DATA = (TOKENS / 8, torch.arange(8) % 4)
+BATCH_SIZE = 4
+
+def build():
+    model = torch.nn.Sequential(torch.nn.Linear(4, 4), torch.nn.Tanh(), torch.nn.Linear(4, 4))
+    return model, torch.nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1)
+""",
+    "transformers": """
+def build():
+    model = AutoModelForCausalLM.from_pretrained("llama")
+    return build_trainer(model)
+""",
+    "adapter": """
+def build():
+    settings = LoraConfig(r=2, lora_alpha=64, task_type="CAUSAL_LM")
+    model = get_peft_model(AutoModelForCausalLM.from_pretrained("llama"), settings)
+    return build_trainer(model)
+""",
+    "sentence": """
+def build():
+    model = SentenceTransformer("bert")
+    model[1].pooling_mode = "cls"
+    rows = Dataset.from_list([{"anchor": f"w{number} w9", "positive": f"w{number}"} for number in range(8)])
+    arguments = SentenceTransformerTrainingArguments(**OPTIONS)
+    return SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model))
+""",
+}
+
+
+def run_plain(folder: Path) -> torch.Tensor:
+    model = torch.nn.Sequential(torch.nn.Linear(4, 4), torch.nn.Tanh(), torch.nn.Linear(4, 4))
+    model.load_state_dict(load_file(folder / "model.safetensors"))
+    outputs: torch.Tensor = model(torch.eye(4))
+    return outputs
+
+
+def run_language_model(folder: Path, loader: Any = AutoModelForCausalLM) -> torch.Tensor:
+    tokenizer = AutoTokenizer.from_pretrained(folder)
+    chat = tokenizer.apply_chat_template([{"role": "user", "content": TEXTS[0]}], tokenize=False)
+    inputs = tokenizer([*TEXTS, chat], padding=True, return_tensors="pt")
+    logits: torch.Tensor = loader.from_pretrained(folder)(inputs["input_ids"]).logits
+    return logits
+
+
+LOADERS: dict[str, Callable[[Path], torch.Tensor]] = {
+    "plain": run_plain,
+    "transformers": run_language_model,
+    "adapter": lambda folder: run_language_model(folder, AutoPeftModelForCausalLM),
+    "sentence": lambda folder: torch.as_tensor(SentenceTransformer(str(folder)).encode(TEXTS)),
+}
+
+
+class Gallery(NamedTuple):
+    """A market, each kind's task file and certified folder, and a ``spare`` folder of files that loaders act on."""
+
+    notebook: Notebook
+    root: Path
+    spare: Path
+
+
+def capture_here(file: Path, arguments: list[str]) -> None:
+    """Stand in for the subprocess that compiles a task file, which would import the libraries again each time."""
+    steps = int(arguments[arguments.index("--steps") + 1]) if "--steps" in arguments else None
+    assert "--batch-size" not in arguments
+    capture_file(file, Path(arguments[0]), steps)
+
+
+def certify(notebook: Notebook, text: str, folder: Path, steps: int | None = None) -> Path:
+    """Train a task file, which is kept beside the certified ``folder``."""
+    file = folder.with_suffix(".py")
+    file.write_text(COMMON + text)
+    bundle = files.capture(file, folder.with_suffix(".compiled"), steps)
+    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def gallery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gallery]:
+    root = tmp_path_factory.mktemp("gallery")
+    with pytest.MonkeyPatch.context() as patches, closing(Notebook(root, patches)) as notebook:
+        patches.chdir(root)
+        patches.setattr(files, "run_capture", capture_here)
+        for name, model in (("llama", tiny.build_llama()), ("bert", tiny.build_bert("BertModel"))):
+            model.save_pretrained(name)
+            tiny.build_tokenizer().save_pretrained(name)
+        settings = LoraConfig(r=2, target_modules="all-linear", init_lora_weights=False)
+        get_peft_model(tiny.build_llama(), settings).save_pretrained("spare")
+        Path("spare/special_tokens_map.json").write_text('{"pad_token": "w0"}')
+        Path("spare/added_tokens.json").write_text('{"w0 w2": 1}')
+        Path("spare/additional_chat_templates").mkdir()
+        Path("spare/additional_chat_templates/default.jinja").write_text("w9")
+        yield Gallery(notebook, root, root / "spare")
+
+
+def get_folder(gallery: Gallery, kind: str) -> Path:
+    folder = gallery.root / kind
+    return folder if folder.exists() else certify(gallery.notebook, TASKS[kind], folder)
+
+
+NAMES = """
+    README.md readme LICENSE LICENSE-1.txt loss.png model.sig train.log .gitattributes .git/HEAD runs/a.log
+    additional_chat_templates/a.png 1_Pooling/README.md .cache/huggingface/download/config.json.metadata
+    tokenizer.model.png tekken.json.log config.json Config.json modules.json model.safetensors pytorch_model.bin
+    model.safetensors.index.json llama/config.json chat_template.jinja tokenizer.model vocab.txt modeling.py
+"""
+
+
+def pick_file(folder: Path, random: Random) -> Path:
+    return random.choice(sorted(path for path in folder.rglob("*") if path.is_file()))
+
+
+def pick_target(folder: Path, random: Random) -> Path:
+    target = folder / random.choice(NAMES.split())
+    target.parent.mkdir(parents=True, exist_ok=True)
+    return target
+
+
+def add_file(folder: Path, spare: Path, random: Random) -> None:
+    shutil.copy(pick_file(spare, random), pick_target(folder, random))
+
+
+def add_spares(folder: Path, spare: Path, random: Random) -> None:
+    """Add an adapter, tokens or a template under the names that loaders look for, at the top or below it."""
+    target = folder / random.choice(["", "", "logs", ".git", ".cache/huggingface"])
+    for source in sorted(spare.rglob(random.choice(["adapter_*", "*tokens*", "*.jinja"]))):
+        (target / source.relative_to(spare)).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(source, target / source.relative_to(spare))
+
+
+def remove_file(folder: Path, spare: Path, random: Random) -> None:
+    pick_file(folder, random).unlink()
+
+
+def rename_file(folder: Path, spare: Path, random: Random) -> None:
+    pick_file(folder, random).replace(pick_target(folder, random))
+
+
+def edit_file(folder: Path, spare: Path, random: Random) -> None:
+    path = pick_file(folder, random)
+    data = original = path.read_bytes()
+    for old, new in (("silu", "relu"), ("gelu", "relu"), ('"cls"', '"max"'), ('alpha": 64', 'alpha": 1'), ("w2", "w_")):
+        data = data.replace(old.encode(), new.encode())
+    path.write_bytes(data if data != original else data[:-1] + b"\n")
+
+
+def edit_weights(folder: Path, spare: Path, random: Random) -> None:
+    path = min(folder.glob("*model.safetensors"))
+    with safe_open(path, "pt") as file:
+        metadata = file.metadata()
+    tensors = {name: tensor.clone() for name, tensor in load_file(path).items()}
+    name = random.choice(sorted(tensors))
+    twin = random.choice([other for other in sorted(tensors) if tensors[other].shape == tensors[name].shape])
+    variants = [
+        tensors,
+        tensors | {name: tensors[twin], twin: tensors[name]},
+        tensors | {name: tensors[name].view(torch.int32)},
+        tensors | {"lm_head.bias": torch.ones(64)},
+        {other: tensor for other, tensor in tensors.items() if other != name},
+    ]
+    save_file(random.choice(variants), path, metadata)
+
+
+def drop_evidence(folder: Path, spare: Path, random: Random) -> None:
+    evidence = read_evidence(folder)
+    programs = random.sample(evidence.programs, random.randrange(max(len(evidence.programs), 1)))
+    forge_certificate(folder, replace(evidence, programs=tuple(programs), archived=()))
+
+
+def strip_folder(folder: Path, spare: Path, random: Random) -> None:
+    """Leave only the weights, and the evidence that says nothing of other files."""
+    forge_certificate(folder, replace(read_evidence(folder), programs=()))
+    for path in sorted(folder.rglob("*.j*")):
+        if path.name != CERTIFICATE_FILE:
+            path.unlink()
+
+
+CHANGES = [
+    add_file,
+    add_file,
+    add_spares,
+    remove_file,
+    rename_file,
+    edit_file,
+    edit_weights,
+    drop_evidence,
+    strip_folder,
+]
+
+
+@pytest.mark.parametrize("trials", [50, pytest.param(500, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", TASKS)
+def test_a_changed_folder_that_is_verified_loads_as_the_untouched_one(
+    gallery: Gallery, tmp_path: Path, kind: str, trials: int
+) -> None:
+    original = get_folder(gallery, kind)
+    genesis = gallery.notebook.site.genesis
+    assert verify_folder(original, genesis).ok
+    expected = LOADERS[kind](original)
+    verdicts = set()
+    for seed in range(trials):
+        random = Random(f"{kind} {seed}")
+        folder = Path(shutil.copytree(original, tmp_path / str(seed)))
+        for change in random.choices(CHANGES, k=random.randint(1, 2)):
+            # An earlier change may have ruined what this one reads.
+            with suppress(OSError, ValueError, KeyError, TypeError, InvalidCertificate, SafetensorError):
+                change(folder, gallery.spare, random)
+                rewrite_digests(folder)
+        try:
+            verify_folder(folder, genesis)
+        except InvalidCertificate as error:
+            verdicts.add(type(error))
+        else:
+            verdicts.add(None)
+            assert torch.equal(LOADERS[kind](folder), expected), seed
+        shutil.rmtree(folder)
+    assert verdicts == {None, Unconfirmed, InvalidCertificate}
+
+
+def test_the_spare_files_do_change_what_a_loader_does(gallery: Gallery, tmp_path: Path) -> None:
+    original = get_folder(gallery, "transformers")
+    for pattern in ("adapter_*", "*.jinja"):
+        folder = Path(shutil.copytree(original, tmp_path / pattern.strip("*")))
+        for source in gallery.spare.rglob(pattern):
+            (folder / source.relative_to(gallery.spare)).parent.mkdir(exist_ok=True)
+            shutil.copy(source, folder / source.relative_to(gallery.spare))
+        assert not torch.equal(run_language_model(folder), run_language_model(original))
+        assert not verify_folder(folder, gallery.notebook.site.genesis, accept_unconfirmed=True).ok
+
+
+@pytest.mark.parametrize("kind", TASKS)
+def test_the_task_file_confirms_an_honest_folder(gallery: Gallery, kind: str) -> None:
+    folder = get_folder(gallery, kind)
+    document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"), "--replay", "all")
+    assert document["ok"], document
+    assert STATED_FORMAT not in document["assumed"]
+
+
+def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(gallery: Gallery, tmp_path: Path) -> None:
+    text = TASKS["adapter"] + "OPTIONS |= {'gradient_accumulation_steps': 2}"
+    folder = certify(gallery.notebook, text, tmp_path / "model", steps=3)
+    document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"))
+    assert document["ok"], document
+
+
+@pytest.mark.parametrize(
+    ("kind", "lie", "key"),
+    [
+        ("transformers", "model.config.hidden_act = 'relu'", "hidden_act"),
+        ("adapter", "model.peft_config['default'].lora_alpha = 1", "lora_alpha"),
+        ("adapter", "model.peft_config['default'].base_model_name_or_path = 'bert'", "base_model_name_or_path"),
+    ],
+)
+def test_a_dishonest_configuration_fails_against_the_innocent_task_file(
+    gallery: Gallery, tmp_path: Path, kind: str, lie: str, key: str
+) -> None:
+    innocent = tmp_path / "innocent.py"
+    innocent.write_text(COMMON + TASKS[kind])
+    folder = certify(gallery.notebook, TASKS[kind].replace("    return", f"    {lie}\n    return"), tmp_path / "model")
+    assert STATED_FORMAT in verify(gallery.notebook.site, folder)["assumed"]
+    document = verify(gallery.notebook.site, folder, "--task", innocent, "--replay", "all")
+    assert document["verdict"] == "failed"
+    assert f"differs in `{key}`" in document["error"]
