@@ -22,7 +22,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-all format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-cluster test-stories test-join test-s3 test-links test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install install-all format check docs screenshots seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-cluster test-stories test-join test-s3 test-links test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -74,6 +74,9 @@ check: $(DEV)  ## Lint, formatting and strict types
 docs: $(DEV) $(DOCS)  ## Build the documentation site into build/site
 	$(BIN)/mkdocs build --strict
 	@echo "To read and search it: python3 -m http.server --bind 127.0.0.1 --directory build/site"
+
+screenshots: $(DEV)  ## Take the manual's pictures of the explorer from real chains, with Chromium
+	$(AS_USERS) $(BIN)/python -m tests.explorer.screenshots docs/images
 
 test: $(DEV)  ## The fast tests (under five minutes on two cores)
 	$(PYTEST) -n 2 --dist worksteal -m "not extended and not story and not slow"

@@ -62,11 +62,11 @@ def window(one_browser: Browser) -> Browser:
 class Chain:
     """A development chain on which the demo's story happened. Mutable: its node can be stopped and started."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, steps: int = STEPS) -> None:
         self.folder = folder
         self.port = reserve_port()
         self.url = f"http://127.0.0.1:{self.port}"
-        self.story = tell_story(folder)
+        self.story = tell_story(folder, steps)
         (self.base,) = folder.glob("run-*/chain")
         self.node: Child | None = None
         self.start()
@@ -88,10 +88,10 @@ class Chain:
         return self.client.call(method, *params)
 
 
-def tell_story(folder: Path) -> dict[str, Any]:
+def tell_story(folder: Path, steps: int) -> dict[str, Any]:
     """Run the demo and keep its chain; returns what it says of itself."""
     command = solvent_command(
-        "demo", "--json", "--steps", str(STEPS), "--keep", str(folder), "--output", str(folder / "out")
+        "demo", "--json", "--steps", str(steps), "--keep", str(folder), "--output", str(folder / "out")
     )
     done = subprocess.run(
         command, capture_output=True, text=True, timeout=DEMO_SECONDS, env={**os.environ, "COLUMNS": "100"}
