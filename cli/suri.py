@@ -48,6 +48,9 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
         return open_key(default_keystore(), suri, password_file, _ask_password).seed
     if suri.startswith("@"):
         suri = _read_secret_file(expand_home(suri[1:]))
+    phrase, slashes, path = suri.partition("//")
+    # A mnemonic that was copied from a document may have no-break spaces. In a path, they would change the key.
+    suri = phrase.replace("\N{NO-BREAK SPACE}", " ") + slashes + path
     if not suri.isprintable():
         raise KeyFormatError("a secret must be one line of printable text")
     if suri.startswith("//") and "///" not in suri:
