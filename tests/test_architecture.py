@@ -64,7 +64,7 @@ HOMES: dict[str, set[str]] = {
     "wsproto": {"solvent"},
     "mnemonic": {"solvent/keys.py"},
     "click": {"cli"},
-    "rich": {"cli"},
+    "rich": {"cli/output.py"},
 }
 """Third-party library -> the only files or folders that may import it."""
 
@@ -242,6 +242,47 @@ def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() 
                 if node.func.attr == "submit_and_wait" or (node.func.attr == "submit" and is_line):
                     wrong.append(f"{path}:{node.lineno}: use solvent.sending")
     assert not wrong, "\n".join(wrong)
+
+
+PRINTING_LAYER = {
+    "solvent/terminal.py",
+    "cli/output.py",
+    "cli/asking.py",
+    "cli/service.py",
+    "ml/progress.py",
+    "ml/submitter/events.py",
+}
+"""The files that write to the terminal themselves, and escape control characters as they do."""
+PRINTING_FUNCTIONS = {
+    "print",
+    "input",
+    "sys.stdout.write",
+    "sys.stderr.write",
+    *(f"click.{name}" for name in ("echo", "secho", "echo_via_pager", "prompt", "confirm", "progressbar")),
+}
+
+
+@pytest.mark.parametrize("package", sorted(ARROWS))
+def test_only_the_printing_layer_writes_to_the_terminal(package: str) -> None:
+    """Text from a chain or a node may contain control characters, and that layer escapes them. Constants cannot."""
+    wrong = []
+    for path, tree in sources(package):
+        if path in PRINTING_LAYER:
+            continue
+        wrong += [f"{path}:{line} imports {name}" for line, name in imported_names(tree) if name in PRINTING_FUNCTIONS]
+        for node in ast.walk(tree):
+            if isinstance(node, ast.Call) and not all(isinstance(argument, ast.Constant) for argument in node.args):
+                # A function may also be passed on, as in partial(click.echo, err=True).
+                names = [node.func, *(argument for argument in node.args if isinstance(argument, ast.Attribute))]
+                if any(dotted_name(name) in PRINTING_FUNCTIONS for name in names):
+                    wrong.append(f"{path}:{node.lineno}")
+    assert not wrong, "print with solvent.cli.output or solvent.terminal:\n" + "\n".join(wrong)
+
+
+def dotted_name(node: ast.expr) -> str:
+    if isinstance(node, ast.Attribute):
+        return f"{dotted_name(node.value)}.{node.attr}"
+    return node.id if isinstance(node, ast.Name) else ""
 
 
 def is_port_probe(node: ast.AST) -> bool:

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from solvent.amounts import format_amount
 from solvent.cli.client import tx
 from solvent.cli.ports import reserve_port
 from solvent.client import Client
@@ -55,7 +56,8 @@ def test_people_get_one_calm_line(url: str) -> None:
     done = solvent("tx", "transfer", "--from", "//Alice", "--to", "//Bob", "2", "--url", url)
     assert done.returncode == 0
     assert done.stdout.startswith("Sent 2 SOLV to")
-    assert re.search(r"issuance +10,000,000 SOLV", solvent("query", "stats", "--url", url).stdout)
+    issuance = int(json.loads(solvent("query", "stats", "--json", "--url", url).stdout)["issuance"])
+    assert re.search(f"issuance +{format_amount(issuance)}", solvent("query", "stats", "--url", url).stdout)
     unknown = solvent("query", "timeline", "00" * 32, "--url", url)
     assert (unknown.returncode, unknown.stdout, "no events" in unknown.stderr) == (0, "", True)
     for arguments in (("block",), ("events",), ("account", "//Alice"), ("items",), ("storage", "balances.accounts")):

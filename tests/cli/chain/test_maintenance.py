@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from solvent.cli.chain.check_block import command as check_block
 from solvent.cli.chain.export_blocks import command as export_blocks
 from solvent.cli.chain.import_blocks import command as import_blocks
-from solvent.cli.output import show_amount
+from solvent.cli.output import format_amount
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed
 from tests.support import probe
@@ -88,7 +88,7 @@ def test_the_state_after_every_block_can_be_held_against_all_invariants(chain: P
     blocks = json_of("check-block", "--base-path", str(chain), "1..3", "--invariants")
     (issued,) = {block["issuance"] for block in blocks}
     shown = run("check-block", "--base-path", str(chain), "1..3", "--invariants").stdout
-    assert f"issuance {show_amount(int(str(issued)))}" in shown
+    assert f"issuance {format_amount(int(str(issued)))}" in shown
 
 
 @pytest.mark.extended

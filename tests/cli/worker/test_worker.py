@@ -60,7 +60,7 @@ def test_a_file_may_hold_any_option_and_the_command_line_has_the_last_word(tmp_p
         ("extra-segments = 1", "worker.toml: extra-segments is not an option of solvent worker solver"),
         ("price = 0", "worker.toml: price: 0 is not in the range x>=1"),
         ("price = 'cheap'", "worker.toml: price: 'cheap' is not a valid integer"),
-        ("max-memory = '2GB'", "worker.toml: max-memory: '2GB' is not a size such as 20GiB or 500MiB"),
+        ("max-memory = '2 gigs'", "worker.toml: max-memory: '2 gigs' is not a size such as 20GiB"),
         ("device = 'tpu'", "worker.toml: device: 'tpu' is not one of 'cpu', 'cuda'"),
         ("price = true", "worker.toml: price must be a number or a string, not True"),
         ("price = [1]", "worker.toml: price takes one value, not [1]"),
@@ -77,7 +77,7 @@ def test_a_wrong_file_is_refused_with_its_name_and_the_key(tmp_path: Path, text:
 def test_a_file_that_is_not_there_is_refused_by_name(tmp_path: Path) -> None:
     done = CliRunner().invoke(worker.command, ["solver", "--config", str(tmp_path / "none.toml")])
     assert done.exit_code == 2
-    assert "none.toml cannot be read: [Errno 2]" in done.output
+    assert "none.toml: No such file or directory" in done.output
 
 
 def test_a_device_that_is_not_there_is_refused_before_anything_starts(tmp_path: Path) -> None:
