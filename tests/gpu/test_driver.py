@@ -145,7 +145,7 @@ def test_what_the_driver_reports_is_an_error_in_words(backend: CudaBackend) -> N
     ("release", "advice"),
     [
         ((12, 9), r"driver supports CUDA 12.4, .* 12.9: install a driver .*, or run `pip install '.*-cu12==12.4.\*'`$"),
-        ((13, 1), r"driver supports CUDA 12.4, .* 13.1: install a driver for that version or a newer one$"),
+        ((13, 1), r"driver supports CUDA 12.4, .* 13.1: install a driver .*, or run `pip install \S*-cu12`$"),
         ((12, 4), r"unsupported toolchain.$"),
     ],
 )

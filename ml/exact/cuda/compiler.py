@@ -33,6 +33,8 @@ FLAGS = (
     "--prec-sqrt=true",
 )
 WHEEL = "nvidia-cuda-nvrtc-cu12"
+WHEEL_CUDA = 12
+"""The major version of CUDA that `WHEEL` belongs to."""
 
 STDINT = """
 typedef unsigned char uint8_t;

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from cffi import FFI
 
-from solvent.ml.exact.cuda.compiler import WHEEL, choose_target, compile_kernels, version
+from solvent.ml.exact.cuda.compiler import WHEEL, WHEEL_CUDA, choose_target, compile_kernels, version
 from solvent.runtime.errors import SolventError
 
 _DRIVER = """
@@ -324,7 +324,11 @@ class CudaDevice(Driver):
         if compiler <= known:
             return ""
         release = "{}.{}".format(*known)
-        other = f", or run `pip install '{WHEEL}=={release}.*'`" if compiler[0] == known[0] else ""
+        other = ""
+        if known[0] == WHEEL_CUDA:
+            # The wheel is loaded in preference to PyTorch's NVRTC, which may be of a later major version.
+            requirement = f"'{WHEEL}=={release}.*'" if compiler[0] == WHEEL_CUDA else WHEEL
+            other = f", or run `pip install {requirement}`"
         return (
             f". The driver supports CUDA {release}, but NVRTC is version {compiler[0]}.{compiler[1]}: install a "
             f"driver for that version or a newer one{other}"
