@@ -95,7 +95,7 @@ class Families(click.Group):
         except click.ClickException as error:
             # Click prints these itself. A group without arguments raises its help as an error.
             if not isinstance(error, click.exceptions.NoArgsIsHelpError):
-                error.message = printable_message(error.message)
+                error.message = printable_message(error.message)  # type: ignore[misc]
             raise
 
     def resolve_command(

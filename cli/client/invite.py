@@ -34,4 +34,4 @@ def command(public_url: Invitation | None, url: str, as_json: bool) -> None:
     if as_json:
         print_json({"url": str(invitation), "genesisHash": "0x" + hash_.hex(), "hasKnownKeys": bool(danger)})
     else:
-        say(invitation)
+        say(str(invitation))
