@@ -84,8 +84,8 @@ def test_python_callers_must_opt_in_to_the_second_verdict(complete: Settled, tmp
 
 
 HARMLESS = """
-    LICENSE LICENSE-2.0.txt Licence.md NOTICE assets/loss.PNG model.sig train.log runs/a/events.out.tfevents.1.host.2.0
-    .gitattributes .git/HEAD .git/objects/pack/a.pack .git/refs/heads/tokenizer.fix 1_Pooling/README.md
+    LICENSE LICENSE-2.0.txt Licence.txt NOTICE assets/loss.PNG model.sig train.log runs/a/events.out.tfevents.1.host.2.0
+    .gitattributes .git/HEAD .git/objects/pack/a.pack .git/refs/heads/tokenizer.fix 1_Pooling/README
     .cache/huggingface/.gitignore .cache/huggingface/download/tokenizer.json.metadata .cache/huggingface/trees/0a.json
 """
 DANGEROUS = """

@@ -152,7 +152,7 @@ def get_folder(gallery: Gallery, kind: str) -> Path:
 
 NAMES = """
     README.md readme LICENSE LICENSE-1.txt loss.png model.sig train.log .gitattributes .git/HEAD runs/a.log
-    additional_chat_templates/a.png 1_Pooling/README.md .cache/huggingface/download/config.json.metadata
+    additional_chat_templates/a.png 1_Pooling/README .cache/huggingface/download/config.json.metadata
     tokenizer.model.png tekken.json.log config.json Config.json modules.json model.safetensors pytorch_model.bin
     model.safetensors.index.json llama/config.json chat_template.jinja tokenizer.model vocab.txt modeling.py
 """
