@@ -164,7 +164,7 @@ def result(
     name: bytes, out: Path, folder: Path | None, bundle: Path | None, url: str, as_json: bool, **options: Any
 ) -> None:
     """Download TASK's model as safetensors, verify it against the chain, and score it."""
-    from solvent.ml.training.model_folder import NO_TOKENIZER, lacks_tokenizer
+    from solvent.ml.training.model_folder import explain_unfixed_files
 
     if folder:
         _validate_folder(folder, name, options["force"])
@@ -183,8 +183,8 @@ def result(
         )
         audited, genesis = is_audited(client, name), client.genesis_hash()
     out = find_weights_file(folder) if folder else out
-    if folder and lacks_tokenizer(folder):
-        warnings.append(NO_TOKENIZER)
+    if folder and (explanation := explain_unfixed_files(folder)):
+        warnings.append(explanation)
     for warning in warnings:
         warn(warning)
     if as_json:

@@ -17,6 +17,7 @@ from solvent.certificates.records import verify_evidence
 from solvent.client import Client
 from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.files import kept_bundle
+from solvent.ml.submitter.live import digest_of
 from solvent.ml.submitter.names import find_task, read_note
 from solvent.ml.submitter.origins import Origin
 from solvent.ml.submitter.results import Trained, fetch_trained
@@ -24,7 +25,7 @@ from solvent.ml.submitter.waiting import patiently
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.companions import find_local_companions
 from solvent.ml.training.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
-from solvent.ml.training.model_folder import NO_TOKENIZER, lacks_tokenizer, write_model_folder
+from solvent.ml.training.model_folder import explain_unfixed_files, write_model_folder
 from solvent.ml.training.tensors import ArtifactError
 from solvent.model_format import PLAIN
 from solvent.places import expand_home
@@ -94,9 +95,7 @@ class CertifiedFolder:
         :param compiled: the folder of the bundle that this call compiled, if it did.
         :raises NoResult: if the folder cannot be written.
         """
-        candidates = Origin.of(client, model).tasks
-        own = [task_id for task_id in reversed(self.loaded_tasks) if task_id in candidates]
-        task_id = next(iter(own or candidates), None)
+        task_id = self._find_final_task(client, model)
         if task_id is None:
             self._report_uncertifiable(client)
             return
@@ -116,6 +115,15 @@ class CertifiedFolder:
         _report_tokenizer(self.path, compiled)
         verify = f"solvent verify {quote(str(self.path))} --genesis 0x{client.genesis_hash().hex()}"
         print_line(f"Wrote the model and its certificate. Anybody can check them: {verify}")
+
+    def _find_final_task(self, client: Client, model: nn.Module) -> bytes | None:
+        """Return the settled task whose weights the model holds. The call's own tasks come first, and need no node."""
+        weights = digest_of(model)
+        for task_id in reversed(self.loaded_tasks):
+            note = read_note(task_id)
+            if note is not None and note.model == weights:
+                return task_id
+        return Origin.of(client, model).task
 
     def _write(self, client: Client, path: Path, task_id: bytes, start: Origin) -> None:
         trained = self.last_result
@@ -139,8 +147,8 @@ def _report_tokenizer(folder: Path, compiled: Path) -> None:
     another one."""
     wanted = Bundle.open(compiled).model_format if (compiled / RECORD_FILE).exists() else PLAIN
     differing = wanted.companions.keys() - find_local_companions(wanted, [folder]).keys()
-    if lacks_tokenizer(folder):
-        print_line(NO_TOKENIZER)
+    if explanation := explain_unfixed_files(folder):
+        print_line(explanation)
     elif differing:
         print_line(
             f"The folder does not have the current {', '.join(sorted(differing))}: the first call of this training "

@@ -38,7 +38,7 @@ from solvent.ml.training.folder_update import (
 )
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
-from solvent.model_format import CONFIG_FILES, ModelFormat
+from solvent.model_format import CONFIG_FILES, ModelFormat, read_format
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
@@ -50,6 +50,10 @@ PREPROCESSING_FILES = ("tokenizer_config.json", "preprocessor_config.json", "pro
 NO_TOKENIZER = (
     "The task fixed no tokenizer or processor, so the folder has none. Load the one that prepared the training data: "
     "from this folder, Transformers may build an empty one."
+)
+ONLY_AT_SUBMITTER = (
+    "If the model has a configuration or a tokenizer, they are only on the submitter's machine, and it is unusable "
+    "without them."
 )
 
 
@@ -110,13 +114,23 @@ def write_model_folder(
     return count
 
 
-def lacks_tokenizer(folder: Path) -> bool:
-    """Return whether a certified folder has a Hugging Face model whose task fixed nothing that prepares its inputs."""
-    earlier = EarlierResult.read(folder)
-    if earlier is not None and not earlier.digests.keys().isdisjoint(PREPROCESSING_FILES):
-        return False
-    has_configuration = any((folder / path).exists() for path in CONFIG_FILES)
-    return has_configuration and not any((folder / path).exists() for path in PREPROCESSING_FILES)
+def explain_unfixed_files(folder: Path) -> str:
+    """Say why a certified folder may lack a configuration or tokenizer that its task does not name; empty if not."""
+    result = EarlierResult.read(folder)
+    if result is None or result.evidence is None:
+        return ""
+    if any(path in result.digests or (folder / path).exists() for path in PREPROCESSING_FILES):
+        return ""
+    if any((folder / path).exists() for path in CONFIG_FILES):
+        return NO_TOKENIZER
+    certified = verify_evidence(result.evidence)
+    roots = (task.spec.init_program for task in certified.lineage.values())
+    init = certified.programs.get(next(filter(None, roots), b""))
+    if init is None:
+        return f"The chain has pruned the task's programs. {ONLY_AT_SUBMITTER}"
+    if certified.last.is_private and read_format(init) is not None:
+        return f"The task is private. {ONLY_AT_SUBMITTER}"
+    return ""
 
 
 def _collect(

@@ -70,7 +70,7 @@ def render_card(
     stated = {"Base model": base_model, **details.hyperparameters} if base_model else details.hyperparameters
     missing = [describe_missing(details.missing)] if details.missing else []
     sections: dict[str, Iterable[str]] = {
-        "Not confirmed": [*map(escape_markdown, missing), *map(_show_finding, getattr(findings, "unconfirmed", ()))],
+        "Not confirmed": [*map(escape_markdown, missing), *map(_show_finding, findings.unconfirmed)],
         "Warnings": map(_show_finding, findings.warnings),
         "Training, as the chain records it": _describe_steps(certified),
         "Training, as the submitter states it": (escape_markdown(f"{title}: {stated[title]}") for title in stated),

@@ -32,13 +32,16 @@ import solvent
 from solvent.certificates import verify_folder
 from solvent.ml.capture import compiler
 from solvent.ml.capture.companions import fix_companions
+from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.submitter import run as run_module
 from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.files import kept_bundle
+from solvent.ml.submitter.files import fetch_bundle, kept_bundle
 from solvent.ml.submitter.names import read_notes
 from solvent.ml.training.companions import read_companions
+from solvent.ml.training.model_folder import explain_unfixed_files
 from solvent.model_format import ModelFormat, read_format
+from solvent.reach import Reach
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from tests.certificates.chains import SOLVER, VERIFIER
@@ -115,7 +118,7 @@ def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_stranger(n
     assert trainer.state.best_global_step == 4
     assert verify_folder("model", notebook.site.genesis).certified.last.id == best
     assert_predicts_alike(notebook, "model", AutoModelForSequenceClassification, trainer)
-    card = ModelCard.load("model/README.md")
+    card = ModelCard.load(Path("model", "README.md"))
     assert (card.data.library_name, card.data.base_model) == ("transformers", None)
     losses = {entry["step"]: entry["loss"] for entry in trainer.state.log_history if "loss" in entry}
     assert f"Final loss: {losses[4]:.4g} " in card.text
@@ -133,7 +136,7 @@ def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_stranger(n
     del notebook.client.blobs[bytes.fromhex(trained.model_format.companions_blob)]  # type: ignore[attr-defined]
     with pytest.warns(UserWarning, match=r"lacks chat_template.jinja, tokenizer.json, .* unusable without"):
         trained.certify("evicted", notebook.client)
-    assert "unusable without" in Path("evicted/README.md").read_text()
+    assert "unusable without" in Path("evicted", "README.md").read_text()
     with warnings.catch_warnings(action="error"):
         trained.certify("fetched", notebook.client)  # the folder's own files still serve
     verify_folder("fetched", notebook.site.genesis)
@@ -154,7 +157,7 @@ def test_a_language_models_folder_reads_raw_text_and_chats(notebook: Notebook, h
     train(notebook, trainer, certify="model")
     assert_predicts_alike(notebook, "model", AutoPeftModelForCausalLM if has_adapter else AutoModelForCausalLM, trainer)
     assert AutoTokenizer.from_pretrained("model").chat_template == tiny.TEMPLATE
-    card = ModelCard.load("model/README.md").data
+    card = ModelCard.load(Path("model", "README.md")).data
     assert (card.library_name, card.base_model) == (("peft", "base") if has_adapter else ("transformers", None))
 
 
@@ -170,7 +173,7 @@ def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_stranger(noteb
     notebook.me.task(task_id).result().certify("model", notebook.client)
     assert "1_Pooling/config.json" in verify_folder("model", notebook.site.genesis).weights.model_format.companions
     torch.testing.assert_close(SentenceTransformer("model").encode(TEXTS), model.encode(TEXTS), rtol=1e-5, atol=1e-6)
-    assert ModelCard.load("model/README.md").data.library_name == "sentence-transformers"
+    assert ModelCard.load(Path("model", "README.md")).data.library_name == "sentence-transformers"
 
 
 def test_a_private_task_publishes_nothing_of_its_tokenizer(notebook: Notebook) -> None:
@@ -185,6 +188,9 @@ def test_a_private_task_publishes_nothing_of_its_tokenizer(notebook: Notebook) -
     assert (public.companions, public.companions_blob) == ({}, "")
     assert not notebook.client.is_served(bytes.fromhex(bundle.model_format.companions_blob))  # type: ignore[attr-defined]
     assert AutoTokenizer.from_pretrained("model")(TEXTS) == trainer.processing_class(TEXTS)
+    assert explain_unfixed_files(Path("model")) == ""
+    replace(notebook.me.task(task_id).result(), bundle=None).certify("elsewhere", notebook.client)
+    assert "only on the submitter's machine, and it is unusable" in explain_unfixed_files(Path("elsewhere"))
 
 
 class Interrupting(transformers.TrainerCallback):
@@ -257,6 +263,15 @@ def test_the_saved_tokenizer_depends_neither_on_its_last_call_nor_on_its_path(tm
     assert fix(model, used, "used") == fix(model, AutoTokenizer.from_pretrained("base"), "fresh")
     assert not any(bytes(tmp_path) in data for data in read_companions(Path("used")).values())
     assert (used.backend_tokenizer.to_str(), used.init_kwargs) == state
+
+
+def test_a_hosted_task_brings_the_tokenizer_files_that_its_url_has(tmp_path: Path) -> None:
+    loop = find_loop(build_classifier())
+    assert loop is not None
+    hosted = compiler.compile_task(loop.record(compare=False), tmp_path / "hosted").folder
+    (hosted / "companions" / "chat_template.jinja").unlink()
+    fetched = fetch_bundle(hosted.as_uri(), tmp_path / "fetched", Reach(allowed=(hosted.as_uri(),))).folder
+    assert read_companions(fetched / "companions") == read_companions(hosted / "companions") != {}
 
 
 def test_an_image_processor_and_a_cross_encoders_files_are_fixed() -> None:

@@ -170,5 +170,5 @@ def test_the_configuration_of_a_private_task_stays_off_the_chain(notebook: Noteb
     assert (public.weights_file, public.files) == (ADAPTER_FILE, {})
     notebook.me.task(task).result().certify(tmp_path / "adapter", notebook.site.client)
     assert PeftModel.from_pretrained(llama(), tmp_path / "adapter")(**DATA).loss == model(**DATA).loss
-    warnings = verify_folder(tmp_path / "adapter", notebook.site.genesis).findings.warnings
-    assert "The certificate does not cover these files: 'adapter_config.json'." in warnings
+    verified = verify_folder(tmp_path / "adapter", notebook.site.genesis, accept_unconfirmed=True)
+    assert (verified.ok, verified.uncovered) == (False, ["adapter_config.json"])
