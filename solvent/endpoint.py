@@ -120,13 +120,14 @@ class Endpoint:
 
 
 def require_node(response: httpx.Response) -> None:
-    """Raise `RateLimited` for HTTP 429, and ``httpx.TransportError`` if a reverse proxy answers for a dead node."""
+    """Raise `RateLimited` for HTTP 429, and ``httpx.TransportError`` if a node is full, or dead behind a proxy."""
     status, delay = response.status_code, response.headers.get("Retry-After", "")
     if status == 429:
         seconds = min(float(delay), WINDOW_SECONDS) if delay.isdecimal() else 0.0
         raise RateLimited.of_http(str(response.url), seconds)
     if status in GATEWAY_STATUSES and "json" not in response.headers.get("Content-Type", ""):
-        raise httpx.ProxyError(f"HTTP {status} from its reverse proxy")
+        cause = "its connection limit or its reverse proxy" if status == 503 else "its reverse proxy"
+        raise httpx.ProxyError(f"HTTP {status} from {cause}")
 
 
 def _authorities(url: str) -> ssl.SSLContext | bool:
