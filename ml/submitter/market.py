@@ -9,7 +9,7 @@ from __future__ import annotations
 from statistics import median_low
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.amounts import restate_amounts, show_amount
+from solvent.amounts import format_amount, restate_amounts, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import TooLarge
 from solvent.ml.training.int8_programs import estimate_saving
@@ -185,7 +185,7 @@ def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: 
             remedy = "A lower price limit locks less" if spec.price_limit > price else "Fewer steps per task lock less"
             return (
                 f"{waits}: it locks {show_amount(lock, 'up')} of a bond, and theirs are at most "
-                f"{show_amount(bond, 'down')}. {remedy}."
+                f"{format_amount(bond)}. {remedy}."
             )
         if (able := sum(stated.get(key, needed).covers(needed) for key in members)) < wanted:
             memory, disk = (-(-one // 2**20) for one in (needed.memory, needed.disk))

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from statistics import median_high
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.amounts import show_amount
+from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.market import find_knowing
@@ -133,7 +133,7 @@ def _explain_refusal(client: Client, choices: list[Choice], best: Choice, room: 
         allowed = show_amount(best.allowed, "down")
         return f"{needs}, and the task's price allows {allowed}. {lower}set `price_limit={_enough_limit(best)}`"
     return (
-        f"{needs}, and the solvers that could take this task stake at most {show_amount(room, 'down')}. {lower}wait "
+        f"{needs}, and the solvers that could take this task stake at most {format_amount(room)}. {lower}wait "
         f"for a solver of runtime version {tasks.OPTIONS_SINCE} with that much bond, which asks at most "
         f"{best.spec.price_limit:,} nano-SOLV per gas"
     )
