@@ -64,7 +64,7 @@ def show_quote(run: Run) -> None:
     if course := _course_of(run):
         _show_outlook(run, course, chosen.accounts if chosen else None)
     tasks, fees, deposits = (show_amount(one, "up") for one in (quote.tasks, quote.fees, quote.deposits))
-    say(f"The tasks take up to {tasks}, and submitting them up to {fees} in transaction fees.")
+    say(f"The tasks cost up to {tasks}; submitting them costs up to {fees} in fees.")
     say(f"Listing fees of up to {deposits} are held meanwhile, and refunded as tasks settle.")
 
 
