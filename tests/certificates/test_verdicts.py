@@ -13,11 +13,11 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder, verifying
-from solvent.certificates.findings import STATED_FORMAT
+from solvent.certificates.findings import STATED_FORMAT, describe_training
 from solvent.certificates.redirects import find_redirects
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
 from solvent.cli.verify import command
-from solvent.ml.training.bundle import COMPANIONS, FORMAT_FILE
+from solvent.ml.training.bundle import COMPANIONS, FEATURES_FIELD, FORMAT_FILE
 from solvent.model_format import ADAPTER_FILE, ModelFormat, digest_names
 from solvent.runtime import codec
 from tests.certificates.chains import PLAN, SOLVER, VERIFIER, forge_certificate, read_evidence, rewrite_digests
@@ -179,6 +179,17 @@ def test_a_sentence_transformer_needs_its_modules_also_if_the_task_fixed_none(de
     certified = verify_folder(dev.original, dev.site.genesis).certified
     embedder = ModelFormat("", saved={"pooler.bias": "0.model.pooler.bias"})
     assert list(verifying._list_needed(certified, embedder)) == ["config.json", "modules.json"]
+
+
+def test_a_model_with_a_local_part_is_unconfirmed_also_without_its_local_tensors(dev: Settled) -> None:
+    verified = verify_folder(dev.original, dev.site.genesis)
+    last = verified.certified.last
+    data = codec.replace(last.spec.data, fields=(codec.replace(last.spec.data.fields[0], name=FEATURES_FIELD),))
+    task = codec.replace(last.task, spec=codec.replace(last.spec, data=data))
+    certified = replace(verified.certified, lineage={last.id: replace(last, task=task)})
+    for uncertified in ([], ["stem.weight"]):
+        (doubt,) = describe_training(certified, verified.weights._replace(uncertified=uncertified)).unconfirmed
+        assert "converted locally" in doubt
 
 
 def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, tmp_path: Path) -> None:
