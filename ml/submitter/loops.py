@@ -15,7 +15,7 @@ from typing import Any
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
-from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.submitter.agreeing import describe_cost
 from solvent.ml.submitter.calls import TrainingCall, follow_round
 from solvent.ml.submitter.errors import WrongRequest
@@ -26,7 +26,7 @@ from solvent.ml.submitter.resuming import Position, open_resumed
 from solvent.ml.submitter.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.waiting import patiently
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
 
 OF_THE_TASK = ("compare", "initial", "matmul", "quick_gelu")
@@ -34,6 +34,10 @@ OF_THE_TASK = ("compare", "initial", "matmul", "quick_gelu")
 SPARSE = (
     "The solver reported the loss of only some steps, so each logged loss is that of the nearest one. Every step's "
     f"loss needs runtime version {tasks.CURVES_SINCE}, and is kept for a week."
+)
+UNKNOWN_LOSS = (
+    "a callback monitors {name}, but the network does not have the loss of every step, which needs runtime version "
+    f"{tasks.CURVES_SINCE} and is kept for a week: monitor a metric of the validation"
 )
 
 
@@ -64,11 +68,15 @@ def _replay(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
 
     def advance(until: int) -> Sequence[float]:
         number = loop.stops.index(until)
+        if loop.monitored_loss and run.client.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
+            raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
         trained = follow_round(run, start.parts + number, display)
         call.load(trained, loop.optimizer, until)
         loaded.append(trained.name)
         steps = [0, *run.builder.bundle.update_ends][start.updates + ends[number] : start.updates + until + 1]
         losses, is_whole = read_losses(run.client, trained.name, [step - steps[0] for step in steps[1:]])
+        if not is_whole and loop.monitored_loss:
+            raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
         if not is_whole and SPARSE not in notes:
             notes.add(SPARSE)
             print_line(SPARSE)

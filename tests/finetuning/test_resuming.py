@@ -141,13 +141,12 @@ def test_loaders_are_taken_by_name(tmp_path: Path) -> None:
 def test_keywords_are_those_of_the_trainers_own_method(tmp_path: Path) -> None:
     class Wrapping(Trainer):
         def train(self, *args: Any, note: str = "", **kwargs: Any) -> Any:
-            notes.append(note)
+            assert note == "passed on"
             return super().train(*args, **kwargs)
 
-    notes: list[str] = []
     base = make(tmp_path, TrainerCallback())
     trainer = Wrapping(base.model, base.args, train_dataset=base.train_dataset)
     loop = find_loop(trainer, keywords={"note": "passed on", "trial": None, "resume_from_checkpoint": False})
-    assert (loop.find_checkpoint(), loop.record().steps, notes[0]) == (None, 6, "passed on")
+    assert (loop.find_checkpoint(), loop.record().steps) == (None, 6)
     with pytest.raises(WrongRequest, match=r"no argument `ckpt_path`.* Wrapping\.train note, resume_from_checkpoint"):
         solvent.train(trainer, ckpt_path="last")

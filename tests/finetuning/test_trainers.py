@@ -174,14 +174,14 @@ def test_a_callback_that_changes_the_training_stops_it_before_the_next_part(chan
     assert asked == [3]
 
 
-def test_a_callback_that_stops_in_the_middle_of_a_task_gets_a_warning() -> None:
+def test_a_callback_that_stops_in_the_middle_of_a_task_is_refused() -> None:
     class Impatient(TrainerCallback):
         def on_log(self, args: Any, state: Any, control: Any, **_: Any) -> None:
             control.should_training_stop = True
 
     loop = find_loop(build_trainer(callbacks=[Impatient]))
     loop.record()
-    with pytest.warns(UserWarning, match="after update 1, but the task had trained the model up to update 6"):
+    with pytest.raises(UnsupportedTrainer, match="after update 1, in the middle of a task that trains up to update 6"):
         loop.replay(lambda until: [1.0] * until)
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterator, Mapping
+import functools
+import inspect
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -13,21 +15,24 @@ from transformers import EarlyStoppingCallback, TrainerCallback, TrainerControl
 
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.arguments import LIBRARIES, validate_arguments
+from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call
-from solvent.ml.capture.frontends.trainers.loop import (
-    Counters,
-    LibraryLoop,
-    Step,
-    UnsupportedTrainer,
-    assigning,
-    list_overridden,
-)
+from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
+from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.frontends.trainers.patching import (
+    assigning,
+    bind_late,
+    list_overridden,
+    surrounding,
+    without_scaling,
+)
 from solvent.ml.capture.frontends.trainers.preference_losses import prepare_batch, weighing_rows
 from solvent.ml.capture.frontends.trainers.trainer_kinds import validate_kind
+from solvent.ml.capture.frontends.trainers.transcript import Settings, read_schedules
+from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.trace.fused_heads import with_plain_heads
-from solvent.ml.capture.trace.python_state import PythonState
 from solvent.ml.capture.trace.wrappers import unwrap
 
 COUNT, ACCUMULATED = "num_items_in_batch", "current_gradient_accumulation_steps"
@@ -54,6 +59,8 @@ class TransformersLoop(LibraryLoop):
         self._keywords = keywords
         self._state = trainer.state
         self._own_optimizer: torch.optim.Optimizer | None = None
+        self._own_loss = bind_late(trainer, "compute_loss")
+        self._running_model: nn.Module = trainer.model
 
     def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
         processor = self.trainer.processing_class
@@ -114,7 +121,8 @@ class TransformersLoop(LibraryLoop):
         return undo
 
     def _fit(self, step: Step, is_quiet: bool) -> Any:
-        trainer, own = self.trainer, self.trainer.compute_loss
+        trainer = self.trainer
+        own = self._own_loss
 
         def compute_loss(model: nn.Module, inputs: Any, *others: Any, **named: Any) -> Any:
             if not model.training:  # an evaluation
@@ -127,16 +135,23 @@ class TransformersLoop(LibraryLoop):
                     'rates must be known in advance; use a schedule such as "cosine"'
                 )
             self._state = trainer.state
+            self._running_model = model
             return step(
                 {**prepare_batch(trainer, inputs), COUNT: named.get(COUNT)}, lambda: own(model, inputs, **named)
             )
 
+        scaler = trainer.accelerator.scaler
         with ExitStack() as stack:
             if is_quiet:
                 stack.enter_context(self._quiet())
-            else:  # the gradients are on the worker, so their norm is not logged
-                stack.enter_context(assigning(trainer, _get_grad_norm=lambda *_, **__: None))
-                stack.enter_context(assigning(trainer, _maybe_log_save_evaluate=self._at_stops_only()))
+            else:
+                stack.enter_context(self._replaying())
+            stack.enter_context(without_scaling(scaler))
+            if self._guard.is_watching:  # the comparison really clips
+                stack.enter_context(assigning(trainer.accelerator, clip_grad_norm_=nn.utils.clip_grad_norm_))
+            loading = trainer.accelerator.dataloader_config
+            data_seed = self.order_seed if loading.data_seed is None else loading.data_seed
+            stack.enter_context(assigning(loading, data_seed=data_seed))
             if trainer.optimizer is None:
                 trainer.optimizer = self._own_optimizer = self._own_optimizer or trainer.create_optimizer()
             optimizer = trainer.optimizer
@@ -150,6 +165,25 @@ class TransformersLoop(LibraryLoop):
                 if self._is_checkpoint_loaded:
                     stack.enter_context(skipping_first_call(trainer, "_load_from_checkpoint"))
             return trainer.train(**keywords)
+
+    @contextmanager
+    def _replaying(self) -> Iterator[None]:
+        """Keep the trainer's side effects, but apart from its batches and its loss."""
+        trainer = self.trainer
+        with ExitStack() as stack:
+            # The gradients are on the worker, so their norm is not logged.
+            stack.enter_context(assigning(trainer, _get_grad_norm=lambda *_, **__: None))
+            stack.enter_context(assigning(trainer, _maybe_log_save_evaluate=self._at_stops_only()))
+            stack.enter_context(surrounding(trainer, "_maybe_log_save_evaluate", self._streams.of_script))
+            stack.enter_context(surrounding(trainer, "evaluate", self._evaluating))
+            # As in the dry run: workers that persist draw other random numbers, and checkpointing changes the forward.
+            as_recorded = functools.partial(assigning, trainer.args, dataloader_persistent_workers=False)
+            stack.enter_context(surrounding(trainer, "get_train_dataloader", as_recorded))
+            stack.enter_context(assigning(trainer.model, activation_checkpointing_enable=lambda *_, **__: None))
+            for callback in trainer.callback_handler.callbacks:
+                for hook in list_overridden(callback, TrainerCallback):
+                    stack.enter_context(self._surround_hook(callback, hook))
+            yield
 
     def _at_stops_only(self) -> Callable[..., None]:
         """Wrap the trainer's method, so that it never evaluates or saves the weights of a later update."""
@@ -176,11 +210,8 @@ class TransformersLoop(LibraryLoop):
             activation_checkpointing=False, eval_on_start=False, push_to_hub=False, load_best_model_at_end=False,
             dataloader_pin_memory=False, dataloader_persistent_workers=False, _setup_devices=torch.device("cpu"),
         )  # fmt: skip
-        changed = [vars(trainer), vars(trainer.model), getattr(trainer.data_collator, "__dict__", None)]
-        loading = trainer.accelerator.dataloader_config
         with (
-            PythonState(changed).putting_back(),
-            assigning(loading, data_seed=self.order_seed if loading.data_seed is None else loading.data_seed),
+            keeping_variables([*self._list_roots(), *list_data_roots([trainer.train_dataset, trainer.data_collator])]),
             assigning(trainer.accelerator, native_amp=False, scaler=None, device_placement=False),
             assigning(trainer.accelerator, prepare_model=lambda model, *_, **__: model),
             assigning(trainer, args=arguments, callback_handler=handler, control=TrainerControl()),
@@ -204,13 +235,13 @@ class TransformersLoop(LibraryLoop):
     @contextmanager
     def _observing(self) -> Iterator[None]:
         def refuse(*_: Any) -> None:
-            raise UnsupportedTrainer(
-                f"{type(self.trainer).__name__} runs the model outside compute_loss, for example to generate samples "
-                "or in its own training_step, but the batches must be known before training"
-            )
+            if not self._guard.is_digesting:
+                raise UnsupportedTrainer(
+                    f"{type(self.trainer).__name__} runs the model outside compute_loss, for example to generate "
+                    "samples or in its own training_step, but the batches must be known before training"
+                )
 
         with ExitStack() as stack:
-            stack.enter_context(assigning(self.trainer.accelerator, clip_grad_norm_=self._note_clipping))
             for layer in self.model.modules():
                 if any(one is not None and one.requires_grad for one in layer._parameters.values()):
                     stack.enter_context(layer.register_forward_pre_hook(refuse))
@@ -227,6 +258,45 @@ class TransformersLoop(LibraryLoop):
         size = trainer.current_gradient_accumulation_steps
         return {"global_step": trainer.state.global_step, "epoch": trainer.state.epoch, ACCUMULATED: size}
 
+    def _read_settings(self) -> Settings:
+        trainer = self.trainer
+        optimizer = trainer.optimizer
+        while hasattr(optimizer, "optimizer"):
+            optimizer = optimizer.optimizer
+        return read_schedules([trainer.lr_scheduler]) | {
+            "the optimizer": "the first one" if optimizer is self.optimizer else "another one",
+            "max_grad_norm": trainer.args.max_grad_norm,
+            "gradient_accumulation_steps": trainer.args.gradient_accumulation_steps,
+            "should_training_stop": trainer.control.should_training_stop,
+        }
+
+    def _list_roots(self) -> list[Any]:
+        trainer = self.trainer
+        config = getattr(trainer.model, "config", None)
+        return [trainer, vars(trainer), vars(trainer.model), vars(trainer.args), getattr(config, "__dict__", None)]
+
+    def _list_loaders(self) -> Sequence[Any]:
+        loader = self.trainer.callback_handler.train_dataloader
+        return [getattr(loader, "base_dataloader", loader)]  # within Accelerate's wrapper
+
+    def _compute_loss_in_loop(self, batch: Any) -> Tensor:
+        trainer = self.trainer
+        count = batch.pop(COUNT, None)
+        # What the library collects for its logs is discarded. What the user's own code counts stays.
+        logs = {
+            name: copy.deepcopy(value) if name.endswith("_metrics") else copy.copy(value)
+            for name, value in vars(trainer).items()
+            if isinstance(value, list | dict | int | float) and name in _list_private_names(type(trainer))
+        }
+        with (
+            assigning(trainer, **logs, log=UNLOGGED, track_loss_components=UNLOGGED),
+            assigning(trainer.args, _setup_devices=torch.device("cpu")),
+            with_plain_heads(),
+            weighing_rows(trainer, batch),
+        ):
+            loss: Tensor = self._own_loss(self._running_model, batch, num_items_in_batch=count)
+        return loss
+
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
         trainer, count = self.trainer, batch.pop(COUNT, None)
         logs = {name: copy.copy(one) for name, one in vars(trainer).items() if type(one) in (list, dict, int, float)}
@@ -241,6 +311,14 @@ class TransformersLoop(LibraryLoop):
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss
+
+
+@functools.cache
+def _list_private_names(kind: type) -> frozenset[str]:
+    """Return the private attributes that the library's own classes among a trainer's bases refer to."""
+    methods = (method for base in kind.__mro__ if not is_users(base.__module__) for method in vars(base).values())
+    functions = (inspect.unwrap(method) for method in methods if inspect.isfunction(method))
+    return frozenset(name for function in functions for name in function.__code__.co_names if name.startswith("_"))
 
 
 def _list_losses(trainer: Any) -> list[nn.Module]:

@@ -15,18 +15,24 @@ from unittest import mock
 
 import torch
 from torch import Tensor
+from torch.utils._pytree import tree_leaves
 
+from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call
+from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
-from solvent.ml.capture.frontends.trainers.loop import (
-    Counters,
-    LibraryLoop,
-    Step,
-    UnsupportedTrainer,
-    assigning,
-    list_overridden,
-)
+from solvent.ml.capture.frontends.trainers.logged_metrics import LoggedMetrics
+from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.frontends.trainers.patching import (
+    assigning,
+    bind_late,
+    list_overridden,
+    surrounding,
+    without_scaling,
+)
+from solvent.ml.capture.frontends.trainers.transcript import Settings, read_options, read_schedules
+from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.runtime.errors import SolventError
 
@@ -59,6 +65,9 @@ class LightningLoop(LibraryLoop):
         self.data = [keywords[name] for name in DATA if name in keywords]
         self._running, self._place = trainer, dict[str, int]()
         self._configured: Any = None
+        self._configuration: list[Any] = []
+        self._own_step = bind_late(module, "training_step")
+        self._metrics = LoggedMetrics()
         self.seed = int(os.environ.get("PL_GLOBAL_SEED", 0))  # set by seed_everything
 
     @classmethod
@@ -159,12 +168,16 @@ class LightningLoop(LibraryLoop):
             self._place = {"batch_idx": index[0]} if index else {}
             loss = step(batch, lambda: _loss_in(own(batch, *index)))
             if not is_quiet:
-                module.log("train_loss", loss.detach(), prog_bar=True, batch_size=1)
+                self._metrics.replay(module, loss.detach())
             return loss
 
         training_step.__wrapped__ = own  # type: ignore[attr-defined]  # Lightning reads its signature
         with ExitStack() as stack:
             self._running = stack.enter_context(self._quiet()) if is_quiet else self.trainer
+            if not is_quiet:
+                stack.enter_context(without_scaling(getattr(self.trainer.precision_plugin, "scaler", None)))
+                stack.enter_context(surrounding(self.trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
+                self._surround_callbacks(stack, self.trainer.callbacks)
             configure = self._configuring(stack, is_quiet)
             stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
             keywords = {name: value for name, value in self._keywords.items() if name != "ckpt_path"}
@@ -174,13 +187,27 @@ class LightningLoop(LibraryLoop):
                     stack.enter_context(skipping_first_call(self._running.strategy, "load_model_state_dict"))
             return self._running.fit(module, **keywords)
 
+    def _surround_callbacks(self, stack: ExitStack, callbacks: Sequence[Any]) -> None:
+        for callback in callbacks:
+            # One that keeps only the last checkpoint ends no part, and overwrites what it saves meanwhile.
+            reads_anywhere = self._is(callback, ["ModelCheckpoint"])
+            for hook in list_overridden(callback, self.library.Callback, ("on_", "setup")):
+                stack.enter_context(self._surround_hook(callback, hook, reads_anywhere))
+
     def _configuring(self, stack: ExitStack, is_quiet: bool) -> Callable[[], Any]:
         """Wrap ``configure_optimizers``, so that every run has the same optimizer, from the start of its schedule."""
         own = self.module.configure_optimizers
+        passed_callbacks = list(self._running.callbacks)
 
         def configure_optimizers() -> Any:
-            self._configured = self._configured or own()
-            parts = torch.utils._pytree.tree_leaves(self._configured)
+            if not is_quiet:
+                added = [callback for callback in self.trainer.callbacks if callback not in passed_callbacks]
+                self._surround_callbacks(stack, added)  # by configure_callbacks
+                self._validate_configuration(own)
+            if self._configured is None:
+                self._configured = own()
+                self._configuration = _describe_configuration(self._configured)
+            parts = tree_leaves(self._configured)
             optimizers = {one for one in parts if isinstance(one, torch.optim.Optimizer)}
             if len(optimizers) != 1:
                 raise UnsupportedTrainer(f"configure_optimizers must return one optimizer, got {len(optimizers)}")
@@ -196,6 +223,18 @@ class LightningLoop(LibraryLoop):
 
         return configure_optimizers
 
+    def _validate_configuration(self, configure_optimizers: Callable[[], Any]) -> None:
+        """Refuse a callback whose ``setup`` would have led to another optimizer than the dry run's."""
+        base = self.library.Callback
+        own = [callback for callback in self.trainer.callbacks if is_users(type(callback).__module__)]
+        if any(list_overridden(callback, base, "setup") for callback in own):
+            with keeping_variables([self.module]):
+                configuration = _describe_configuration(configure_optimizers())
+            if configuration != self._configuration:
+                raise UnsupportedTrainer(
+                    "a callback's setup changes what configure_optimizers returns; set the value before the call"
+                )
+
     @contextmanager
     def _quiet(self) -> Iterator[Any]:
         """Yield a copy of the trainer that only trains, in float32 on the CPU. Restore the module afterwards."""
@@ -209,17 +248,26 @@ class LightningLoop(LibraryLoop):
         trainer.strategy._root_device = torch.device("cpu")
         trainer.strategy.accelerator = library.accelerators.CPUAccelerator()
         trainer.strategy.precision_plugin = library.plugins.Precision()
-        trainer.fit_loop.epoch_loop.val_loop.run = self._note_read
-        generators = {getattr(one, "generator", None) for data in self.data for one in (data, _sampler_of(data))}
+        trainer.fit_loop.epoch_loop.val_loop.run = self._note_validation
+        data_modules = [data for data in self.data if isinstance(data, library.LightningDataModule)]
+        loaders = tree_leaves([data for data in self.data if not isinstance(data, library.LightningDataModule)])
         with ExitStack() as stack:
-            for generator in filter(None, generators):
-                stack.callback(generator.set_state, generator.get_state())
-            stack.enter_context(PythonState([module, *map(_sampler_of, self.data)]).putting_back())
+            stack.enter_context(keeping_variables([module, *list_data_roots(loaders)]))
+            # What a data module's setup() creates stays, since the traced loss may read it.
+            trainer.callbacks[-1].on_fit_start = lambda *_: stack.enter_context(keeping_variables(data_modules))
             stack.enter_context(assigning(module, configure_callbacks=list))
-            stack.enter_context(self._without_logging())
+            stack.enter_context(self._without_logging(self._metrics.log_in_hook, self._metrics.log_dict_in_hook))
             stack.enter_context(_silencing(library))
             stack.enter_context(_naming_hooks(module))
             yield trainer
+
+    def _note_validation(self) -> None:
+        if self._guard.is_mid_update:
+            raise UnsupportedTrainer(
+                "a validation falls between the batches of one update, where a task cannot end: make "
+                "val_check_interval a multiple of accumulate_grad_batches"
+            )
+        self._note_read()
 
     def _watch(self, callbacks: Sequence[Any]) -> Any:
         """Return a callback that notes where the user's callbacks, or the module's hooks, may read the weights."""
@@ -242,14 +290,15 @@ class LightningLoop(LibraryLoop):
         return not is_known and bool(list_overridden(callback, self.library.Callback, "on_train_epoch_end"))
 
     @contextmanager
-    def _without_logging(self) -> Iterator[None]:
-        """Turn off the module's ``log`` and its metrics of torchmetrics."""
+    def _without_logging(self, log: Any = UNLOGGED, log_dict: Any = UNLOGGED) -> Iterator[None]:
+        """Replace the module's ``log`` and ``log_dict``, and turn off its metrics of torchmetrics."""
         with ExitStack() as stack:
-            stack.enter_context(assigning(self.module, log=UNLOGGED, log_dict=UNLOGGED, print=UNLOGGED))
+            stack.enter_context(assigning(self.module, log=log, log_dict=log_dict, print=UNLOGGED))
             stack.enter_context(mock.patch.object(type(self.module), "logger", UNLOGGED))
             for layer in self.module.modules():
                 if any(kind.__module__.startswith("torchmetrics.") for kind in type(layer).__mro__):
-                    stack.enter_context(assigning(layer, forward=UNLOGGED, update=UNLOGGED, compute=UNLOGGED))
+                    compute = _leave_uncomputed(layer)
+                    stack.enter_context(assigning(layer, forward=compute, update=UNLOGGED, compute=compute))
             yield
 
     def _stop(self) -> None:
@@ -259,6 +308,36 @@ class LightningLoop(LibraryLoop):
         own = {name: one for name, one in vars(self.module).items() if type(one) in (int, float, bool)}
         own = {name: one for name, one in own.items() if name != "training" and not name.startswith("_")}
         return own | self._place | {name: getattr(self._running, name) for name in OF_THE_TRAINER}
+
+    def _read_settings(self) -> Settings:
+        trainer = self._running
+        configs = trainer.lr_scheduler_configs
+        return read_schedules(config.scheduler for config in configs) | {
+            "the interval of the schedule": [(config.interval, config.frequency) for config in configs],
+            "the optimizer": "the first one" if trainer.optimizers == [self.optimizer] else "another one",
+            "gradient_clip_val": trainer.gradient_clip_val,
+            "gradient_clip_algorithm": trainer.gradient_clip_algorithm,
+            "accumulate_grad_batches": trainer.accumulate_grad_batches,
+        }
+
+    def _list_roots(self) -> list[Any]:
+        return [self.module]
+
+    def _list_loaders(self) -> Sequence[Any]:
+        loaders = self._running.train_dataloader
+        return tree_leaves(self._keywords.get("train_dataloaders") if loaders is None else loaders)
+
+    def _find_monitored_loss(self, has_batch_losses: bool) -> str | None:
+        return self._metrics.find_monitored_loss(self._list_callbacks(), has_batch_losses)
+
+    def _compute_loss_in_loop(self, batch: Any) -> Tensor:
+        metrics = self._metrics
+        metrics.begin_step()
+        with assigning(self.module, _device=torch.device("cpu")), self._without_logging(metrics.log, metrics.log_dict):
+            loss = _loss_in(self._own_step(batch, *self._place.values()))
+        if isinstance(loss, Tensor):
+            metrics.end_step(loss)
+        return loss
 
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
         own = {name: one for name, one in counters.items() if name not in (*self._place, *OF_THE_TRAINER)}
@@ -277,8 +356,23 @@ def _loss_in(output: Any) -> Tensor:
     return loss
 
 
-def _sampler_of(data: Any) -> Any:
-    return getattr(data, "sampler", None)
+def _leave_uncomputed(metric: Any) -> Any:
+    """Return what stands in for a metric's ``compute``. A collection keeps its names, which may be monitored."""
+    if isinstance(metric, torch.nn.ModuleDict):
+        return lambda *_, **__: dict.fromkeys(metric.keys(), UNLOGGED)
+    return UNLOGGED
+
+
+def _describe_configuration(configured: Any) -> list[Any]:
+    """Describe what ``configure_optimizers`` has just returned."""
+    description: list[Any] = []
+    for part in tree_leaves(configured):
+        if isinstance(part, torch.optim.Optimizer):
+            parameters = [list(map(id, group["params"])) for group in part.param_groups]
+            description.append((type(part), parameters, read_options(part)))
+        else:
+            description.append(read_schedules([part]) if hasattr(part, "state_dict") else part)
+    return description
 
 
 @contextmanager

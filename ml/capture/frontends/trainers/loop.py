@@ -2,21 +2,23 @@
 
 Nothing of the loop is reimplemented. It runs three times:
 
-1. The *dry run* leaves out the forward pass, callbacks, logging and saving. It observes the batches, the factor of each
+1. The *dry run* leaves out the arithmetic, callbacks, logging and saving. It observes the batches, the factor of each
    loss, the clipping and the learning rates.
 2. The comparison runs its first updates as they are, again without side effects.
 3. The *replay* has all side effects, and takes its losses and weights from the network.
+
+A `Guard` watches the dry run and the replay, and refuses any update that is not the task's.
 """
 
 from __future__ import annotations
 
 import math
 import sys
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 from unittest import mock
 
@@ -27,13 +29,19 @@ from torch._subclasses.fake_tensor import is_fake
 from solvent.ml.capture.compiler import on_cpu
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.recordings import from_recording
+from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
+from solvent.ml.capture.frontends.trainers.data_guard import find_other_field, list_data_roots
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer as UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guard import Guard
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
+from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
+from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
+from solvent.ml.capture.frontends.trainers.transcript import Settings
+from solvent.ml.capture.frontends.trainers.variables import keeping_generators
 from solvent.ml.capture.optim.updates import DEFINITIONS
-from solvent.ml.capture.trace.python_state import PythonState
 from solvent.ml.capture.trace.side_effects import AsTraced
 from solvent.ml.samples.recording import Recorder, Recording, seeded
-from solvent.ml.samples.sources import TaskFileError
 
 Step = Callable[[Any, Callable[[], Tensor]], Tensor]
 """What stands in for the loss. It gets the batch, and a function that computes the library's own loss of it."""
@@ -44,13 +52,9 @@ Counters = Mapping[str, Any]
 SCHEDULED = ("params", "lr", "betas", "momentum")
 """The entries of a parameter group that a recording has for each update."""
 STOPPED = (
-    "A callback stopped training after update {asked}, but the task had trained the model up to update {trained}. "
-    "To stop sooner, evaluate more often."
+    "a callback stopped training after update {asked}, in the middle of a task that trains up to update {trained}: "
+    "stop at an evaluation or at the end of an epoch, or set the number of steps"
 )
-
-
-class UnsupportedTrainer(TaskFileError):
-    """An argument, callback or method of a trainer cannot be honoured. The message names it."""
 
 
 @dataclass
@@ -60,12 +64,11 @@ class _Seen:
     first: Any = None
     modes: list[bool] = field(default_factory=list)
     counters: list[Counters] = field(default_factory=list)
+    """Those of the first two batches."""
     clip_norms: set[float | None] = field(default_factory=set)
     clip_norm: float | None = None
     """That of the current update."""
     options: list[dict[str, Any]] = field(default_factory=list)
-    rates: dict[int, list[float]] = field(default_factory=dict)
-    """The learning rates as each update begins."""
     weights: list[float] = field(default_factory=list)
     """For each update, the sum of the factors of its losses."""
 
@@ -87,11 +90,15 @@ class LibraryLoop(ABC):
     checkpoint: Any = None
     """The checkpoint that each run resumes from. `load_checkpoint` sets it. Updates are counted from there."""
     _is_checkpoint_loaded = False
+    monitored_loss: str | None = None
+    """The name under which a callback decides by the training loss, which must then be known for every update."""
 
     def __init__(self, model: nn.Module) -> None:
         self.model, self.label = model, type(model).__name__
         self._updates, self._reads, self._seen = 0, set[int](), _Seen()
         self._after_update: Callable[[], None] = lambda: None
+        self._guard = Guard(model, self._list_roots, self._list_loaders)
+        self._streams = RandomStreams()
 
     # -- What each library supplies -----------------------------------------------------------------------------------
 
@@ -127,6 +134,26 @@ class LibraryLoop(ABC):
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
         """Compute the library's own loss outside of its loop, without logging."""
 
+    @abstractmethod
+    def _compute_loss_in_loop(self, batch: Any) -> Tensor:
+        """Compute the loss as the running loop would now, without logging. The guard calls this on placeholders."""
+
+    @abstractmethod
+    def _read_settings(self) -> Settings:
+        """Return the running loop's settings that decide about later updates, such as the state of its schedule."""
+
+    @abstractmethod
+    def _list_roots(self) -> list[Any]:
+        """Return the objects from which the variables of the user's loss and hooks can be reached."""
+
+    @abstractmethod
+    def _list_loaders(self) -> Sequence[Any]:
+        """Return the running loop's loaders of training data."""
+
+    def _find_monitored_loss(self, has_batch_losses: bool) -> str | None:
+        """Return the value of ``monitored_loss``, or raise `UnsupportedTrainer` for a metric that is not known."""
+        return None
+
     def _observing(self) -> AbstractContextManager[Any]:
         """Return a context with what else the dry run has to observe or refuse in this library."""
         return nullcontext()
@@ -143,7 +170,7 @@ class LibraryLoop(ABC):
 
         with ExitStack() as stack:
             for held in (vars(optimizer), *optimizer.param_groups) if is_quiet else ():
-                stack.callback(_restore, held, dict(held))
+                stack.callback(restore, held, dict(held))
             if self._is_checkpoint_loaded:
                 stack.enter_context(loading_only_options(optimizer))
             stack.enter_context(optimizer.register_step_post_hook(count))
@@ -153,12 +180,37 @@ class LibraryLoop(ABC):
         """Note that the running loop reads the weights now."""
         self._reads.add(self._updates)
 
+    @contextmanager
+    def _evaluating(self) -> Iterator[None]:
+        """Run an evaluation of the replay. It may share a collator with training, but not its random numbers."""
+        data_roots = list_data_roots(self._list_loaders())
+        with self._guard.evaluating(), self._streams.of_script(), keeping_generators(data_roots):
+            yield
+
+    def _surround_hook(self, callback: Any, hook: str, reads_anywhere: bool = False) -> AbstractContextManager[None]:
+        """Guard a callback's ``hook`` in this block. One that ``reads_anywhere`` may use weights of a later update."""
+        is_per_batch = "batch" in hook or hook.endswith("_step")
+        is_own = is_users(getattr(getattr(callback, hook), "__module__", None) or "")
+
+        @contextmanager
+        def calling() -> Iterator[None]:
+            with ExitStack() as stack:
+                stack.enter_context(self._streams.of_script())
+                if is_own and not is_per_batch:
+                    stack.enter_context(self._guard.watching_callback(f"{type(callback).__name__}.{hook}"))
+                elif reads_anywhere and not is_own:
+                    stack.enter_context(self._guard.paused())
+                yield
+
+        return surrounding(callback, hook, calling)
+
     def _run(self, step: Step, after_update: Callable[[], None], is_quiet: bool = True) -> Any:
         self._updates, self._after_update = 0, after_update
         with ExitStack() as stack:
             if is_quiet:
                 stack.enter_context(_keeping_modes(self.model))
-                stack.enter_context(seeded(self.seed))
+                stack.enter_context(seeded(self.seed))  # which restores the script's own stream afterwards
+            stack.enter_context(self._streams.of_loop(self.seed))
             return self._fit(step, is_quiet)
 
     # -- Checkpoints --------------------------------------------------------------------------------------------------
@@ -202,53 +254,91 @@ class LibraryLoop(ABC):
         self.validate()
         self.order_seed = order_seed
         self.seed, self._seen, self._reads = self.seed if seed is None else seed, _Seen(), set()
+        self._guard = Guard(self.model, self._list_roots, self._list_loaders)
         with on_cpu(self.model):
             recording = self._record()
-            self._validate_counters(recording)
+            self._validate_restored_options(recording)
+            self._guard.validate_traced(recording, partial(self.loss, self.model), self._traced_counters)
+            if not settings.get("compare", True):  # which has always accepted data that are random without a seed
+                self._guard.compares_batches = self._repeats(recording)
         self._seen.weights = [sum(one.weight for one in update.batches) for update in recording.updates]
-        self.stops = tuple(sorted({len(recording.updates), *self._reads} - {0}))
+        self.stops = self._list_stops(len(recording.updates))
         if len(self._seen.clip_norms) > 1:
             raise UnsupportedTrainer("the gradient clipping norm changes during training; use one value")
         settings = {"source_file": getattr(sys.modules["__main__"], "__file__", None), **settings}
         (clip_norm,) = self._seen.clip_norms
-        return from_recording(recording, self.model, self.loss, self.optimizer, clip_norm=clip_norm, **settings)
+        config = from_recording(recording, self.model, self.loss, self.optimizer, clip_norm=clip_norm, **settings)
+        is_exact = config.arrangement is not None and not config.arrangement.inexact
+        self.monitored_loss = self._find_monitored_loss(is_exact and len(recording.batches) == len(recording.updates))
+        return config
+
+    def _list_stops(self, updates: int) -> tuple[int, ...]:
+        return tuple(sorted({updates, *self._reads} - {0}))
 
     def _record(self) -> Recording:
-        seen, layers, unchanged = self._seen, list(self.model.modules()), _Unchanged(self.model)
+        seen = self._seen
+        guard = self._guard
 
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
-            modes = [layer.training for layer in layers]
+            counters = self._read_counters()
             if not seen.counters:
-                seen.first, seen.modes = batch, modes
-                unchanged.validate_layers()
-            unchanged.validate()
-            if modes != seen.modes:
-                raise UnsupportedTrainer("a hook calls train() or eval() on a layer during training; do so before it")
-            seen.counters.append(self._read_counters())
-            seen.rates.setdefault(self._updates, self._read_rates())
+                seen.first = batch
+                seen.modes = [layer.training for layer in self.model.modules()]
+                guard.has_users_loss = bool(counters) or _has_users_code(self.model)
+            seen.counters = [*seen.counters, counters][:2]
             fields = flatten(batch)
-            return _with_weight(self._as_loss(1.0), lambda weight: recorder.add(fields, weight))
+            guard.on_batch(fields, self.optimizer, self._read_settings())
+            with self._streams.of_script():
+                guard.on_loss(fields, self._compute_fields_in_loop, counters)
+            return _with_weight(self._as_loss(1.0), partial(end_batch, fields))
+
+        def end_batch(fields: Mapping[str, Any], weight: float) -> None:
+            recorder.add(fields, weight)
+            guard.on_backward(weight)
 
         def end_update() -> None:
             recorder.end_update(self.optimizer)
+            self._validate_options()
+            guard.on_update(self.optimizer, seen.clip_norm)
             seen.clip_norms.add(seen.clip_norm)
             seen.clip_norm = None
-            self._validate_options()
 
-        with (
-            Recorder() as recorder, self._observing(), torch.enable_grad(),
-            mock.patch.object(nn.utils, "clip_grad_norm_", self._note_clipping),
-            mock.patch.object(nn.utils, "clip_grad_value_", _refuse_clipping_values),
-        ):  # fmt: skip
-            self._run(step, end_update)
+        with Recorder() as recorder, self._observing(), torch.enable_grad(), self._noting_clipping():
+            with guard.watching_dry_run(lambda: self._list_stops(self._updates)):
+                self._run(step, end_update)
             return recorder.finish(self.run_own)
 
-    def _read_rates(self) -> list[float]:
-        return [float(group["lr"]) for group in self.optimizer.param_groups]
+    def _repeats(self, recording: Recording) -> bool:
+        """Return whether another quiet run has the recorded batches."""
+        batches = iter(recording.batches)
+        differences = []
+
+        def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
+            recorded = next(batches, None)
+            if recorded is None or find_other_field(flatten(batch), recorded.fields, recording.constants):
+                differences.append(self._updates)
+                self._stop()
+            return self._as_loss(1.0)
+
+        with torch.enable_grad():
+            self._run(step, lambda: None)
+        return not differences
 
     def _as_loss(self, value: float) -> Tensor:
         """Return a number as a loss that reaches no parameter, so that the optimizer's step does nothing."""
         return torch.tensor(value, device=next(self.model.parameters()).device, requires_grad=True).clone()
+
+    @contextmanager
+    def _noting_clipping(self) -> Iterator[None]:
+        """Note how the updates in this block clip their gradients. Between updates, a callback may clip its own."""
+        with ExitStack() as stack:
+            for name, replacement in (("clip_grad_norm_", self._note_clipping), ("clip_grad_value_", _refuse_clipping)):
+                clip = partial(self._clip, replacement, getattr(nn.utils, name))
+                stack.enter_context(mock.patch.object(nn.utils, name, clip))
+            yield
+
+    def _clip(self, replacement: Callable[..., Any], original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        return (replacement if self._guard.is_mid_update else original)(*args, **kwargs)
 
     def _note_clipping(self, parameters: Iterable[Tensor], max_norm: float, norm_type: float = 2, **_: Any) -> Tensor:
         if math.isfinite(max_norm):
@@ -258,7 +348,7 @@ class LibraryLoop(ABC):
                     "gradient clipping (max_grad_norm) must take the 2-norm of exactly the parameters that the "
                     "optimizer trains: freeze the others, or turn clipping off with max_grad_norm=0"
                 )
-            self._seen.clip_norm = float(max_norm)
+            self._seen.clip_norm = min(float(max_norm), self._seen.clip_norm or math.inf)
         return torch.zeros(())
 
     def _validate_options(self) -> None:
@@ -272,44 +362,35 @@ class LibraryLoop(ABC):
                     f"the optimizer's {changed[0]} changes during training; only lr, momentum and beta1 may"
                 )
 
-    def _validate_counters(self, recording: Recording) -> None:
-        """Refuse a loss that depends on the step or the epoch, since one program computes all steps."""
-        counters, traced = self._seen.counters, self._traced_counters
-        others = [counters[place] for place in (0, len(counters) // 2, -1) if counters[place] != traced]
-
-        def compute(given: Counters) -> float:
-            with seeded(0), _keeping_buffers(self.model), PythonState([self.model]).putting_back():
-                return float(self._loss_at(recording.as_given(recording.batches[0].fields), given).detach())
-
-        usual = compute(traced) if others else math.nan
-        for other in others if not math.isnan(usual) else ():
-            if not math.isclose(compute(other), usual, rel_tol=1e-6):
-                names = [name for name in other if compute({**traced, name: other[name]}) != usual] or list(other)
-                raise UnsupportedTrainer(
-                    f"the loss depends on {', '.join(names)}, which changes during training, but all steps run one "
-                    "program: make the value a field of the batch, or a buffer that the step updates"
-                )
+    def _validate_restored_options(self, recording: Recording) -> None:
+        """Refuse options that a hook sets before the first update: the task has those that the optimizer has now."""
+        momenta = {update.momenta for update in recording.updates}
+        for number, (group, options) in enumerate(zip(self.optimizer.param_groups, self._seen.options, strict=False)):
+            now = _fixed_options(group)
+            changed = [name for name in (*self.optimizer.defaults, "beta2") if now.get(name) != options.get(name)]
+            momentum = group["betas"][0] if "betas" in group else group.get("momentum")
+            if len(momenta) == 1 and momentum != recording.updates[0].momenta[number]:
+                changed.append("momentum")
+            if changed and self.checkpoint is None:
+                raise UnsupportedTrainer(f"a hook changes the optimizer's {changed[0]}; create the optimizer with it")
 
     # -- The loss -----------------------------------------------------------------------------------------------------
 
     @property
     def _traced_counters(self) -> Counters:
         """Those of the second batch: on the first, code often logs samples."""
-        return self._seen.counters[:2][-1]
+        return self._seen.counters[-1]
 
     def loss(self, _: nn.Module, fields: Mapping[str, Any]) -> Tensor:
         """Compute the library's own loss of a recorded batch, with each layer in the mode that the loop gives it."""
-        return self._loss_at(fields, self._traced_counters)
-
-    def _loss_at(self, fields: Mapping[str, Any], counters: Counters) -> Tensor:
         is_traced = any(isinstance(one, Tensor) and is_fake(one) for one in fields.values())
         with _keeping_modes(self.model), AsTraced({}) if is_traced else nullcontext():
             for layer, mode in zip(self.model.modules(), self._seen.modes, strict=True):
                 layer.training = mode
-            loss = self._compute_loss(nest(fields, self._seen.first), counters)
-        if not isinstance(loss, Tensor):
-            raise UnsupportedTrainer(f"the loss must be a tensor that no logged metric enters, got {loss!r}")
-        return loss
+            return _require_tensor(self._compute_loss(nest(fields, self._seen.first), self._traced_counters))
+
+    def _compute_fields_in_loop(self, fields: Mapping[str, Any]) -> Tensor:
+        return _require_tensor(self._compute_loss_in_loop(nest(fields, self._seen.first)))
 
     # -- The user's own loop ------------------------------------------------------------------------------------------
 
@@ -344,51 +425,57 @@ class LibraryLoop(ABC):
 
         ``advance`` is called for each of ``stops`` that the loop reaches, before the updates that lead to it.
 
-        :raises UnsupportedTrainer: if a callback changes the model or the learning rate.
+        :raises UnsupportedTrainer: at the first update that is not the task's. If that begins a part, ``advance`` has
+            not been called for it.
         """
         losses: list[float] = []
-        unchanged, weights = _Unchanged(self.model), self._seen.weights
+        seen = self._seen
+        guard = self._guard
+        seen.clip_norm = None
 
-        def step(*_: Any) -> Tensor:
-            nonlocal unchanged
-            if self._updates >= len(weights):
-                raise UnsupportedTrainer(f"the loop ran {len(weights)} updates in the dry run, and now runs more")
+        def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
+            if self._updates >= len(seen.weights):
+                raise UnsupportedTrainer(f"the loop ran {len(seen.weights)} updates in the dry run, and now runs more")
+            fields = flatten(batch)
+            guard.on_batch(fields, self.optimizer, self._read_settings())
             if self._updates == len(losses):
-                unchanged.validate()
-                if self._read_rates() != self._seen.rates[self._updates]:
-                    raise UnsupportedTrainer("a callback changes the learning rate; use a scheduler")
-                losses.extend(advance(next(stop for stop in self.stops if stop > self._updates)))
-                unchanged = _Unchanged(self.model)
-            return self._as_loss(losses[self._updates] / weights[self._updates])
+                weights.validate_values()
+            with self._streams.of_script():
+                is_at_edge = len(losses) in (self._updates, self._updates + 1)
+                guard.on_loss(fields, self._compute_fields_in_loop, self._read_counters(), is_at_edge)
+                if self._updates == len(losses):
+                    with guard.paused():
+                        losses.extend(advance(next(stop for stop in self.stops if stop > self._updates)))
+                    weights.begin_part()
+            loss = self._as_loss(losses[self._updates] / seen.weights[self._updates])
+            return _with_weight(loss, guard.on_backward)
 
-        with torch.enable_grad():
-            result = self._run(step, lambda: None, is_quiet=False)
+        def end_update() -> None:
+            guard.on_update(self.optimizer, seen.clip_norm)
+            seen.clip_norm = None
+            if self._updates == len(losses):
+                weights.end_part()
+
+        with torch.enable_grad(), self._noting_clipping(), guard.watching_replay(self.optimizer) as weights:
+            result = self._run(step, end_update, is_quiet=False)
         if self._updates < len(losses):
-            warnings.warn(STOPPED.format(asked=self._updates, trained=len(losses)), stacklevel=2)
+            raise UnsupportedTrainer(STOPPED.format(asked=self._updates, trained=len(losses)))
         return result
 
 
-class _Unchanged:
-    """Detects writes to a model's tensors, and layers that are frozen or unfrozen."""
+def _has_users_code(model: nn.Module) -> bool:
+    """Return whether a forward pass runs a layer or a hook of the user's."""
+    for layer in model.modules():
+        functions = (layer.forward, *layer._forward_pre_hooks.values(), *layer._forward_hooks.values())
+        if any(is_users(getattr(part, "__module__", None) or "builtins") for part in (type(layer), *functions)):
+            return True
+    return False
 
-    def __init__(self, model: nn.Module) -> None:
-        self.model, self.tensors = model, dict((*model.named_parameters(), *model.named_buffers()))
-        self.before = self._read()
 
-    def _read(self) -> list[tuple[int, bool]]:
-        return [(one._version, one.requires_grad) for one in self.tensors.values()]
-
-    def validate(self) -> None:
-        for name, before, now in zip(self.tensors, self.before, self._read(), strict=True):
-            if before != now:
-                raise UnsupportedTrainer(
-                    f"a hook or callback changes, freezes or unfreezes {name}, which the network would not do: change "
-                    "it before training, or between two calls"
-                )
-
-    def validate_layers(self) -> None:
-        if added := [name for name, _ in self.model.named_parameters() if name not in self.tensors]:
-            raise UnsupportedTrainer(f"{added[0]} is created by setup() or configure_model(); create it in __init__")
+def _require_tensor(loss: Any) -> Tensor:
+    if not isinstance(loss, Tensor):
+        raise UnsupportedTrainer(f"the loss must be a tensor that no logged metric enters, got {loss!r}")
+    return loss
 
 
 def _with_weight(loss: Tensor, report: Callable[[float], None]) -> Tensor:
@@ -410,13 +497,8 @@ def _fixed_options(group: Mapping[str, Any]) -> dict[str, Any]:
     return {name: one for name, one in group.items() if name not in SCHEDULED} | {"beta2": group.get("betas", ())[1:]}
 
 
-def _refuse_clipping_values(*_: Any, **__: Any) -> None:
+def _refuse_clipping(*_: Any, **__: Any) -> None:
     raise UnsupportedTrainer('gradient_clip_algorithm="value" is not supported; clip by "norm"')
-
-
-def _restore(held: dict[str, Any], before: Mapping[str, Any]) -> None:
-    held.clear()
-    held.update(before)
 
 
 @contextmanager
@@ -427,33 +509,3 @@ def _keeping_modes(model: nn.Module) -> Iterator[None]:
     finally:
         for layer, mode in modes:
             layer.training = mode
-
-
-@contextmanager
-def _keeping_buffers(model: nn.Module) -> Iterator[None]:
-    """Let this block write to copies of the buffers, such as a batch norm's statistics."""
-    with ExitStack() as stack:
-        for held in (layer._buffers for layer in model.modules() if layer._buffers):
-            stack.callback(_restore, held, dict(held))
-            held.update({name: one.clone() for name, one in held.items() if one is not None})
-        yield
-
-
-@contextmanager
-def assigning(owner: Any, **values: Any) -> Iterator[None]:
-    """Give an object these attributes in this block, and then those that it had."""
-    held = vars(owner)
-    before = {name: held[name] for name in values if name in held}
-    held.update(values)
-    try:
-        yield
-    finally:
-        for name in values:
-            held.pop(name, None)
-        held.update(before)
-
-
-def list_overridden(one: Any, base: type, prefix: str | tuple[str, ...] = "on_") -> list[str]:
-    """Return the hooks of ``base`` that an object defines itself."""
-    names = (name for name in dir(base) if name.startswith(prefix))
-    return [name for name in names if getattr(getattr(one, name), "__func__", None) is not getattr(base, name)]

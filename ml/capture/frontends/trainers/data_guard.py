@@ -1,0 +1,125 @@
+"""The guards of a loop's data: every batch is the recorded one, and a change is found before it is paid for."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from torch.utils.data import DataLoader, IterableDataset
+
+from solvent.ml.capture.frontends.trainers.callers import is_users
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.nesting import flatten
+from solvent.ml.capture.frontends.trainers.step_digest import Shapes
+from solvent.ml.capture.frontends.trainers.variables import Snapshot, keeping_variables
+from solvent.ml.samples.parts import Array
+from solvent.ml.samples.recording import seeded, split_fields
+
+IN_ADVANCE = "The batches are recorded before training: change the data before the call, or between two calls"
+ROWS_AT_ONCE = 8
+
+
+def describe_shapes(arrays: Mapping[str, Array]) -> Shapes:
+    """Return the name, dtype and shape of each array of a batch."""
+    return tuple((name, array.dtype, array.shape) for name, array in arrays.items())
+
+
+def find_other_field(fields: Mapping[str, Any], recorded: Mapping[str, Array], constants: Mapping[str, Any]) -> str:
+    """Return the name of a field in which a batch differs from the recorded one; empty if there is none."""
+    arrays, own_constants = split_fields(fields)
+    for name in (*fields, *recorded, *constants):
+        if name in arrays and name in recorded:
+            is_same = _describe(arrays[name]) == _describe(recorded[name])
+        else:
+            is_same = name in own_constants and name in constants and own_constants[name] == constants[name]
+        if not is_same:
+            return name
+    return ""
+
+
+def validate_batch(
+    fields: Mapping[str, Any], recorded: Mapping[str, Array], constants: Mapping[str, Any], update: int
+) -> None:
+    """Raise `UnsupportedTrainer` unless a batch is the recorded one, bit for bit."""
+    if name := find_other_field(fields, recorded, constants):
+        raise UnsupportedTrainer(
+            f"the field {name} in update {update} is not the recorded one: a callback or the evaluation changes the "
+            f"dataset, the collator or the sampler, or they draw random numbers without a seed. {IN_ADVANCE}"
+        )
+
+
+def _describe(array: Array) -> tuple[Any, ...]:
+    return array.dtype, array.shape, array.tobytes()
+
+
+def list_data_roots(loaders: Sequence[Any]) -> list[Any]:
+    """Return the objects from which the variables of some loaders can be reached, also those of libraries' classes."""
+    roots = []
+    waiting = list(loaders)
+    while waiting:
+        part = waiting.pop()
+        if part is not None and not any(part is root for root in roots):
+            attributes = getattr(part, "__dict__", {})
+            roots += [part, attributes]
+            waiting += [attributes.get(name) for name in ("dataset", "collate_fn", "data_collator", "sampler")]
+    return roots
+
+
+def has_users_data(loaders: Sequence[Any]) -> bool:
+    """Return whether a dataset, collator or sampler of some loaders is code of the user's."""
+    parts = (part for part in list_data_roots(loaders) if type(part) is not dict)
+    return any(is_users(getattr(part, "__module__", None) or "builtins") for part in parts)
+
+
+class DataGuard:
+    """Finds a callback's change of the data between two parts, even if the next part's first batch does not show it.
+
+    Mutable. If a callback changes any variable of the data, all rows are read as they were before and as they are now.
+    """
+
+    def __init__(self, list_loaders: Callable[[], Sequence[Any]]) -> None:
+        self._list_loaders = list_loaders
+        self._rows_before: bytes | None = None
+        self._rows_now: bytes | None = None
+        self._culprit = ""
+
+    @contextmanager
+    def watching(self, hook: str) -> Iterator[None]:
+        """Watch a callback's ``hook``, which runs in this block."""
+        loaders = [loader for loader in self._list_loaders() if _has_rows(loader)]
+        parts = [part for loader in loaders for part in (loader.dataset, loader.collate_fn)]
+        before = Snapshot(list_data_roots(parts))
+        yield
+        if not before.has_changed():
+            return
+        self._culprit = hook
+        self._rows_now = _digest_rows(loaders)
+        if self._rows_before is None:  # a later callback may undo the change
+            with before.going_back():
+                self._rows_before = _digest_rows(loaders)
+
+    def validate(self) -> None:
+        """Raise `UnsupportedTrainer` if callbacks have changed the rows since the last call."""
+        if self._rows_now != self._rows_before:
+            raise UnsupportedTrainer(f"the callback {self._culprit} changes the dataset or the collator. {IN_ADVANCE}")
+        self._rows_before = None
+        self._rows_now = None
+
+
+def _has_rows(loader: Any) -> bool:
+    """A stream is not read ahead, since that may use it up."""
+    is_batched = isinstance(loader, DataLoader) and loader.batch_sampler is not None
+    return is_batched and not isinstance(loader.dataset, IterableDataset) and hasattr(loader.dataset, "__len__")
+
+
+def _digest_rows(loaders: Sequence[Any]) -> bytes:
+    digest = hashlib.blake2b()
+    with seeded(0), keeping_variables(list_data_roots(loaders)):
+        for loader in loaders:
+            for batch in DataLoader(loader.dataset, loader.batch_size or ROWS_AT_ONCE, collate_fn=loader.collate_fn):
+                arrays, _ = split_fields(flatten(batch))
+                for name, array in arrays.items():
+                    digest.update(f"{name} {array.dtype} {array.shape}".encode() + array.tobytes())
+    return digest.digest()

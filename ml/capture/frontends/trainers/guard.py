@@ -1,0 +1,187 @@
+"""`Guard`: establishes that a library's loop, as it really runs, does the training that the task does.
+
+It knows of no particular callback or variable. It compares what they could change, in every update:
+
+- the batch, with the recorded one (`data_guard`);
+- the computation of the loss, with the traced one (`loss_guard`);
+- the order of batches and updates, each loss's factor, the clipping and the optimizer's options (`transcript`);
+- the weights, the gradients and the optimizer's state, which only the network may change (`weight_guard`).
+
+A front end reports the events of the dry run, and then those of the replay. Any of them may raise `UnsupportedTrainer`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any
+
+from torch import nn
+from torch.optim import Optimizer
+
+from solvent.ml.capture.frontends.trainers.data_guard import DataGuard, describe_shapes, has_users_data, validate_batch
+from solvent.ml.capture.frontends.trainers.loss_guard import LossGuard
+from solvent.ml.capture.frontends.trainers.step_digest import ComputeLoss, Shapes
+from solvent.ml.capture.frontends.trainers.transcript import Settings, Transcript, read_options
+from solvent.ml.capture.frontends.trainers.variables import dropping_unknown
+from solvent.ml.capture.frontends.trainers.weight_guard import DryRunWeightGuard, ReplayWeightGuard, WeightGuard
+from solvent.ml.samples.recording import MicroBatch, Recording, split_fields
+
+
+class Guard:
+    """The guard of one recorded training. Mutable.
+
+    :param list_roots: returns the objects from which the variables of the loss can be reached.
+    :param list_loaders: returns the running loop's loaders of training data.
+    """
+
+    def __init__(
+        self, model: nn.Module, list_roots: Callable[[], list[Any]], list_loaders: Callable[[], Sequence[Any]]
+    ) -> None:
+        self.compares_batches = True
+        self.has_users_loss = True
+        """Whether the loss runs code of the user's. If not, it changes only if other code of the user's runs."""
+        self._has_users_code_run = False
+        self._model = model
+        self._list_loaders = list_loaders
+        self._list_roots = list_roots
+        self._loss = LossGuard(model, list_roots)
+        self._data = DataGuard(list_loaders)
+        self._transcript = Transcript()
+        self._weights: WeightGuard | None = None
+        self._recording: Recording | None = None
+        self._first_shapes: Shapes = ()
+        self._batch = MicroBatch({})
+        self._batches: Iterator[MicroBatch] = iter(())
+        """Those that the replay has yet to see."""
+        self._update = 1
+        """The number of the current or next update, as messages give it."""
+
+    @property
+    def is_watching(self) -> bool:
+        """Whether the dry run or the replay is running."""
+        return self._weights is not None
+
+    @property
+    def is_digesting(self) -> bool:
+        """Whether the guard itself is running the step."""
+        return self._loss.digester.is_running
+
+    @property
+    def is_mid_update(self) -> bool:
+        """Whether a batch has begun that the optimizer has not stepped for."""
+        return self._weights is not None and self._weights.is_mid_update
+
+    # -- The runs -----------------------------------------------------------------------------------------------------
+
+    @contextmanager
+    def watching_dry_run(self, list_stops: Callable[[], Collection[int]]) -> Iterator[None]:
+        """Watch the dry run, after which ``list_stops`` returns the updates that end a part."""
+        weights = DryRunWeightGuard(self._model)
+        with self._watching(weights):
+            yield
+        weights.validate_uses(list_stops())
+
+    def validate_traced(self, recording: Recording, traced_loss: ComputeLoss, counters: Mapping[str, Any]) -> None:
+        """Establish that the loss which will be traced is that of the dry run, which made this ``recording``."""
+        self._recording = recording
+        self._first_shapes = describe_shapes(recording.batches[0].fields)
+        shapes = dict.fromkeys(map(self._choose_shapes, recording.batches))
+        self._loss.validate_traced(traced_loss, shapes, recording.constants, counters)
+
+    def _choose_shapes(self, batch: MicroBatch) -> Shapes:
+        """The user's own step may count rows, so it gets the shapes of each batch. For a library's, any will do."""
+        return describe_shapes(batch.fields) if self.has_users_loss else self._first_shapes
+
+    @contextmanager
+    def watching_replay(self, optimizer: Optimizer) -> Iterator[ReplayWeightGuard]:
+        """Watch the replay. Its front end tells the guard of the weights where each part begins and ends."""
+        assert self._recording is not None
+        self._batches = iter(self._recording.batches)
+        self._transcript.rewind()
+        weights = ReplayWeightGuard(self._model, optimizer)
+        with dropping_unknown(self._list_roots()), self._watching(weights):
+            yield weights
+
+    @contextmanager
+    def _watching(self, weights: WeightGuard) -> Iterator[None]:
+        self._weights = weights
+        self._update = 1
+        try:
+            with weights:
+                yield
+        finally:
+            self._weights = None
+            self._loss.digester.release()
+
+    # -- Their events -------------------------------------------------------------------------------------------------
+
+    def on_batch(self, fields: Mapping[str, Any], optimizer: Optimizer, settings: Settings) -> None:
+        """Check all but the loss of a batch. ``settings`` are those of the loop that decide about later updates."""
+        assert self._weights is not None
+        self._weights.on_batch(optimizer)
+        self._transcribe("a batch", {**read_options(optimizer), **settings})
+        if self._recording is not None:
+            self._batch = next(self._batches)
+            if self.compares_batches:
+                self._data.validate()
+                validate_batch(fields, self._batch.fields, self._recording.constants, self._update)
+
+    def on_loss(
+        self,
+        fields: Mapping[str, Any],
+        compute_loss: ComputeLoss,
+        counters: Mapping[str, Any],
+        is_at_edge: bool = False,
+    ) -> None:
+        """Check the loss of the batch, as the loop would compute it now.
+
+        A library's own loss is checked after the user's code has run, and where a part begins or ends (``is_at_edge``).
+        """
+        may_differ = self._has_users_code_run or is_at_edge or has_users_data(self._list_loaders())
+        if not self.has_users_loss and not (self._recording is not None and may_differ):
+            return
+        self._has_users_code_run = False
+        if self._recording is None:
+            arrays, constants = split_fields(fields)
+            shapes = describe_shapes(arrays)
+        else:
+            constants = dict(self._recording.constants)
+            shapes = self._choose_shapes(self._batch)
+        with self.paused():
+            self._loss.validate(compute_loss, shapes, constants, counters, self._update)
+
+    def on_backward(self, factor: float) -> None:
+        """Check a backward pass, which gives the batch's loss this ``factor``."""
+        assert self._weights is not None
+        self._weights.on_backward()
+        self._transcribe("a backward pass", {"the factor of the loss": factor})
+
+    def on_update(self, optimizer: Optimizer, clip_norm: float | None) -> None:
+        """Check a step of the optimizer."""
+        assert self._weights is not None
+        self._transcribe("an update", {**read_options(optimizer), "the gradient clipping": clip_norm})
+        self._weights.on_update()
+        self._update += 1
+
+    def _transcribe(self, event: str, settings: Settings) -> None:
+        if self._recording is None:
+            self._transcript.add(event, settings)
+        else:
+            self._transcript.validate(event, settings, self._update)
+
+    # -- What runs between the events ---------------------------------------------------------------------------------
+
+    def paused(self) -> AbstractContextManager[None]:
+        """Let this block use the weights anywhere."""
+        return self._weights.paused() if self._weights else nullcontext()
+
+    def evaluating(self) -> AbstractContextManager[None]:
+        """Run an evaluation in this block. Between two parts it may use the weights, and is not slowed down."""
+        return nullcontext() if self._weights and self._weights.is_mid_part else self.paused()
+
+    def watching_callback(self, hook: str) -> AbstractContextManager[None]:
+        """Run a hook of one of the user's callbacks in this block."""
+        self._has_users_code_run = True
+        is_between_parts = self._weights is not None and not self._weights.is_mid_part
+        return self._data.watching(hook) if is_between_parts and self.compares_batches else nullcontext()

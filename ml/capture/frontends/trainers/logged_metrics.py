@@ -1,0 +1,128 @@
+"""`LoggedMetrics`: what a ``LightningModule`` logs in ``training_step``, and which of that the replay can log too.
+
+Only the loss comes back from the network. It is logged under the module's own names and with its own options, so that
+Lightning reduces it as it would locally.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.frontends.trainers.unknown_values import has_unknown
+from solvent.ml.capture.trace.side_effects import Unread
+
+DEFAULT_NAME = "train_loss"
+"""The name of the loss in the logs, if the module logs nothing by that name."""
+INSTEAD = "monitor a metric of the validation"
+
+
+class _Call(NamedTuple):
+    name: str
+    value: Any
+    args: tuple[Any, ...]
+    kwargs: Mapping[str, Any]
+
+
+class LoggedMetrics:
+    """Stands in for a module's ``log`` and ``log_dict``. Mutable."""
+
+    def __init__(self) -> None:
+        self._calls: list[_Call] = []
+        """Those of the latest step. Once it has ended, only the known ones, and the loss has the value None."""
+        self._step_names: set[str] = set()
+        self._loss_names: set[str] = {DEFAULT_NAME}
+        self._unknown_names: set[str] = set()
+
+    def begin_step(self) -> None:
+        """Forget the calls of the previous step."""
+        self._calls = []
+
+    def log(self, name: str, value: Any, *args: Any, **kwargs: Any) -> None:
+        """Note a call of ``log`` in the step."""
+        self._calls.append(_Call(name, value, args, kwargs))
+
+    def log_dict(self, dictionary: Any, *args: Any, **kwargs: Any) -> None:
+        """Note a call of ``log_dict`` in the step."""
+        for name, value in _list_entries(dictionary):
+            self.log(name, value, *args, **kwargs)
+
+    def end_step(self, loss: Tensor) -> None:
+        """Sort the step's calls into those of its ``loss``, those of plain numbers, and the unknown ones."""
+        calls = self._calls
+        self._calls = []
+        for call in calls:
+            self._step_names.add(call.name)
+            options = (*call.args, *call.kwargs.values())
+            if any(isinstance(option, Tensor | Unread) for option in options):
+                self._unknown_names.add(call.name)
+            elif _is_same_number(call.value, loss):
+                self._loss_names.add(call.name)
+                self._calls.append(call._replace(value=None))
+            elif type(call.value) in (int, float) and call.value == call.value:  # NaN is what is left of a tensor
+                self._calls.append(call)
+            else:
+                self._unknown_names.add(call.name)
+
+    def log_in_hook(self, name: str, value: Any, *_: Any, **__: Any) -> None:
+        """Note a call of ``log`` by another hook, in the dry run."""
+        if has_unknown(value) or isinstance(value, torch.nn.Module) or (isinstance(value, float) and value != value):
+            self._unknown_names.add(name)
+
+    def log_dict_in_hook(self, dictionary: Any, *_: Any, **__: Any) -> None:
+        """Note a call of ``log_dict`` by another hook, in the dry run."""
+        for name, value in _list_entries(dictionary):
+            self.log_in_hook(name, value)
+
+    def replay(self, module: Any, loss: Tensor) -> None:
+        """Repeat the known calls of the latest step, with the network's ``loss``."""
+        for call in self._calls:
+            module.log(call.name, loss if call.value is None else call.value, *call.args, **call.kwargs)
+        if DEFAULT_NAME not in self._step_names:
+            module.log(DEFAULT_NAME, loss, prog_bar=True, batch_size=1)
+
+    def find_monitored_loss(self, callbacks: Iterable[Any], has_batch_losses: bool) -> str | None:
+        """Return the name under which a callback monitors the training loss, if any does.
+
+        :param has_batch_losses: whether the task's losses are those of single batches.
+        :raises UnsupportedTrainer: if a callback monitors a number that the replay would not have.
+        """
+        monitored = None
+        for callback in callbacks:
+            monitor = getattr(callback, "monitor", None)
+            if not isinstance(monitor, str):
+                continue
+            names = {monitor, monitor.removesuffix("_step"), monitor.removesuffix("_epoch")}
+            subject = f"{type(callback).__name__} monitors {monitor}"
+            if names & self._unknown_names:
+                raise UnsupportedTrainer(
+                    f"{subject}, but steps run on the network, and only their loss comes back: {INSTEAD}, or the loss "
+                    "that training_step returns"
+                )
+            if names & self._loss_names and not has_batch_losses:
+                raise UnsupportedTrainer(
+                    f"{subject}, but with gradient accumulation or inexact batches the task does not have the loss of "
+                    f"each batch: {INSTEAD}"
+                )
+            if names & self._loss_names:
+                monitored = monitor
+        return monitored
+
+
+def _list_entries(dictionary: Any) -> list[tuple[str, Any]]:
+    return [] if dictionary is UNLOGGED else list(dictionary.items())
+
+
+def _is_same_number(value: Any, loss: Tensor) -> bool:
+    """Return whether a value is the loss, also after ``detach()`` or ``item()``."""
+    tensor = value.tensor if isinstance(value, Unread) else value
+    if not isinstance(tensor, Tensor):
+        return False
+    with torch._C.DisableTorchFunction():
+        is_same_place = tensor.storage_offset() == loss.storage_offset()
+        return tensor.numel() == 1 and is_same_place and tensor.untyped_storage() is loss.untyped_storage()

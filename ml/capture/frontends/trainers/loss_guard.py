@@ -1,0 +1,116 @@
+"""`LossGuard`: establishes that the loss of every batch in a running loop is the computation that is traced."""
+
+from __future__ import annotations
+
+import linecache
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from torch import nn
+
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.placeholders import Operation
+from solvent.ml.capture.frontends.trainers.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
+from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
+
+MOST_NAMED = 3
+ONE_PROGRAM = (
+    "All steps run one program, so no hook or callback may change what the loss computes: set the value before the "
+    "call, or make it a field of the batch, or a buffer that the step updates"
+)
+
+
+class LossGuard:
+    """The digest of the loss for each shape of batch. Mutable.
+
+    :param list_roots: returns the objects from which the user's variables can be reached.
+    """
+
+    def __init__(self, model: nn.Module, list_roots: Callable[[], list[Any]]) -> None:
+        self.digester = StepDigester(model)
+        self._model = model
+        self._list_roots = list_roots
+        self._digests: dict[Shapes, bytes] = {}
+        self._signatures: set[tuple[Any, ...]] = set()
+        self._variables: dict[Any, Variable] = {}
+        """The variables as they were at the first digest."""
+
+    def validate(
+        self,
+        compute_loss: ComputeLoss,
+        shapes: Shapes,
+        constants: Mapping[str, Any],
+        counters: Mapping[str, Any],
+        update: int,
+    ) -> None:
+        """Raise `UnsupportedTrainer` unless a loss computes what it did for all earlier batches of these shapes."""
+        if not self._digests:
+            self._variables = read_variables(self._model, self._list_roots(), counters)
+            with keeping_variables(self._list_roots()):  # the digester may repeat its first step
+                self.digester.digest(compute_loss, shapes, constants)
+                self.digester.release()
+        digest = self.digester.digest(compute_loss, shapes, constants)
+        if shapes not in self._digests:
+            self._digests[shapes] = digest.value
+            self._signatures.update(operation.signature for operation in digest.operations)
+        elif digest.value != self._digests[shapes]:
+            raise UnsupportedTrainer(self._explain(digest, counters, update))
+
+    def validate_traced(
+        self,
+        compute_loss: ComputeLoss,
+        all_shapes: Iterable[Shapes],
+        constants: Mapping[str, Any],
+        counters: Mapping[str, Any],
+    ) -> None:
+        """Raise `UnsupportedTrainer` unless the loss that is traced, outside of the loop, is that of the dry run."""
+        with keeping_variables(self._list_roots()):
+            try:
+                for shapes in all_shapes:
+                    self.validate(compute_loss, shapes, constants, counters, update=0)
+            finally:
+                self.digester.release()
+
+    def _explain(self, digest: StepDigest, counters: Mapping[str, Any], update: int) -> str:
+        new = [operation for operation in digest.operations if operation.signature not in self._signatures]
+        source = _read_source(new[0]) if new else ""
+        place = f" The first difference is at {_locate(new[0])}: `{source}`." if source else ""
+        changed, added = self._compare_variables(counters)
+        when = f" (seen in update {update})" if update else ""
+        words = set(re.findall(r"\w+", source))
+        if names := _join_names(variable for variable in (*changed, *added) if variable.key in words):
+            return f"the loss depends on {names}, which changes during training{when}.{place} {ONE_PROGRAM}"
+        codes = {operation.code for operation in digest.operations if operation.code is not None}
+        words = {word for code in codes for word in (*code.co_names, *code.co_freevars, *code.co_varnames)}
+        names = _join_names(variable for variable in changed if variable.key in words or variable.is_of_layer)
+        suspects = f" Of the variables that it may read, these have changed: {names}." if names else ""
+        return f"what the loss computes changes during training{when}.{place}{suspects} {ONE_PROGRAM}"
+
+    def _compare_variables(self, counters: Mapping[str, Any]) -> tuple[list[Variable], list[Variable]]:
+        """Return the variables that have changed since the first digest, and those that are new."""
+        changed = []
+        added = []
+        for identity, variable in read_variables(self._model, self._list_roots(), counters).items():
+            if identity not in self._variables:
+                added.append(variable)
+            elif repr(variable.value) != repr(self._variables[identity].value):
+                changed.append(variable)
+        return changed, added
+
+
+def _read_source(operation: Operation) -> str:
+    return linecache.getline(operation.code.co_filename, operation.line).strip() if operation.code else ""
+
+
+def _locate(operation: Operation) -> str:
+    assert operation.code is not None
+    return f"{operation.code.co_filename}:{operation.line}"
+
+
+def _join_names(variables: Iterable[Variable]) -> str:
+    """A counter may also be an attribute, and is named once."""
+    names: dict[str, str] = {}
+    for variable in variables:
+        names.setdefault(variable.key, variable.name)
+    return ", ".join(list(names.values())[:MOST_NAMED])

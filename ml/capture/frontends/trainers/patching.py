@@ -1,0 +1,71 @@
+"""Changing the attributes and methods of a library's objects for the length of a block."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any
+
+
+@contextmanager
+def assigning(owner: Any, **values: Any) -> Iterator[None]:
+    """Give an object these attributes in this block, and then those that it had."""
+    attributes = vars(owner)
+    before = {name: attributes[name] for name in values if name in attributes}
+    attributes.update(values)
+    try:
+        yield
+    finally:
+        for name in values:
+            attributes.pop(name, None)
+        attributes.update(before)
+
+
+def restore(table: dict[str, Any], before: Mapping[str, Any]) -> None:
+    """Give a dictionary its earlier entries."""
+    table.clear()
+    table.update(before)
+
+
+def bind_late(owner: Any, name: str) -> Callable[..., Any]:
+    """Return an object's method, for while `assigning` hides it. It follows later patches of the class."""
+    if name in vars(owner):
+        return vars(owner)[name]  # type: ignore[no-any-return]
+    return lambda *args, **kwargs: getattr(type(owner), name)(owner, *args, **kwargs)
+
+
+def surrounding(
+    owner: Any, name: str, context: Callable[[], AbstractContextManager[Any]]
+) -> AbstractContextManager[None]:
+    """Run each call of an object's method within a ``context``, in this block."""
+    method = getattr(owner, name)
+
+    @functools.wraps(method)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        with context():
+            return method(*args, **kwargs)
+
+    return assigning(owner, **{name: call})
+
+
+def without_scaling(scaler: Any) -> AbstractContextManager[None]:
+    """Make a ``GradScaler``, if there is one, do nothing in this block: it raises where there are no gradients.
+
+    It stays enabled, so that a checkpoint has the state that a local run needs to resume.
+    """
+    if scaler is None:
+        return nullcontext()
+    return assigning(
+        scaler,
+        scale=lambda outputs: outputs,
+        unscale_=lambda optimizer: None,
+        step=lambda optimizer, *args, **kwargs: optimizer.step(*args, **kwargs),
+        update=lambda new_scale=None: None,
+    )
+
+
+def list_overridden(owner: Any, base: type, prefix: str | tuple[str, ...] = "on_") -> list[str]:
+    """Return the hooks of ``base`` that an object defines itself."""
+    names = (name for name in dir(base) if name.startswith(prefix))
+    return [name for name in names if getattr(getattr(owner, name), "__func__", None) is not getattr(base, name)]

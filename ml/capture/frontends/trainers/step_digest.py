@@ -1,0 +1,256 @@
+"""`StepDigester`: a digest of what a training step computes, at a small part of the cost of computing it.
+
+The step's own Python code runs, on placeholders, and takes the branches that the tracer takes. So any value that the
+loss reads enters the digest, wherever it lives, and even if its term is zero at the current weights.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+import warnings
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.autograd.function import BackwardCFunction
+
+from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.capture.frontends.trainers.placeholders import Dataflow, Operation, Placeholders
+from solvent.ml.capture.frontends.trainers.unknown_values import KeptTensors
+from solvent.ml.capture.trace.branches import without_branches
+from solvent.ml.capture.trace.coin_flips import flipping_coins
+from solvent.ml.capture.trace.composites import by_definition
+from solvent.ml.capture.trace.conditions import Assuming
+from solvent.ml.capture.trace.eager_step import unheard
+from solvent.ml.capture.trace.experts import asking_every_expert
+from solvent.ml.capture.trace.masks import Selecting
+from solvent.ml.capture.trace.packed_sequences import packing
+from solvent.ml.capture.trace.side_effects import AsTraced
+from solvent.ml.capture.trace.source_lines import locate_error
+from solvent.ml.capture.trace.wrappers import NARROW, seeing_through
+from solvent.runtime.errors import SolventError
+
+Shapes = tuple[tuple[str, np.dtype[Any], tuple[int, ...]], ...]
+"""The name, dtype and shape of each array of a batch."""
+ComputeLoss = Callable[[dict[str, Any]], Tensor]
+"""The loss of a batch's flat fields."""
+
+
+@dataclass(frozen=True)
+class StepDigest:
+    """The digest of a step's loss, gradients and writes to the model, and the operations that lead to them."""
+
+    value: bytes
+    operations: list[Operation]
+
+
+class StepDigester:
+    """Digests the steps of one model. Mutable."""
+
+    def __init__(self, model: nn.Module) -> None:
+        self.is_running = False
+        self._model = model
+        self._placeholders = Placeholders()
+        self._stand_ins: dict[str, Tensor] = {}
+        self._written: set[str] = set()
+        """The buffers that the step writes to. The others are constants, from which a layer may fill a cache."""
+        self._denied: list[int] = []
+        self._flips_coins = False
+        self._kept = KeptTensors()
+
+    def digest(self, compute_loss: ComputeLoss, shapes: Shapes, constants: Mapping[str, Any]) -> StepDigest:
+        """Run a step on a batch of placeholders. The model's tensors are not touched.
+
+        What the step does to Python's state stays done, as in the library's loop. A tensor that it keeps is `Unknown`.
+        The first call may run the step several times, to learn how it must be run.
+
+        :raises UnsupportedTrainer: if the step raises.
+        """
+        while True:
+            flow = Dataflow(self._placeholders)
+            assuming = Assuming(Selecting(), self._denied)
+            written = len(self._written)
+            try:
+                digest = self._run(flow, assuming, compute_loss, shapes, constants)
+            except Exception as error:  # whatever the user's code raises
+                if isinstance(error, SolventError) and not isinstance(error, Refused):
+                    raise
+                if isinstance(error, Refused) or assuming.asked in (0, *self._denied):
+                    raise UnsupportedTrainer(
+                        f"the loss cannot be traced: {locate_error(error, self._model)} raised {error!r}"
+                    ) from error
+                self._denied.append(assuming.asked)  # a check that raises, such as one for NaN
+                continue
+            finally:
+                # What only these refer to has not been kept by the step.
+                assuming.selecting.origins.clear()
+                assuming.selecting.uses.clear()
+                self._kept.mark(flow.results)
+            if flow.has_branched and flow.has_drawn_scalar and not self._flips_coins:
+                self._flips_coins = True  # both sides of a branch on a random number count
+            elif len(self._written) == written:
+                return digest
+
+    def release(self) -> None:
+        """Make the user's own tensors that steps have written to readable again."""
+        self._kept.unmark()
+
+    def _run(
+        self,
+        flow: Dataflow,
+        assuming: Assuming,
+        compute_loss: ComputeLoss,
+        shapes: Shapes,
+        constants: Mapping[str, Any],
+    ) -> StepDigest:
+        fields = {name: self._make(_as_torch(dtype), shape) for name, dtype, shape in shapes}
+        for name, field in fields.items():
+            flow.name(field, f"field {name}")
+            flow.note_result(field)
+        with ExitStack() as stack:
+            self.is_running = True
+            stack.callback(setattr, self, "is_running", False)
+            stand_ins = stack.enter_context(self._standing_in(flow))
+            inputs = _list_tensors(self._model)
+            states = {name: (tensor._version, flow.find_digest(tensor)) for name, tensor in inputs.items()}
+            hooks = stack.enter_context(_noting_hooks())
+            with self._as_traced(assuming), AsTraced(stand_ins), flow:
+                loss = compute_loss(fields | dict(constants))
+                graph, has_python = _describe_graph(loss, flow)
+                results = [loss]
+                if has_python or hooks or any(layer._backward_hooks for layer in self._model.modules()):
+                    results += _compute_gradients(loss, list(inputs.values()))
+            written = {
+                name: tensor
+                for name, tensor in _list_tensors(self._model).items()
+                if tensor is not inputs.get(name) or (tensor._version, flow.find_digest(tensor)) != states[name]
+            }
+        self._written.update(written)
+        for name in written:
+            self._stand_ins.pop(name, None)
+        results += written.values()
+        description = repr((graph, list(written), [flow.describe(tensor) for tensor in results]))
+        operations = flow.list_live(filter(None, map(flow.find_digest, results)))
+        return StepDigest(hashlib.blake2b(description.encode(), digest_size=16).digest(), operations)
+
+    def _make(self, dtype: torch.dtype, shape: tuple[int, ...]) -> Tensor:
+        return self._placeholders.make_contiguous(torch.float32 if dtype in NARROW else dtype, shape)
+
+    @contextmanager
+    def _standing_in(self, flow: Dataflow) -> Iterator[dict[int, Tensor]]:
+        """Give the model stand-ins for its tensors in this block. Yield them by the identity of the real ones."""
+        stand_ins: dict[int, Tensor] = {}
+        for name, tensor in _list_tensors(self._model).items():
+            is_constant = not (isinstance(tensor, nn.Parameter) or tensor.is_meta or name in self._written)
+            if name not in self._stand_ins:
+                self._stand_ins[name] = self._make_stand_in(tensor, is_constant)
+            stand_ins[id(tensor)] = self._stand_ins[name].requires_grad_(tensor.requires_grad)
+            if not is_constant:
+                flow.name(self._stand_ins[name], name)
+        tables: list[dict[str, Any]] = [
+            table for layer in self._model.modules() for table in (layer._parameters, layer._buffers) if table
+        ]
+        originals = [dict(table) for table in tables]
+        try:
+            for table in tables:
+                table.update({name: stand_ins.get(id(tensor), tensor) for name, tensor in table.items()})
+            yield stand_ins
+        finally:
+            for table, original in zip(tables, originals, strict=True):
+                table.clear()
+                table.update(original)
+
+    def _make_stand_in(self, tensor: Tensor, is_constant: bool) -> Tensor:
+        if is_constant:
+            return tensor.detach().to("cpu", torch.float32 if tensor.dtype in NARROW else tensor.dtype, copy=True)
+        placeholder = self._make(tensor.dtype, tuple(tensor.shape))
+        return nn.Parameter(placeholder, requires_grad=False) if isinstance(tensor, nn.Parameter) else placeholder
+
+    @contextmanager
+    def _as_traced(self, assuming: Assuming) -> Iterator[None]:
+        """Replace in this block what the tracer replaces, and turn off mixed precision, compilation and output."""
+        with ExitStack() as stack:
+            stack.enter_context(unheard())
+            stack.enter_context(warnings.catch_warnings(action="ignore"))
+            stack.enter_context(torch.enable_grad())
+            stack.enter_context(torch._C._DisableAutocast())
+            stack.enter_context(torch.compiler.set_stance("force_eager"))
+            stack.enter_context(assuming.selecting)
+            stack.enter_context(packing(assuming.selecting))
+            stack.enter_context(assuming)
+            if self._flips_coins:
+                stack.enter_context(flipping_coins())
+            stack.enter_context(asking_every_expert())
+            stack.enter_context(without_branches())
+            stack.enter_context(by_definition())
+            stack.enter_context(torch.backends.mkldnn.flags(enabled=False))
+            # Last, or it would also see each of the many calls that the modes above make themselves.
+            stack.enter_context(seeing_through()).is_building = False
+            library = sys.modules.get("transformers.utils.import_utils")
+            if hasattr(library, "is_fake_tensor"):  # so that it does not look into masks
+                stack.enter_context(assigning(library, is_fake_tensor=lambda _: True))
+            yield
+
+
+def _as_torch(dtype: np.dtype[Any]) -> torch.dtype:
+    return torch.from_numpy(np.empty(0, dtype)).dtype
+
+
+def _list_tensors(model: nn.Module) -> dict[str, Tensor]:
+    tensors = (*model.named_parameters(), *model.named_buffers())
+    return {name: tensor for name, tensor in tensors if tensor.layout == torch.strided}
+
+
+@contextmanager
+def _noting_hooks() -> Iterator[list[Any]]:
+    """Yield a list of the hooks that this block registers on tensors, and remove them afterwards."""
+    handles: list[Any] = []
+    register_hook = Tensor.register_hook
+
+    def register(tensor: Tensor, hook: Any) -> Any:
+        handles.append(register_hook(tensor, hook))  # type: ignore[no-untyped-call]
+        return handles[-1]
+
+    try:
+        with mock.patch.object(Tensor, "register_hook", register):
+            yield handles
+    finally:
+        for handle in handles:
+            handle.remove()
+
+
+def _describe_graph(loss: Tensor, flow: Dataflow) -> tuple[list[Any], bool]:
+    """Describe the paths that gradients take, and return whether Python code runs on any of them.
+
+    If none does, the forward pass determines the backward pass, which then need not run.
+    """
+    with torch._C.DisableTorchFunction():
+        nodes: list[Any] = [loss.grad_fn] if loss.grad_fn else []
+        numbers = dict.fromkeys(nodes, 0)
+        description = []
+        for node in nodes:  # which grows meanwhile
+            edges = []
+            for child, output in node.next_functions:
+                if child is not None and child not in numbers:
+                    numbers[child] = len(nodes)
+                    nodes.append(child)
+                edges.append((numbers.get(child), output))
+            leaf = flow.find_digest(node.variable) if hasattr(node, "variable") else None
+            description.append((type(node).__name__, leaf, edges))
+    return description, any(isinstance(node, BackwardCFunction) for node in nodes)
+
+
+def _compute_gradients(loss: Tensor, tensors: list[Tensor]) -> list[Tensor]:
+    trained = [tensor for tensor in tensors if tensor.requires_grad]
+    if not trained or not loss.requires_grad:
+        return []
+    gradients = torch.autograd.grad(loss.sum(), trained, allow_unused=True)
+    return [gradient for gradient in gradients if gradient is not None]

@@ -1,0 +1,75 @@
+"""`Unknown`: what the user's code gets of a tensor that a step has kept, such as a loss in a list.
+
+The step ran on placeholders, so the value exists only on the worker. It may be logged, as NaN. No decision may rest on
+it, since the library's own loop could have decided otherwise.
+"""
+
+from __future__ import annotations
+
+import math
+import weakref
+from collections.abc import Iterable
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.utils._pytree import tree_leaves, tree_map_only
+
+from solvent.ml.capture.frontends.trainers.callers import name_caller
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.metrics import Unlogged
+from solvent.ml.capture.trace.side_effects import Unread
+
+DECISIONS = ("__bool__", "__int__", "__index__")
+
+
+class Unknown(Tensor):
+    """A tensor that reads as NaN, as does all that is computed from it."""
+
+    @classmethod
+    def __torch_function__(cls, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        name = getattr(func, "__name__", "")
+        if name in DECISIONS:
+            raise UnsupportedTrainer(
+                f"{name_caller() or 'a hook'} depends on a value that the training step has kept, but steps run on "
+                "the network, and only their loss comes back: compute the value in the evaluation"
+            )
+        if name in ("ne", "__ne__") and args[0] is args[1]:  # as `json` and loggers ask for NaN
+            return torch.tensor(True)
+        if func is Tensor.item:
+            return Unread(args[0])
+        with torch._C.DisableTorchFunctionSubclass():
+            args, kwargs = tree_map_only(Unknown, _as_nan, (args, kwargs or {}))
+            return tree_map_only(Tensor, lambda tensor: tensor.detach().as_subclass(Unknown), func(*args, **kwargs))
+
+
+def _as_nan(tensor: Tensor) -> Tensor:
+    return torch.full(tensor.shape, math.nan)
+
+
+class KeptTensors:
+    """The tensors that steps have kept, or have written to. Mutable."""
+
+    def __init__(self) -> None:
+        self._tensors = weakref.WeakValueDictionary[int, Tensor]()
+
+    def mark(self, results: Iterable[weakref.ref[Tensor]]) -> None:
+        """Make those results of a step `Unknown` that have outlived it."""
+        for reference in results:
+            tensor = reference()
+            if type(tensor) is Tensor:
+                tensor.__class__ = Unknown
+                self._tensors[id(tensor)] = tensor
+
+    def unmark(self) -> None:
+        """Give the user's own tensors, such as a running sum, their values from before any step again."""
+        with torch._C.DisableTorchFunction():
+            for tensor in self._tensors.values():
+                if tensor.untyped_storage().resizable():  # which that of a placeholder is not
+                    tensor.__class__ = Tensor
+        self._tensors.clear()
+
+
+def has_unknown(value: Any) -> bool:
+    """Return whether a value is, or is a container of, something that only the worker knows."""
+    return any(isinstance(leaf, Unknown | Unread | Unlogged) for leaf in tree_leaves(value))

@@ -1,0 +1,166 @@
+"""The Python variables that a trainer's code can reach: restoring them after a quiet run, and naming changed ones.
+
+Nothing here decides whether a training is the recorded one. A variable that the search misses is only not named.
+"""
+
+from __future__ import annotations
+
+import copy
+import random
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.frontends.trainers.unknown_values import has_unknown
+from solvent.ml.capture.trace.python_state import PythonState
+
+PLAIN = (bool, int, float, str, type(None))
+MOST_COPIED_BYTES = 64 * 2**20
+"""The most that a `Snapshot` copies of tensors and arrays, the smallest first."""
+MOST_NAMED_ELEMENTS = 100
+
+
+class Snapshot:
+    """The variables that some objects lead to, with the contents of their tensors and arrays."""
+
+    def __init__(self, roots: Iterable[Any]) -> None:
+        self.variables = PythonState(roots).read()
+        arrays = {id(value): value for value in _list_values(self.variables.values()) if _is_writable(value)}
+        for place in self.variables:  # a module's buffers belong to the task, and a checkpoint may be loading them
+            if isinstance(place.holder, dict):
+                for buffer in place.holder.get("_buffers", {}).values():
+                    arrays.pop(id(buffer), None)
+        self._copies: list[tuple[Any, Any]] = []
+        room = MOST_COPIED_BYTES
+        for array in sorted(arrays.values(), key=lambda array: array.nbytes):
+            room -= array.nbytes
+            if room >= 0:
+                self._copies.append((array, _copy_array(array)))
+
+    def has_changed(self) -> bool:
+        """Return whether any variable is another object now, or any tensor has other values."""
+        for place, before in self.variables.items():
+            now = place.read()
+            if now.keys() != before.keys() or any(now[key] is not before[key] for key in now):
+                return True
+        return not all(_is_equal(array, earlier) for array, earlier in self._copies)
+
+    def restore(self) -> None:
+        """Give all variables, tensors and arrays their earlier values."""
+        for place, before in self.variables.items():
+            place.restore(before)
+        for array, earlier in self._copies:
+            if not _is_equal(array, earlier) and array.shape == earlier.shape:
+                array[...] = earlier
+
+    @contextmanager
+    def going_back(self) -> Iterator[None]:
+        """Restore the snapshot for this block only."""
+        now = copy.copy(self)
+        now.variables = {place: place.read() for place in self.variables}
+        now._copies = [(array, _copy_array(array)) for array, _ in self._copies]
+        self.restore()
+        try:
+            yield
+        finally:
+            now.restore()
+
+
+def _copy_array(array: Any) -> Any:
+    return array.clone() if isinstance(array, Tensor) else array.copy()
+
+
+def _list_values(variables: Iterable[Mapping[Any, Any]]) -> Iterator[Any]:
+    for by_name in variables:
+        for value in by_name.values():
+            yield from value if type(value) is tuple else (value,)
+
+
+def _is_writable(value: Any) -> bool:
+    if type(value) is np.ndarray:
+        return bool(value.flags.writeable) and value.dtype.kind in "biuf"
+    is_dense = type(value) is Tensor and value.layout == torch.strided and not value.is_meta
+    return is_dense and not value.requires_grad and not value.is_inference()
+
+
+def _is_equal(array: Any, earlier: Any) -> bool:
+    """NaN equals NaN here."""
+    return array.shape == earlier.shape and bool(((array == earlier) | ((array != array) & (earlier != earlier))).all())
+
+
+@contextmanager
+def _keeping_generators(variables: Iterable[Mapping[Any, Any]]) -> Iterator[None]:
+    with ExitStack() as stack:
+        for value in _list_values(variables):
+            if type(value) in (torch.Generator, np.random.RandomState):
+                stack.callback(value.set_state, value.get_state())
+            elif type(value) is np.random.Generator:
+                stack.callback(setattr, value.bit_generator, "state", value.bit_generator.state)
+            elif type(value) is random.Random:
+                stack.callback(value.setstate, value.getstate())
+        yield
+
+
+def keeping_generators(roots: Iterable[Any]) -> AbstractContextManager[None]:
+    """Restore the random number generators that some objects lead to after this block."""
+    return _keeping_generators(PythonState(roots).read().values())
+
+
+@contextmanager
+def keeping_variables(roots: Iterable[Any]) -> Iterator[None]:
+    """Restore the variables, tensors and generators that some objects lead to after this block."""
+    snapshot = Snapshot(roots)
+    try:
+        with _keeping_generators(snapshot.variables.values()):
+            yield
+    finally:
+        snapshot.restore()
+
+
+@contextmanager
+def dropping_unknown(roots: Iterable[Any]) -> Iterator[None]:
+    """After this block, give their earlier values to the variables in which steps have kept placeholders."""
+    variables = PythonState(roots).read()
+    try:
+        yield
+    finally:
+        for place, before in variables.items():
+            now = place.read()
+            unknown = [key for key, value in now.items() if value is not before.get(key) and has_unknown(value)]
+            if unknown and place.is_list:
+                place.restore(before)
+            elif unknown:
+                kept = {key: value for key, value in now.items() if key not in unknown}
+                place.restore(kept | {key: before[key] for key in unknown if key in before})
+
+
+class Variable(NamedTuple):
+    """A variable as a refusal shows it."""
+
+    key: str
+    """The word by which code refers to it."""
+    name: str
+    value: Any
+    is_of_layer: bool = False
+
+
+def read_variables(model: nn.Module, roots: Iterable[Any], counters: Mapping[str, Any]) -> dict[Any, Variable]:
+    """Return the numbers, strings and small tensors that some objects lead to, by an identity of their variable."""
+    variables: dict[Any, Variable] = {name: Variable(name, name, value) for name, value in counters.items()}
+    layers = {id(vars(layer)): layer for layer in model.modules()}
+    for identity, layer in layers.items():
+        variables[identity] = Variable("training", f"the train() mode of {type(layer).__name__}", layer.training, True)
+    for place, by_name in PythonState([model, *roots]).read().items():
+        for key, value in by_name.items():
+            is_small = _is_writable(value) and np.prod(value.shape) <= MOST_NAMED_ELEMENTS
+            if is_small or type(value) in PLAIN:
+                name = place.name(key)
+                name = str(key) if name.startswith("[") else name
+                word = name.partition("[")[0] if place.is_list else str(key or name)
+                plain = value.tolist() if is_small else value
+                variables[id(place.holder), key] = Variable(word, name, plain, id(place.holder) in layers)
+    return variables

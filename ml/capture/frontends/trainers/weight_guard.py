@@ -1,0 +1,283 @@
+"""`WeightGuard`: establishes that only the network changes a model's tensors, and that nobody reads the wrong ones.
+
+A part's result is loaded when the part begins, so the weights are those of the library's loop only between two parts.
+Gradients never exist here. The guard sees every PyTorch function that is called on these tensors or on views of them.
+Checksums find the writes that bypass PyTorch, such as those through an array from ``numpy()``.
+"""
+
+from __future__ import annotations
+
+import sys
+import zlib
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.optim import Optimizer
+from torch.overrides import TorchFunctionMode, _get_current_function_mode, _pop_mode_temporarily
+
+from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames, name_caller
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.trace.operation_digest import bytes_of
+
+WITHOUT_VALUES = frozenset(
+    {"__get__", "__hash__", "__len__", "size", "dim", "numel", "nelement", "stride", "element_size", "detach"}
+    | {"is_floating_point", "is_complex", "is_contiguous", "get_device", "requires_grad_", "register_hook"}
+)
+"""The functions that read no values. Some give a view, which is then watched like the tensor itself."""
+GET_GRADIENT = Tensor.grad.__get__  # type: ignore[union-attr]
+SET_GRADIENT = Tensor.grad.__set__  # type: ignore[union-attr]
+GRADIENT = "the gradient of "
+CHANGED = (
+    "a hook or callback changes, freezes or unfreezes {name}, which the network would not do: change it before "
+    "training, or between two calls"
+)
+MID_PART = (
+    "{caller} uses {name} in update {update}, in the middle of a task, where only the worker has it: use it at the end "
+    "of an epoch or of an evaluation"
+)
+
+
+class WeightGuard(TorchFunctionMode, ABC):
+    """The guard of one run of a loop, as a context manager around it. Mutable."""
+
+    def __init__(self, model: nn.Module) -> None:
+        super().__init__()
+        self.is_mid_part = False
+        self._model = model
+        self._optimizer: Optimizer | None = None
+        self._updates = 0
+        self._batches = 0
+        """The batches of the current update so far."""
+        self._tensors = _list_tensors(model)
+        self._requires_grad = {name: tensor.requires_grad for name, tensor in self._tensors.items()}
+        self._names = {_identify(tensor): name for name, tensor in self._tensors.items()}
+        self._trained: list[int] = []
+        self._with_gradient: set[int] = set()
+        """The parameters that would have a gradient in the library's own loop."""
+        self._is_paused = False
+        self._outer_exception = sys.exception()
+
+    @property
+    def is_mid_update(self) -> bool:
+        """Whether a batch has begun that the optimizer has not stepped for."""
+        return self._batches > 0
+
+    # -- The events of the loop ---------------------------------------------------------------------------------------
+
+    def on_batch(self, optimizer: Optimizer) -> None:
+        """Raise `UnsupportedTrainer` if the model or the optimizer has other tensors or hooks than at the start."""
+        if self._optimizer is None:
+            self._optimizer = optimizer
+            self._trained = _list_trained(optimizer)
+        self._batches += 1
+        with self.paused():
+            self._validate_structure(optimizer)
+
+    def on_backward(self) -> None:
+        """Raise `UnsupportedTrainer` unless gradients add up over exactly the batches of this update."""
+        if self._batches == 1 and self._with_gradient:
+            raise UnsupportedTrainer(
+                f"zero_grad is not called before update {self._updates + 1}, but a task starts every update without "
+                "gradients: use the trainer's option for gradient accumulation"
+            )
+        if self._batches > 1:
+            self._validate_gradients_kept()
+        self._with_gradient = set(self._trained)
+
+    def on_update(self) -> None:
+        """Note that the optimizer has stepped. Raises `UnsupportedTrainer` as the other events do."""
+        assert self._optimizer is not None
+        self._validate_gradients_kept()
+        with self.paused():
+            self._validate_structure(self._optimizer)
+        self._updates += 1
+        self._batches = 0
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Do not watch this block, which is Solvent's own code or may read the weights."""
+        with ExitStack() as stack:
+            stack.callback(setattr, self, "_is_paused", self._is_paused)
+            self._is_paused = True
+            if _get_current_function_mode() is self:  # type: ignore[no-untyped-call]
+                stack.enter_context(_pop_mode_temporarily())  # or it would still slow every function down
+            yield
+
+    def _validate_structure(self, optimizer: Optimizer) -> None:
+        tensors = _list_tensors(self._model)
+        if added := [name for name in tensors if name not in self._tensors]:
+            raise UnsupportedTrainer(f"{added[0]} is created by setup() or another hook; create it in __init__")
+        for name, tensor in self._tensors.items():
+            if tensors.get(name) is not tensor or tensor.requires_grad != self._requires_grad[name]:
+                raise UnsupportedTrainer(CHANGED.format(name=name))
+            if tensor._backward_hooks or tensor._post_accumulate_grad_hooks:
+                raise UnsupportedTrainer(f"{name} has a gradient hook, which a trainer's task cannot run; remove it")
+        if _list_trained(optimizer) != self._trained:
+            raise UnsupportedTrainer(CHANGED.format(name="the parameters of the optimizer"))
+        if optimizer._optimizer_step_pre_hooks or len(optimizer._optimizer_step_post_hooks) > 1:  # one is Solvent's
+            raise UnsupportedTrainer("a hook or callback gives the optimizer a step hook, which a task cannot run")
+
+    def _validate_gradients_kept(self) -> None:
+        if len(self._with_gradient) < len(set(self._trained)):
+            raise UnsupportedTrainer(
+                f"a hook discards gradients within update {self._updates + 1}, which the network would not do"
+            )
+
+    # -- Watching functions -------------------------------------------------------------------------------------------
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if self._is_paused:
+            pass
+        elif func in (GET_GRADIENT, SET_GRADIENT):
+            self._on_gradient(args[0], is_cleared=args[1:] != () and args[1] is None)
+        elif getattr(func, "__name__", "") not in WITHOUT_VALUES:
+            for tensor in _find_tensors((args, tuple((kwargs or {}).values()))):
+                if name := self._names.get(_identify(tensor)):
+                    self._find_user(name)
+        return func(*args, **(kwargs or {}))
+
+    def _on_gradient(self, parameter: Tensor, is_cleared: bool) -> None:
+        if id(parameter) not in self._with_gradient:
+            return
+        for frame in list_frames():
+            if is_cleared or frame.f_code.co_name == "zero_grad":
+                self._with_gradient.discard(id(parameter))
+                return
+            if not get_module(frame).startswith("torch."):
+                if is_users(get_module(frame)):
+                    self._find_user(GRADIENT + self._names.get(_identify(parameter), "a parameter"))
+                return
+            if get_module(frame).startswith("torch.optim."):
+                return
+
+    def _find_user(self, name: str) -> None:
+        """The library's loop itself only moves tensors. And while it fails, a refusal would hide the cause."""
+        if sys.exception() is self._outer_exception and (caller := name_caller()):
+            update = self._updates + self.is_mid_update
+            self._on_use(name, MID_PART.format(caller=caller, name=name, update=update))
+
+    @abstractmethod
+    def _on_use(self, name: str, refusal: str) -> None:
+        """Handle a hook that reads or writes the values of a tensor, which in the middle of a part is a ``refusal``."""
+
+
+class DryRunWeightGuard(WeightGuard):
+    """In the dry run, where the ends of the parts are not yet known. It undoes what hooks write."""
+
+    def __init__(self, model: nn.Module) -> None:
+        super().__init__(model)
+        self._uses: dict[int, str] = {}
+        """By the number of updates before it, the refusal of a use that is right only if a part ends there."""
+        self._backups: dict[str, tuple[Tensor, Tensor]] = {}
+        """The data of each tensor that a hook has used, and a copy from before."""
+
+    def _on_use(self, name: str, refusal: str) -> None:
+        if self.is_mid_update:
+            raise UnsupportedTrainer(refusal)
+        self._uses.setdefault(self._updates, refusal)
+        if name in self._tensors and name not in self._backups:
+            self._backups[name] = (self._tensors[name].data, self._tensors[name].detach().clone())
+
+    def on_batch(self, optimizer: Optimizer) -> None:
+        super().on_batch(optimizer)
+        with self.paused():
+            for name, (_, copy) in self._backups.items():
+                if _compute_checksum(self._tensors[name]) != _compute_checksum(copy):
+                    raise UnsupportedTrainer(CHANGED.format(name=name))
+        self._backups.clear()
+
+    def __exit__(self, *error: Any) -> None:
+        super().__exit__(*error)  # type: ignore[no-untyped-call]
+        for name, (data, copy) in self._backups.items():
+            self._tensors[name].data = data
+            if _compute_checksum(data) != _compute_checksum(copy):
+                data.copy_(copy)
+        for name, tensor in self._tensors.items():
+            if tensor.requires_grad != self._requires_grad[name]:
+                tensor.requires_grad_(self._requires_grad[name])
+
+    def validate_uses(self, stops: Collection[int]) -> None:
+        """Raise `UnsupportedTrainer` if weights were used anywhere but before training and at the ``stops``."""
+        for updates, refusal in self._uses.items():
+            if updates and updates not in stops:
+                raise UnsupportedTrainer(refusal)
+
+
+class ReplayWeightGuard(WeightGuard):
+    """In the replay, where the model and the optimizer hold the network's results."""
+
+    def __init__(self, model: nn.Module, optimizer: Optimizer) -> None:
+        super().__init__(model)
+        self._state_owner = optimizer
+        self._checksums = self._compute_checksums()
+
+    def _on_use(self, name: str, refusal: str) -> None:
+        if self.is_mid_part:
+            raise UnsupportedTrainer(refusal)
+
+    def begin_part(self) -> None:
+        """Note that a part's result has been loaded."""
+        with self.paused():
+            self._names = {_identify(tensor): name for name, tensor in self._list_with_state().items()}
+            self._checksums = self._compute_checksums()
+        self.is_mid_part = True
+
+    def end_part(self) -> None:
+        """Raise `UnsupportedTrainer` unless the tensors are still the part's result. From now on they may be read."""
+        self.is_mid_part = False
+        self.validate_values()
+
+    def validate_values(self) -> None:
+        """Raise `UnsupportedTrainer` if a weight, a buffer or the optimizer's state has been written to."""
+        with self.paused():
+            checksums = self._compute_checksums()
+            trained = set(self._trained)
+            for name in (*self._checksums, *checksums):
+                if checksums.get(name) != self._checksums.get(name):
+                    raise UnsupportedTrainer(CHANGED.format(name=name))
+            for name, tensor in self._tensors.items():
+                # Before the first update, the loop is yet to discard what the script has left.
+                if self._updates and id(tensor) in trained and tensor.grad is not None:
+                    raise UnsupportedTrainer(CHANGED.format(name=GRADIENT + name))
+
+    def _list_with_state(self) -> dict[str, Tensor]:
+        tensors = dict(self._tensors)
+        for name, tensor in self._tensors.items():
+            for key, value in self._state_owner.state.get(tensor, {}).items():
+                if isinstance(value, Tensor):
+                    tensors[f"the optimizer's {key} of {name}"] = value
+        return tensors
+
+    def _compute_checksums(self) -> dict[str, tuple[Any, ...]]:
+        return {name: _compute_checksum(tensor) for name, tensor in self._list_with_state().items()}
+
+
+def _list_tensors(model: nn.Module) -> dict[str, Tensor]:
+    return dict((*model.named_parameters(), *model.named_buffers()))
+
+
+def _list_trained(optimizer: Optimizer) -> list[int]:
+    return [id(tensor) for group in optimizer.param_groups for tensor in group["params"] if tensor.requires_grad]
+
+
+def _find_tensors(values: Any) -> Iterator[Tensor]:
+    for value in values:
+        if isinstance(value, Tensor):
+            yield value
+        elif isinstance(value, tuple | list) and value and not isinstance(value[0], int | float):
+            yield from _find_tensors(value)
+
+
+def _identify(tensor: Tensor) -> Any:
+    """Return what a tensor has in common with its views. It is kept alive as a key, so nothing else gets to be it."""
+    with torch._C.DisableTorchFunction():
+        return tensor.untyped_storage() if tensor.layout == torch.strided else id(tensor)
+
+
+def _compute_checksum(tensor: Tensor) -> tuple[Any, ...]:
+    """The checksum is against accidents: the user's own code is no adversary."""
+    return tensor.dtype, tuple(tensor.shape), zlib.crc32(bytes_of(tensor.detach().to_dense()))

@@ -1,0 +1,354 @@
+"""A tiny training for Transformers and Lightning, whose callbacks and hooks can change anything that they reach."""
+
+from __future__ import annotations
+
+import random
+import tempfile
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import lightning
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.utils.data import DataLoader, Dataset
+from transformers import Trainer, TrainerCallback, TrainingArguments
+
+from solvent.ml.capture.compiler import compile_task
+from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.training.local import Course, run_locally
+
+ROWS = 12
+BATCH_SIZE = 4
+EPOCHS = 3
+UPDATES_PER_EPOCH = ROWS // BATCH_SIZE
+GLOBALS = {"factor": 1.0, "unread": 0}
+
+
+class ScaleGradient(torch.autograd.Function):
+    """The identity, with a factor that only the backward pass reads."""
+
+    @staticmethod
+    def forward(context: Any, values: Tensor, factor: float) -> Tensor:
+        context.factor = factor
+        return values.clone()
+
+    @staticmethod
+    def backward(context: Any, gradient: Tensor) -> tuple[Tensor, None]:
+        return gradient * context.factor, None
+
+
+class Gate(nn.Module):
+    def __init__(self) -> None:
+        super().__init__()
+        self.strength = 1.0
+        self.gradient_factor = 1.0
+        self.is_detached = False
+        self.unread = 0
+
+    def forward(self, values: Tensor) -> Tensor:
+        values = ScaleGradient.apply(values.detach() if self.is_detached else values, self.gradient_factor)
+        return values * self.strength * (1.0 if self.training else 0.5)
+
+
+class Net(nn.Module):
+    def __init__(self) -> None:
+        super().__init__()
+        self.first = nn.Linear(3, 4)
+        self.gate = Gate()
+        self.last = nn.Linear(4, 1)
+        for parameter in self.parameters():
+            parameter.data = torch.cos(torch.arange(parameter.numel()) ** 2.0).view_as(parameter) / 2
+        self.last.bias.data.zero_()
+
+    def forward(self, x: Tensor) -> Tensor:
+        return self.last(self.gate(self.first(x).tanh())).squeeze(1)
+
+
+class Points(Dataset[dict[str, Tensor]]):
+    def __init__(self) -> None:
+        self.x = torch.sin(torch.arange(3.0 * ROWS) ** 2).view(ROWS, 3)
+        self.shift = 0.0
+        self.unread = 0
+
+    def __len__(self) -> int:
+        return ROWS
+
+    def __getitem__(self, row: int) -> dict[str, Tensor]:
+        return {"x": self.x[row], "labels": self.x[row].sum() + self.shift}
+
+
+class Collator:
+    def __init__(self) -> None:
+        self.scale = 1.0
+        self.unread = 0
+
+    def __call__(self, rows: list[dict[str, Tensor]]) -> dict[str, Tensor]:
+        return {name: self.scale * torch.stack([row[name] for row in rows]) for name in ("x", "labels")}
+
+
+class Script:
+    """The objects of one run of the training. ``owner`` is the trainer or the module that computes the loss."""
+
+    def __init__(self) -> None:
+        GLOBALS.update(factor=1.0, unread=0)
+        self.net = Net()
+        self.points = Points()
+        self.collator = Collator()
+        self.optimizer = torch.optim.SGD(self.net.parameters(), lr=0.05, momentum=0.5)
+        self.scheduler = torch.optim.lr_scheduler.ExponentialLR(self.optimizer, 0.95)
+        self.owner: Any = None
+        self.set_clip_norm: Callable[[float], None] = lambda _: None
+        self.stop: Callable[[], None] = lambda: None
+        self.row_weights = torch.ones(BATCH_SIZE)
+        self.offsets = np.zeros(BATCH_SIZE, np.float32)
+        self.logged_factor = 1.0
+        self.steps = 0
+        self.bias_array = self.net.last.bias.detach().numpy()
+        exponent = 2
+
+        def compute_error(errors: Tensor) -> Tensor:
+            return errors**exponent
+
+        def set_exponent(value: int) -> None:
+            nonlocal exponent
+            exponent = value
+
+        self.compute_error = compute_error
+        self.set_exponent = set_exponent
+
+    def compute_loss(self, batch: dict[str, Tensor]) -> Tensor:
+        self.steps += 1
+        errors = self.net(batch["x"]) - batch["labels"] + torch.from_numpy(self.offsets)
+        (errors * self.logged_factor).mean().item()
+        anchor = self.owner.anchor * self.net.last.bias.square().sum()  # zero at the first weights
+        return GLOBALS["factor"] * (self.compute_error(errors) * self.row_weights).mean() + anchor
+
+
+def replace_parameter(script: Script) -> None:
+    script.net.last.bias = nn.Parameter(torch.ones(1))
+
+
+def replace_data(script: Script) -> None:
+    script.net.last.bias.data = torch.ones(1)
+
+
+def replace_layer(script: Script) -> None:
+    script.net.gate = nn.Identity()
+
+
+def freeze_mode(script: Script) -> None:
+    gate = script.net.gate.eval()
+    gate.train = lambda _=True: gate  # or the loop would undo it
+
+
+def reset_moments(script: Script) -> None:
+    for state in script.optimizer.state.values():
+        state["momentum_buffer"].zero_()
+
+
+def draw_random_numbers(_: Script) -> None:
+    torch.rand(3)
+    np.random.rand()
+    random.random()
+
+
+Change = Callable[[Script], Any]
+READ: dict[str, Change] = {
+    "attribute of the owner": lambda script: setattr(script.owner, "anchor", 2.0),
+    "class attribute": lambda script: setattr(type(script.owner), "anchor", 2.0),
+    "attribute of a layer": lambda script: setattr(script.net.gate, "strength", 0.3),
+    "factor of the backward pass": lambda script: setattr(script.net.gate, "gradient_factor", -1.0),
+    "detach": lambda script: setattr(script.net.gate, "is_detached", True),
+    "mode of a layer": freeze_mode,
+    "layer": replace_layer,
+    "closure": lambda script: script.set_exponent(4),
+    "global": lambda _: GLOBALS.update(factor=0.2),
+    "tensor": lambda script: script.row_weights[:2].fill_(0.1),
+    "array": lambda script: script.offsets.fill(0.7),
+    "value from a counter of steps": lambda script: GLOBALS.update(factor=1 / (1 + script.steps)),
+    "forward hook": lambda script: script.net.first.register_forward_hook(lambda _, __, output: output / 2),
+    "gradient hook": lambda script: script.net.last.weight.register_hook(torch.neg),
+    "requires_grad": lambda script: script.net.first.requires_grad_(False),
+    "weight through data": lambda script: script.net.last.weight.data.mul_(0.9),
+    "weight through numpy": lambda script: script.net.last.bias.detach().numpy().fill(1),
+    "weight through an old array": lambda script: script.bias_array.fill(1),
+    "data of a parameter": replace_data,
+    "parameter": replace_parameter,
+    "learning rate": lambda script: script.optimizer.param_groups[0].update(lr=0.01),
+    "weight decay": lambda script: script.optimizer.param_groups[0].update(weight_decay=0.5),
+    "momentum": lambda script: script.optimizer.param_groups[0].update(momentum=0.1),
+    "moments": reset_moments,
+    "optimizer state": lambda script: script.optimizer.state.clear(),
+    "schedule": lambda script: setattr(script.scheduler, "gamma", 0.5),
+    "clipping": lambda script: script.set_clip_norm(0.01),
+    "collator": lambda script: setattr(script.collator, "scale", 0.5),
+    "dataset": lambda script: setattr(script.points, "shift", 1.0),
+    "one row": lambda script: script.points.x[5].fill_(2.0),
+    "stop": lambda script: script.stop(),
+}
+"""Changes of something that the training reads."""
+UNREAD: dict[str, Change] = {
+    "unread attribute of the owner": lambda script: setattr(script.owner, "unread", script.steps),
+    "unread attribute of a layer": lambda script: setattr(script.net.gate, "unread", script.steps),
+    "unread attribute of the collator": lambda script: setattr(script.collator, "unread", script.steps + 1),
+    "unread attribute of the dataset": lambda script: setattr(script.points, "unread", script.steps + 1),
+    "unread global": lambda script: GLOBALS.update(unread=script.steps),
+    "factor of a metric": lambda script: setattr(script, "logged_factor", script.steps + 2.0),
+    "equal value": lambda script: setattr(script, "row_weights", torch.ones(BATCH_SIZE)),
+    "hook that changes nothing": lambda script: script.net.first.register_forward_hook(lambda *_: None),
+    "random numbers": draw_random_numbers,
+}
+EVENTS = {
+    "transformers": ("on_train_begin", "on_log", "on_epoch_end", "on_evaluate", "on_save", "on_train_end"),
+    "lightning callback": ("on_fit_start", "on_train_start", "on_train_epoch_end", "on_validation_end", "on_train_end"),
+    "lightning module": (
+        "on_train_start",
+        "on_train_epoch_start",
+        "on_train_batch_start",
+        "on_before_zero_grad",
+        "on_train_batch_end",
+        "on_validation_epoch_end",
+        "on_train_epoch_end",
+    ),
+}
+ONCE = ("on_train_begin", "on_fit_start", "on_train_start", "on_train_end")
+"""The events that belong to no epoch."""
+
+
+@dataclass(frozen=True)
+class Case:
+    """At each ``event`` of one ``epoch``, a callback or hook of this ``kind`` makes a ``change``."""
+
+    kind: str
+    event: str
+    epoch: int
+    change: str
+
+    def __str__(self) -> str:
+        return f"{self.kind}, {self.event}, epoch {self.epoch}: {self.change}"
+
+    def build(self) -> tuple[Script, tuple[Any, ...]]:
+        """Return a new script, and the arguments of `solvent.train` for it."""
+        script = Script()
+
+        def hook(epoch: int) -> None:
+            if epoch == self.epoch or self.event in ONCE:
+                (READ | UNREAD)[self.change](script)
+
+        build = build_transformers if self.kind == "transformers" else build_lightning
+        return script, build(script, self, hook)
+
+
+def build_transformers(script: Script, case: Case, hook: Callable[[int], None]) -> tuple[Any, ...]:
+    class Owner(Trainer):
+        anchor = 0.0
+
+        def compute_loss(self, model: Any, inputs: Any, return_outputs: bool = False, **_: Any) -> Any:
+            loss = script.compute_loss(inputs)
+            return (loss, {}) if return_outputs else loss
+
+        def _save_checkpoint(self, *_: Any) -> None:
+            """Files are not under test."""
+
+    def handle(_: Any, __: Any, state: Any, *___: Any, **____: Any) -> None:
+        hook((state.global_step - 1) // UPDATES_PER_EPOCH)
+
+    arguments = TrainingArguments(
+        "out",
+        per_device_train_batch_size=BATCH_SIZE,
+        per_device_eval_batch_size=BATCH_SIZE,
+        num_train_epochs=EPOCHS,
+        eval_strategy="epoch",
+        save_strategy="epoch",
+        logging_steps=2,
+        label_names=["labels"],
+        remove_unused_columns=False,
+        use_cpu=True,
+        disable_tqdm=True,
+    )
+    callback = type("Changing", (TrainerCallback,), {case.event: handle})
+    optimizers = (script.optimizer, script.scheduler)
+    trainer = Owner(script.net, arguments, script.collator, script.points, script.points, optimizers=optimizers)
+    trainer.add_callback(callback)
+    script.owner = trainer
+    script.set_clip_norm = lambda norm: setattr(arguments, "max_grad_norm", norm)
+    script.stop = lambda: setattr(trainer.control, "should_training_stop", True)
+    return (trainer,)
+
+
+def build_lightning(script: Script, case: Case, hook: Callable[[int], None]) -> tuple[Any, ...]:
+    class Owner(lightning.LightningModule):
+        anchor = 0.0
+
+        def __init__(self) -> None:
+            super().__init__()
+            self.net = script.net
+
+        def training_step(self, batch: Any, _: int) -> Tensor:
+            return script.compute_loss(batch)
+
+        def validation_step(self, batch: Any, _: int) -> None:
+            self.log("val_loss", (self.net(batch["x"]) - batch["labels"]).square().mean())
+
+        def configure_optimizers(self) -> Any:
+            return [script.optimizer], [{"scheduler": script.scheduler, "interval": "step"}]
+
+    def handle(*_: Any) -> None:
+        hook(script.owner.current_epoch)
+
+    callbacks = []
+    if case.kind == "lightning module":
+        setattr(Owner, case.event, handle)
+    else:
+        callbacks.append(type("Changing", (lightning.Callback,), {case.event: handle})())
+    trainer = lightning.Trainer(
+        max_epochs=EPOCHS,
+        callbacks=callbacks,
+        gradient_clip_val=1.0,
+        num_sanity_val_steps=0,
+        logger=False,
+        enable_checkpointing=False,
+        enable_progress_bar=False,
+        enable_model_summary=False,
+    )
+    script.owner = Owner()
+    script.set_clip_norm = lambda norm: setattr(script.owner.trainer, "gradient_clip_val", norm)
+    script.stop = lambda: setattr(script.owner.trainer, "should_stop", True)
+    generator = torch.Generator().manual_seed(0)
+    loader = DataLoader(script.points, BATCH_SIZE, shuffle=True, collate_fn=script.collator, generator=generator)
+    return trainer, script.owner, loader, DataLoader(script.points, BATCH_SIZE, collate_fn=script.collator)
+
+
+def train_in_library(trainer: Any, *others: Any) -> None:
+    if others:
+        trainer.fit(*others)
+    else:
+        trainer.train()
+
+
+def train_guarded(objects: tuple[Any, ...], paid: list[int]) -> None:
+    """Train by the task's program in this process, and add the last update of each part to ``paid``.
+
+    The comparison with PyTorch is left out, so that only the guard can refuse.
+    """
+    loop = find_loop(*objects)
+    config = replace(loop.record(), compare=False)
+    with tempfile.TemporaryDirectory() as folder:
+        bundle = compile_task(config, Path(folder))
+
+        def advance(until: int) -> list[float]:
+            first = paid[-1] if paid else 0
+            paid.append(until)
+            losses: dict[int, Any] = {}
+            course = Course(0, bundle.update_ends[until - 1], bundle.start)
+            _, state = run_locally(bundle, 0, 1, losses.__setitem__, course=course)
+            for name, parameter in loop.model.named_parameters():
+                parameter.data.copy_(torch.tensor(state[f"model.{name}"]))
+                if f"momentum.{name}" in state:
+                    loop.optimizer.state[parameter] = {"momentum_buffer": torch.tensor(state[f"momentum.{name}"])}
+            return [float(losses[end - 1]["loss"]) for end in bundle.update_ends[first:until]]
+
+        loop.replay(advance)

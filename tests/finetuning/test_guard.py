@@ -1,0 +1,320 @@
+"""What the guard of a trainer refuses, when it does, and what the user's code gets meanwhile."""
+
+from __future__ import annotations
+
+import json
+import math
+from pathlib import Path
+from typing import Any
+
+import lightning
+import numpy as np
+import pytest
+import torch
+from lightning.pytorch.callbacks import EarlyStopping, ModelCheckpoint
+from lightning.pytorch.plugins import MixedPrecision
+from torch import Tensor, nn
+from torch.utils.data import DataLoader
+from torchmetrics import MeanMetric
+from transformers import Trainer, TrainerCallback, TrainingArguments
+
+from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from tests.finetuning import tiny
+from tests.finetuning.changing import Case, train_guarded, train_in_library
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
+TARGETS = torch.tensor([1.0] * 5 + [0.0] * 2)[:, None]
+"""In batches of two, so that the last one is short, and its loss is not the epoch's mean."""
+
+
+class Mean(lightning.LightningModule):
+    def __init__(self) -> None:
+        super().__init__()
+        self.value = nn.Parameter(torch.zeros(1))
+
+    def training_step(self, batch: Tensor, _: int) -> Tensor:
+        return (self.value - batch).square().mean()
+
+    def configure_optimizers(self) -> Any:
+        return torch.optim.SGD(self.parameters(), lr=0.1)
+
+
+def build_lightning(methods: dict[str, Any], **options: Any) -> tuple[Any, Any, Any]:
+    quiet = {"logger": False, "enable_progress_bar": False, "enable_model_summary": False}
+    trainer = lightning.Trainer(**{"max_epochs": 3} | quiet | options)
+    return trainer, type("Module", (Mean,), methods)(), DataLoader(TARGETS, 2)
+
+
+class Line(nn.Module):
+    def __init__(self) -> None:
+        super().__init__()
+        self.slope = nn.Parameter(torch.zeros(1))
+
+    def forward(self, x: Tensor, labels: Tensor) -> dict[str, Tensor]:
+        return {"loss": (self.slope * x - labels).square().mean()}
+
+
+def build_transformers(kind: type = Trainer, collator: Any = None, callbacks: Any = None, **options: Any) -> Any:
+    rows = [{"x": target + 1, "labels": target} for target in TARGETS[1:]]
+    defaults = {"per_device_train_batch_size": 2, "num_train_epochs": 2, "learning_rate": 0.1, "logging_steps": 2}
+    arguments = TrainingArguments("out", use_cpu=True, disable_tqdm=True, **defaults | options)
+    return kind(Line(), arguments, collator, rows, rows, callbacks=callbacks)
+
+
+def replay_without_network(*objects: Any, paid: list[int], **settings: Any) -> None:
+    loop = find_loop(*objects)
+    loop.record(**settings)
+
+    def advance(until: int) -> list[float]:
+        first = max(paid, default=0)
+        paid.append(until)
+        return [1.0] * (until - first)
+
+    loop.replay(advance)
+
+
+# -- What the dry run sees --------------------------------------------------------------------------------------------
+
+
+def in_odd_epochs(self: Any, batch: Tensor, index: int) -> Tensor:
+    loss = Mean.training_step(self, batch, index)
+    return loss + self.value.sum() if self.current_epoch % 2 else loss
+
+
+def anchored(self: Any, batch: Tensor, index: int) -> Tensor:
+    return Mean.training_step(self, batch, index) + self.current_epoch * self.value.square().sum()
+
+
+def counting(self: Any, batch: Tensor, index: int) -> Tensor:
+    self.calls += 1
+    return Mean.training_step(self, batch, index) * (0.5 if self.calls == 7 else 1.0)
+
+
+def keep_average(self: Any, *_: Any) -> None:
+    self.average = self.average.lerp(self.value.detach(), 0.1)
+
+
+def halve_gradients(self: Any, *_: Any, **__: Any) -> None:
+    if self.value.grad is not None:
+        self.value.grad.mul_(0.5)
+
+
+def collecting(self: Any, batch: Tensor, index: int) -> Tensor:
+    self.last_loss = Mean.training_step(self, batch, index)
+    return self.last_loss
+
+
+def stop_if_small(self: Any) -> None:
+    self.trainer.should_stop = bool(self.last_loss.item() < 0.3)
+
+
+@pytest.mark.parametrize(
+    ("methods", "message"),
+    [
+        ({"training_step": in_odd_epochs}, "the loss depends on current_epoch, which changes .* update 5"),
+        ({"training_step": anchored}, r"the loss depends on current_epoch, .*test_guard\.py:\d+: `return Mean"),
+        ({"training_step": counting, "calls": 0}, "the loss depends on calls, .* update 7"),
+        ({"on_train_batch_end": keep_average, "average": torch.zeros(1)}, "keep_average uses value in update 1,"),
+        ({"on_train_epoch_end": lambda self: self.value.data.add_(1)}, "changes, freezes or unfreezes value"),
+        ({"configure_gradient_clipping": halve_gradients}, "halve_gradients uses the gradient of value"),
+        ({"optimizer_zero_grad": lambda *_: None}, "zero_grad is not called before update 2"),
+        ({"training_step": collecting, "on_train_epoch_end": stop_if_small}, "stop_if_small depends on a value"),
+    ],
+)
+def test_the_dry_run_refuses_by_name_and_leaves_the_module_as_it_was(methods: dict[str, Any], message: str) -> None:
+    trainer, module, loader = build_lightning(methods)
+    attributes = dict(vars(module))
+    with pytest.raises(UnsupportedTrainer, match=message):
+        find_loop(trainer, module, loader).record()
+    assert vars(module) == attributes
+    assert module.value.item() == 0
+
+
+def test_a_validation_within_an_update_is_refused() -> None:
+    options = {"val_check_interval": 1, "accumulate_grad_batches": 2}
+    trainer, module, loader = build_lightning({"validation_step": lambda *_: None}, **options)
+    with pytest.raises(UnsupportedTrainer, match="a multiple of accumulate_grad_batches"):
+        find_loop(trainer, module, loader, loader).record()
+
+
+def test_a_hook_that_changes_the_data_in_every_run_alike_is_recorded() -> None:
+    case = Case("lightning module", "on_train_epoch_start", 1, "one row")
+    expected, objects = case.build()
+    train_in_library(*objects)
+    script, objects = case.build()
+    train_guarded(objects, [])
+    torch.testing.assert_close(script.net.state_dict(), expected.net.state_dict())
+
+
+# -- The replay -------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ("attribute of the owner", "the loss depends on anchor, .* no hook or callback may"),
+        ("one row", r"the callback Changing\.on_epoch_end changes the dataset"),
+        ("weight through an old array", r"changes, freezes or unfreezes last\.bias"),
+        ("moments", "the optimizer's momentum_buffer of"),
+        ("schedule", "a callback changes the learning rate schedule"),
+    ],
+)
+def test_a_change_between_two_parts_is_named_before_the_second_is_paid(change: str, message: str) -> None:
+    paid: list[int] = []
+    with pytest.raises(UnsupportedTrainer, match=message):
+        train_guarded(Case("transformers", "on_epoch_end", 0, change).build()[1], paid)
+    assert paid == [3]
+
+
+def test_a_callback_may_read_weights_between_parts_but_not_within_one() -> None:
+    class AtEpochs(TrainerCallback):
+        def on_epoch_end(self, *_: Any, model: Any, **__: Any) -> None:
+            slopes.append(model.slope.item())
+
+    class AtLogs(TrainerCallback):
+        def on_log(self, *_: Any, model: Any, **__: Any) -> None:
+            print(model.state_dict()["slope"].norm())
+
+    slopes: list[float] = []
+    build_transformers(callbacks=[AtEpochs]).train()
+    tiny.train_locally(build_transformers(callbacks=[AtEpochs]))
+    assert slopes[2:] == pytest.approx(slopes[:2], rel=1e-4)
+    with pytest.raises(UnsupportedTrainer, match=r"^AtLogs\.on_log uses slope in update 2, in the middle of a task"):
+        replay_without_network(build_transformers(callbacks=[AtLogs]), paid=[])
+
+
+def test_a_callback_that_changes_a_librarys_own_model_within_a_part_is_refused() -> None:
+    class LessDropout(TrainerCallback):
+        def on_log(self, _: Any, state: Any, *__: Any, model: Any, **___: Any) -> None:
+            model.dropout.p = 0.05 if state.global_step == 2 else 0.1
+
+    rows = [{"input_ids": torch.arange(4, 8), "labels": 1}] * 8
+    arguments = TrainingArguments("out", max_steps=6, logging_steps=1, use_cpu=True, disable_tqdm=True)
+    trainer = Trainer(tiny.build_bert(), arguments, train_dataset=rows, callbacks=[LessDropout])
+    with pytest.raises(UnsupportedTrainer, match=r"in update 3.* p of Dropout"):
+        replay_without_network(trainer, paid=[])
+
+
+def test_an_interrupt_within_a_part_is_not_hidden_by_a_refusal() -> None:
+    def interrupt(self: Any, outputs: Any, *_: Any) -> None:
+        if self.trainer is trainer:
+            raise ZeroDivisionError
+
+    trainer, module, loader = build_lightning({"on_train_batch_end": interrupt})
+    with pytest.raises(ZeroDivisionError):
+        replay_without_network(trainer, module, loader, paid=[])
+
+
+def test_a_value_that_the_step_keeps_is_logged_as_nan() -> None:
+    class Reporting(Trainer):
+        def compute_loss(self, model: Any, inputs: Any, **_: Any) -> Tensor:
+            loss = model(**inputs)["loss"]
+            self.terms.append(loss.item())
+            self.rows += len(inputs["x"])
+            return loss
+
+        def log(self, logs: dict[str, float], *args: Any) -> None:
+            super().log(logs | {"term": sum(self.terms) / len(self.terms), "rows": self.rows}, *args)
+
+    trainer = build_transformers(Reporting)
+    trainer.terms = []
+    trainer.rows = 0
+    replay_without_network(trainer, paid=[])
+    history = json.loads(Path("out/checkpoint-6/trainer_state.json").read_text())["log_history"]
+    assert [entry["rows"] for entry in history] == [4, 8, 12]
+    assert all(math.isnan(entry["term"]) for entry in history)
+
+
+class Noisy:
+    def __init__(self, draw: Any) -> None:
+        self.draw = draw
+
+    def __call__(self, rows: list[dict[str, Tensor]]) -> dict[str, Tensor]:
+        return {name: torch.stack([row[name] for row in rows]) + self.draw() for name in rows[0]}
+
+
+def test_evaluation_may_share_a_random_collator_with_training() -> None:
+    generator = torch.Generator().manual_seed(0)
+    collator = Noisy(lambda: torch.rand(()) + torch.rand((), generator=generator))
+    paid: list[int] = []
+    replay_without_network(build_transformers(collator=collator, eval_strategy="epoch", eval_on_start=True), paid=paid)
+    assert paid == [3, 6]
+
+
+def test_data_without_a_seed_train_only_if_the_comparison_is_off() -> None:
+    collator = Noisy(lambda: np.random.default_rng().random())
+    paid: list[int] = []
+    with pytest.raises(UnsupportedTrainer, match="the field x in update 1 is not the recorded one"):
+        replay_without_network(build_transformers(collator=collator), paid=paid)
+    assert not paid
+    replay_without_network(build_transformers(collator=collator), paid=paid, compare=False)
+    assert paid == [6]
+
+
+def test_a_callback_whose_setup_changes_the_optimizer_is_refused() -> None:
+    class Tuning(lightning.Callback):
+        def setup(self, _: Any, module: Any, stage: str) -> None:
+            module.rate = 0.5
+
+    methods = {"rate": 0.1, "configure_optimizers": lambda self: torch.optim.SGD(self.parameters(), self.rate)}
+    with pytest.raises(UnsupportedTrainer, match="changes what configure_optimizers returns"):
+        replay_without_network(*build_lightning(methods, callbacks=[Tuning()]), paid=[])
+
+
+# -- Monitored metrics ------------------------------------------------------------------------------------------------
+
+
+def logging_metrics(self: Any, batch: Tensor, index: int) -> Tensor:
+    loss = Mean.training_step(self, batch, index)
+    self.log("train_loss", loss, on_step=False, on_epoch=True)
+    self.log_dict({"error": loss.item(), "root": loss.sqrt()}, on_step=True, on_epoch=True, batch_size=len(batch))
+    return loss
+
+
+@pytest.mark.parametrize("monitor", ["train_loss", "error_epoch"])
+def test_a_monitored_training_loss_is_lightnings_own_number(monitor: str) -> None:
+    def find_best(train: Any, folder: str) -> tuple[str, float]:
+        best = ModelCheckpoint(folder, monitor=monitor)
+        train(*build_lightning({"training_step": logging_metrics}, callbacks=[best]))
+        return Path(best.best_model_path).name, best.best_model_score.item()
+
+    name, score = find_best(train_in_library, "theirs")
+    assert find_best(tiny.train_locally, "ours") == (name, pytest.approx(score, rel=1e-5))
+
+
+def log_metric(self: Any) -> None:
+    self.log("mean", MeanMetric())
+
+
+@pytest.mark.parametrize(
+    ("monitor", "options"), [("root_epoch", {}), ("mean", {}), ("train_loss", {"accumulate_grad_batches": 2})]
+)
+def test_any_other_monitored_training_metric_is_refused_by_the_dry_run(monitor: str, options: dict[str, Any]) -> None:
+    methods = {"training_step": logging_metrics, "on_train_epoch_end": log_metric}
+    objects = build_lightning(methods, callbacks=[EarlyStopping(monitor)], **options)
+    with pytest.raises(UnsupportedTrainer, match=f"EarlyStopping monitors {monitor}, but"):
+        find_loop(*objects).record()
+
+
+# -- Mixed precision --------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("optim", ["adamw_torch", "adamw_torch_fused"])
+def test_transformers_trains_with_a_gradient_scaler(optim: str) -> None:
+    expected = build_transformers(optim=optim)
+    expected.train()
+    trainer = build_transformers(optim=optim)
+    trainer.accelerator.scaler = torch.amp.GradScaler("cpu")  # as fp16=True gives it on a GPU
+    tiny.train_locally(trainer)
+    torch.testing.assert_close(trainer.model.slope, expected.model.slope)
+    torch.amp.GradScaler("cpu").load_state_dict(torch.load("out/checkpoint-6/scaler.pt"))
+
+
+def test_lightning_trains_with_a_gradient_scaler() -> None:
+    expected = build_lightning({}, gradient_clip_val=0.5)
+    train_in_library(*expected)
+    precision = MixedPrecision("16-mixed", "cpu", torch.amp.GradScaler("cpu"))
+    objects = build_lightning({}, gradient_clip_val=0.5, plugins=[precision])
+    tiny.train_locally(*objects)
+    torch.testing.assert_close(objects[1].value, expected[1].value)
