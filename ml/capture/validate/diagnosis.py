@@ -131,9 +131,7 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
         return (
             f"integer sums are exact only up to 2^24, but one is {integers.largest_sum}; add the terms with + instead"
         )
-    return find_carried(training, batch, draws) or (
-        "the cause is unknown, so please report it with your task file; set COMPARE = False to train anyway"
-    )
+    return find_carried(training, batch, draws) or "the cause is unknown, so please report it with your task file"
 
 
 class _Integers(TorchDispatchMode):

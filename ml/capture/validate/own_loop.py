@@ -148,8 +148,8 @@ def _compare(
     if cause.startswith(UNKNOWN):
         cause = (
             "your loop does something that its recording lacks, or yields other batches each time, as with a random "
-            "generator of its own or a stream that can be read only once; compare=False, or COMPARE = False in a task "
-            "file, trains on the recorded batches anyway"
+            "generator of its own or a stream that can be read only once; draw from the global generators of PyTorch, "
+            "NumPy or Python, and keep the loss the same in all steps"
         )
     raise DifferentTraining(f"{OTHERWISE}: compared with your own loop, {difference}; {cause}")
 
