@@ -34,7 +34,7 @@ NOISE = 0.1
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings")]
 
 
-def as_it_was(trainer: Any, *others: Any, limit: float) -> None:
+def as_it_was(trainer: Any, *others: Any, budget: float) -> None:
     trainer.fit(*others) if others else trainer.train()
 
 
