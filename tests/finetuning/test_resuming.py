@@ -5,11 +5,17 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import lightning
 import pytest
 import torch
+import trl
+from datasets import Dataset
 from lightning.pytorch.callbacks import ModelCheckpoint
+from peft import LoraConfig
+from sentence_transformers import SentenceTransformer, SentenceTransformerTrainer, SentenceTransformerTrainingArguments
+from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
 from torch.utils.data import DataLoader, TensorDataset
 from transformers import Trainer, TrainerCallback
 
@@ -18,12 +24,21 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.journal import list_runs
+from tests.finetuning import tiny
 from tests.finetuning.test_parts import EVERY_TWO, Lit, Net, Reporter, X, Y, assert_alike, make
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 THREE_AN_EPOCH: dict[str, Any] = {"per_device_train_batch_size": 3, "max_steps": -1, "num_train_epochs": 2} | EVERY_TWO
 """Checkpoints 2 and 4 are in the middle of an epoch, and 6 is the end."""
+SMALL: dict[str, Any] = {
+    "use_cpu": True,
+    "per_device_train_batch_size": 4,
+    "num_train_epochs": 2,
+    "save_steps": 2,
+    "learning_rate": 1e-3,
+    "adam_epsilon": 1e-4,  # or Adam makes rounding errors as large as updates
+}
 
 
 def test_a_local_checkpoint_resumes_as_it_does_locally_and_so_does_the_interrupted_run_from_it(
@@ -127,6 +142,64 @@ def test_lightning_continues_an_interrupted_run_although_it_would_shuffle_differ
     solvent.train(repeated, Lit(), Data(shuffle=True), **notebook.terms)
     torch.testing.assert_close(read_result(resumed), read_result(repeated), rtol=0, atol=0)
     assert (len(notebook.tasks), len(list_runs())) == (2, 1)
+
+
+def test_lightning_saves_no_checkpoint_with_the_weights_of_a_later_update(tmp_path: Path) -> None:
+    def list_saved(folder: Path, epochs: int, **options: Any) -> list[int]:
+        steps: list[int] = []
+        saving = ModelCheckpoint(folder, **options)
+        trainer = lightning.Trainer(max_epochs=epochs, logger=False, enable_progress_bar=False, callbacks=[saving])
+        with mock.patch.object(lightning.Trainer, "save_checkpoint", lambda own, *_: steps.append(own.global_step)):
+            tiny.train_locally(trainer, Lit(), Data(shuffle=False).train_dataloader())
+        return steps
+
+    assert list_saved(tmp_path / "latest", 2) == [4]
+    with pytest.warns(UserWarning, match="ModelCheckpoint did not write its last checkpoint"):
+        assert list_saved(tmp_path / "rare", 3, every_n_epochs=2) == []
+
+
+def test_a_finished_script_pays_nothing_if_it_ended_in_the_middle_of_an_epoch(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    options = {"per_device_train_batch_size": 2, "max_steps": 3}
+    make(tmp_path, **options).train()
+    trainer = make(tmp_path, **options)
+    assert solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms).global_step == 3
+    (plain := make(tmp_path, **options)).train(resume_from_checkpoint=True)
+    torch.testing.assert_close(trainer.model.state_dict(), plain.model.state_dict(), rtol=0, atol=0)
+    assert not notebook.tasks
+
+
+def build_adapter(folder: Path) -> Any:
+    arguments = trl.SFTConfig(str(folder), bf16=False, **SMALL)
+    chats = Dataset.from_list(tiny.list_rows("chats", 12))
+    model = tiny.build_llama()
+    lora = LoraConfig(task_type="CAUSAL_LM")
+    return trl.SFTTrainer(model, arguments, None, chats, processing_class=tiny.build_tokenizer(), peft_config=lora)
+
+
+def build_embedder(folder: Path) -> Any:
+    tiny.build_bert("BertModel", hidden_dropout_prob=0.0, attention_probs_dropout_prob=0.0).save_pretrained("base")
+    tiny.build_tokenizer().save_pretrained("base")
+    model = SentenceTransformer("base")
+    arguments = SentenceTransformerTrainingArguments(str(folder), **SMALL)
+    pairs = Dataset.from_list(tiny.list_rows("pairs", 12))
+    return SentenceTransformerTrainer(model, arguments, pairs, loss=MultipleNegativesRankingLoss(model))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("build", [build_adapter, build_embedder])
+def test_subclasses_that_load_their_own_way_resume_locally_made_and_own_checkpoints(
+    build: Any, notebook: Notebook, tmp_path: Path
+) -> None:
+    build(tmp_path / "first").train()
+    checkpoint = str(tmp_path / "first" / "checkpoint-2")
+    (plain := build(tmp_path / "plain")).train(checkpoint)
+    for resumed in (checkpoint, str(tmp_path / "ours" / "checkpoint-4")):
+        trainer = build(tmp_path / "ours")
+        solvent.train(trainer, resume_from_checkpoint=resumed, **notebook.terms)
+        torch.testing.assert_close(trainer.model.state_dict(), plain.model.state_dict(), rtol=0, atol=1e-5)
+        assert len(notebook.tasks) == 2
 
 
 def test_loaders_are_taken_by_name(tmp_path: Path) -> None:

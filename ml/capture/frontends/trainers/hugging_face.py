@@ -16,7 +16,7 @@ from transformers import EarlyStoppingCallback, TrainerCallback, TrainerControl
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.arguments import LIBRARIES, validate_arguments
 from solvent.ml.capture.frontends.trainers.callers import is_users
-from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call
+from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
@@ -162,6 +162,7 @@ class TransformersLoop(LibraryLoop):
             keywords = {name: value for name, value in self._keywords.items() if name != RESUME}
             if self.checkpoint is not None:
                 keywords[RESUME] = self.checkpoint
+                stack.enter_context(skipping_idle_update(trainer))
                 if self._is_checkpoint_loaded:
                     stack.enter_context(skipping_first_call(trainer, "_load_from_checkpoint"))
             return trainer.train(**keywords)

@@ -18,7 +18,7 @@ from torch import Tensor
 from torch.utils._pytree import tree_leaves
 
 from solvent.ml.capture.frontends.trainers.callers import is_users
-from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call
+from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
 from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
 from solvent.ml.capture.frontends.trainers.logged_metrics import LoggedMetrics
@@ -189,10 +189,10 @@ class LightningLoop(LibraryLoop):
 
     def _surround_callbacks(self, stack: ExitStack, callbacks: Sequence[Any]) -> None:
         for callback in callbacks:
-            # One that keeps only the last checkpoint ends no part, and overwrites what it saves meanwhile.
-            reads_anywhere = self._is(callback, ["ModelCheckpoint"])
+            if self._is(callback, ["ModelCheckpoint"]):
+                stack.enter_context(saving_between_parts(callback, lambda: self._updates < self._loaded_updates))
             for hook in list_overridden(callback, self.library.Callback, ("on_", "setup")):
-                stack.enter_context(self._surround_hook(callback, hook, reads_anywhere))
+                stack.enter_context(self._surround_hook(callback, hook))
 
     def _configuring(self, stack: ExitStack, is_quiet: bool) -> Callable[[], Any]:
         """Wrap ``configure_optimizers``, so that every run has the same optimizer, from the start of its schedule."""

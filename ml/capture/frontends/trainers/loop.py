@@ -90,6 +90,8 @@ class LibraryLoop(ABC):
     checkpoint: Any = None
     """The checkpoint that each run resumes from. `load_checkpoint` sets it. Updates are counted from there."""
     _is_checkpoint_loaded = False
+    _loaded_updates = 0
+    """In the replay, the update whose weights the model holds."""
     monitored_loss: str | None = None
     """The name under which a callback decides by the training loss, which must then be known for every update."""
 
@@ -187,8 +189,8 @@ class LibraryLoop(ABC):
         with self._guard.evaluating(), self._streams.of_script(), keeping_generators(data_roots):
             yield
 
-    def _surround_hook(self, callback: Any, hook: str, reads_anywhere: bool = False) -> AbstractContextManager[None]:
-        """Guard a callback's ``hook`` in this block. One that ``reads_anywhere`` may use weights of a later update."""
+    def _surround_hook(self, callback: Any, hook: str) -> AbstractContextManager[None]:
+        """Guard a callback's ``hook`` in this block."""
         is_per_batch = "batch" in hook or hook.endswith("_step")
         is_own = is_users(getattr(getattr(callback, hook), "__module__", None) or "")
 
@@ -198,8 +200,6 @@ class LibraryLoop(ABC):
                 stack.enter_context(self._streams.of_script())
                 if is_own and not is_per_batch:
                     stack.enter_context(self._guard.watching_callback(f"{type(callback).__name__}.{hook}"))
-                elif reads_anywhere and not is_own:
-                    stack.enter_context(self._guard.paused())
                 yield
 
         return surrounding(callback, hook, calling)
@@ -432,6 +432,7 @@ class LibraryLoop(ABC):
         seen = self._seen
         guard = self._guard
         seen.clip_norm = None
+        self._loaded_updates = 0
 
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
             if self._updates >= len(seen.weights):
@@ -446,6 +447,7 @@ class LibraryLoop(ABC):
                 if self._updates == len(losses):
                     with guard.paused():
                         losses.extend(advance(next(stop for stop in self.stops if stop > self._updates)))
+                    self._loaded_updates = len(losses)
                     weights.begin_part()
             loss = self._as_loss(losses[self._updates] / seen.weights[self._updates])
             return _with_weight(loss, guard.on_backward)
