@@ -16,13 +16,18 @@ from solvent.certificates.findings import NO_TOKENIZER, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
-from solvent.certificates.redirects import is_configuration
+from solvent.certificates.redirects import ADAPTER_CONFIG, is_configuration
 from solvent.ml.training.bundle import COMPANIONS, Bundle
 from solvent.model_format import PLAIN, ModelFormat, with_format
 from solvent.runtime.pallets.tasks import TaskSpec
 
 VERSION_STAMPS = ("transformers_version", "peft_version", "__version__")
 """The keys under which Transformers, PEFT and Sentence Transformers note their own versions."""
+ADAPTED_ATTENTION = ".base_layer.out_proj.lora_B."
+"""A part of the names of the tensors that PEFT doubles on loading, if an adapter's stamp is before 0.22."""
+TOKENIZER_CONFIG = "tokenizer_config.json"
+MISTRAL_FIX = b"fix_mistral_regex"
+"""A tokenizer's setting that Transformers applies only if the model's stamp is before 5.0."""
 
 
 def confirm_format(verified: Verified, bundle: Bundle) -> bool:
@@ -36,6 +41,7 @@ def confirm_format(verified: Verified, bundle: Bundle) -> bool:
         _compare_names(verified.weights.model_format, expected),
         _compare_configuration(verified, expected),
         _compare_companions(verified, bundle),
+        _compare_stamps(verified, bundle),
     ]
     verified.findings.unconfirmed += filter(None, doubts)
     return verified.weights.is_format_known and not any(doubts)
@@ -50,7 +56,7 @@ def is_same_init(certified: Certified, spec: TaskSpec, init: bytes) -> bool:
 
 
 def _compare_names(fixed: ModelFormat, expected: ModelFormat) -> str:
-    """Raise if the tensors are saved in another way. Return what cannot be confirmed, as the next two do."""
+    """Raise if the tensors are saved in another way. Return what cannot be confirmed, as the next three do."""
     is_same_file = fixed.weights_file == expected.weights_file
     if fixed == PLAIN:
         if is_same_file and not expected.saved:
@@ -99,28 +105,55 @@ def _compare_companions(verified: Verified, bundle: Bundle) -> str:
     return f"The task file gives other digests for files that are missing: {show_some(unread)}." if unread else ""
 
 
+def _compare_stamps(verified: Verified, bundle: Bundle) -> str:
+    """Version stamps may differ, except in the models that a library is known to load differently by its stamp."""
+    expected = bundle.model_format
+    tokenizer = verified.folder / TOKENIZER_CONFIG
+    if any(ADAPTED_ATTENTION in name for name in expected.saved):
+        name = ADAPTER_CONFIG
+    elif tokenizer.is_file() and MISTRAL_FIX in read_file(verified.folder, TOKENIZER_CONFIG):
+        name = "config.json"
+    else:
+        return ""
+    if name not in expected.files or not os.path.lexists(verified.folder / name):
+        return ""
+    if parse_json(read_file(verified.folder, name), name) == json.loads(expected.files[name]):
+        return ""
+    return (
+        f"{quote(name)} names another version of its library than the task file gives, and that changes how this "
+        "model is loaded. Compare again with that version."
+    )
+
+
 def _require_same_settings(name: str, certified_text: bytes, expected_text: bytes) -> None:
     certified = parse_json(certified_text, name)
     expected = parse_json(expected_text, f"the task file's {name}")
     # Text is compared, because order and type count: PEFT takes the first pattern that matches, and 1 is not true.
-    if _serialize(certified) == _serialize(expected):
+    if json.dumps(_drop_stamps(certified)) == json.dumps(_drop_stamps(expected)):
         return
     cause = f"{quote(name)} is not the task file's configuration"
     if isinstance(certified, dict) and isinstance(expected, dict):
-        keys = sorted((certified.keys() | expected.keys()) - set(VERSION_STAMPS))
-        if differing := [
-            key for key in keys if _serialize(certified.get(key, ())) != _serialize(expected.get(key, ()))
-        ]:
+        if differing := sorted({key for key, _ in _list_settings(certified) ^ _list_settings(expected)}):
             cause += f": it differs in {show_some(differing)}"
         if any(certified.get(key) != expected.get(key) for key in VERSION_STAMPS):
             cause += ". It names another version of its library; compare again with that version"
     raise InvalidCertificate(cause)
 
 
-def _serialize(settings: Any) -> str:
-    """Return JSON without version stamps, which a composite model also has in the configurations of its parts."""
-    return json.dumps(json.loads(json.dumps(settings), object_hook=_drop_stamps))
+def _list_settings(settings: dict[str, Any]) -> set[tuple[str, str]]:
+    return {(key, json.dumps(value)) for key, value in _drop_stamps(settings).items()}
 
 
-def _drop_stamps(settings: dict[str, Any]) -> dict[str, Any]:
-    return {key: value for key, value in settings.items() if key not in VERSION_STAMPS}
+def _drop_stamps(settings: Any) -> Any:
+    """Remove the stamps of a file, and of the configurations of a composite model's parts.
+
+    Anywhere else such a key is a setting: among a tokenizer's special tokens, it would add one.
+    """
+    if not isinstance(settings, dict):
+        return settings
+    kept = {}
+    for key, value in settings.items():
+        if key not in VERSION_STAMPS:
+            is_part = isinstance(value, dict) and "model_type" in value
+            kept[key] = _drop_stamps(value) if is_part else value
+    return kept

@@ -25,7 +25,9 @@ from tests.certificates.conftest import Settled
 from tests.certificates.test_command import verify
 
 pytestmark = pytest.mark.extended
-SETTINGS = {"alpha_pattern": {"a": 1, "b": 2}, "hidden_act": "silu", "transformers_version": "5.0"}
+PART = {"model_type": "clip", "transformers_version": "5.0"}
+SETTINGS = {"alpha_pattern": {"a": 1, "b": 2}, "hidden_act": "silu", "transformers_version": "5.0", "text": PART}
+DOUBLED = {"attention.base_layer.out_proj.lora_B.weight": "w"}
 STAMPED = "config_sentence_transformers.json"
 TOKENIZER = {"vocab.txt": "good\nbad\n", "1_Pooling/config.json": "{}", STAMPED: '{"__version__": {"pytorch": "2"}}'}
 
@@ -229,6 +231,13 @@ def test_settings_that_point_elsewhere_are_found(name: str, settings: object, ke
     [
         ({}, TOKENIZER, "verified", ""),
         ({"files": configure(transformers_version="6")}, TOKENIZER | {STAMPED: '{"__version__": {}}'}, "verified", ""),
+        ({"files": configure(text=PART | {"transformers_version": "6"})}, TOKENIZER, "verified", ""),
+        (
+            {"files": configure(alpha_pattern={"a": 1, "b": 2, "__version__": 3})},
+            TOKENIZER,
+            "failed",
+            "`alpha_pattern`",
+        ),
         ({"files": configure(hidden_act="relu")}, TOKENIZER, "failed", "differs in `hidden_act`"),
         ({"files": configure(alpha_pattern={"b": 2, "a": 1})}, TOKENIZER, "failed", "differs in `alpha_pattern`"),
         ({"files": configure(bias=None)}, TOKENIZER, "failed", "differs in `bias`"),
@@ -252,3 +261,26 @@ def test_a_task_must_save_its_model_as_the_certified_one_but_for_version_stamps(
     document = verify(complete.site, complete.original, "--task", tmp_path)
     assert document["verdict"] == verdict
     assert cause in document.get("error", "")
+
+
+@pytest.mark.parametrize(
+    ("salt", "name", "stamp", "changes", "companions"),
+    [
+        (33, "config.json", "transformers_version", {}, {"tokenizer_config.json": '{"fix_mistral_regex": true}'}),
+        (34, "adapter_config.json", "peft_version", {"weights_file": ADAPTER_FILE, "saved": DOUBLED}, {}),
+    ],
+)
+def test_a_stamp_that_a_loader_acts_on_must_be_the_task_files(
+    dev: Settled, tmp_path: Path, salt: int, name: str, stamp: str, changes: dict[str, Any], companions: dict[str, str]
+) -> None:
+    def state(version: str) -> ModelFormat:
+        files = {name: json.dumps({stamp: version})}
+        return replace(FORMAT, files=files, companions=digest_texts(companions), **changes)
+
+    compiled = tmp_path / "model-task"
+    write_texts(compiled / COMPANIONS, companions)
+    folder = dev.site.certify(dev.site.settle_with(state("0.1"), PLAN._replace(salt=salt)), tmp_path / "model")
+    (compiled / FORMAT_FILE).write_text(state("0.1").encode())
+    assert verify(dev.site, folder, "--task", compiled)["ok"]
+    (compiled / FORMAT_FILE).write_text(state("9.0").encode())
+    assert "changes how this model is loaded" in verify(dev.site, folder, "--task", compiled)["unconfirmed"][0]
