@@ -16,7 +16,7 @@ from solvent.certificates.findings import NO_TOKENIZER, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
-from solvent.certificates.redirects import ADAPTER_CONFIG, is_configuration
+from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, is_configuration
 from solvent.ml.training.bundle import COMPANIONS, Bundle
 from solvent.model_format import PLAIN, ModelFormat, with_format
 from solvent.runtime.pallets.tasks import TaskSpec
@@ -90,6 +90,8 @@ def _compare_companions(verified: Verified, bundle: Bundle) -> str:
     if not fixed:
         if expected and NO_TOKENIZER not in verified.findings.warnings:
             verified.findings.warnings.append(NO_TOKENIZER)
+        if MODULES_FILE in expected and not os.path.lexists(verified.folder / MODULES_FILE):
+            return f"The task file's model has a {quote(MODULES_FILE)}, without which a loader guesses the pooling."
         return ""
     if not expected:
         return f"The task file has no tokenizer or processor, so it cannot confirm {show_some(sorted(fixed))}."

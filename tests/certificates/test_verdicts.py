@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder, verifying
-from solvent.certificates.findings import STATED_FORMAT, describe_training
+from solvent.certificates.findings import NO_TOKENIZER, STATED_FORMAT, describe_training
 from solvent.certificates.redirects import find_redirects
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
 from solvent.cli.verify import command
@@ -284,3 +284,17 @@ def test_a_stamp_that_a_loader_acts_on_must_be_the_task_files(
     assert verify(dev.site, folder, "--task", compiled)["ok"]
     (compiled / FORMAT_FILE).write_text(state("9.0").encode())
     assert "changes how this model is loaded" in verify(dev.site, folder, "--task", compiled)["unconfirmed"][0]
+
+
+def test_a_task_that_fixed_no_companions_is_confirmed_unless_its_model_has_modules(
+    dev: Settled, tmp_path: Path
+) -> None:
+    task_id = dev.site.settle_with(replace(FORMAT, companions={}), PLAN._replace(salt=35))
+    folder = dev.site.certify(task_id, tmp_path / "model")
+    compiled = tmp_path / "model-task"
+    (compiled / FORMAT_FILE).write_text(replace(FORMAT, companions=digest_texts({"vocab.txt": ""})).encode())
+    document = verify(dev.site, folder, "--task", compiled)
+    assert document["ok"]
+    assert NO_TOKENIZER in document["warnings"]
+    (compiled / FORMAT_FILE).write_text(replace(FORMAT, companions=digest_texts({"modules.json": "[]"})).encode())
+    assert "guesses the pooling" in verify(dev.site, folder, "--task", compiled)["unconfirmed"][0]
