@@ -15,7 +15,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
@@ -56,34 +56,39 @@ class Listing(NamedTuple):
     uncovered: list[str]
 
 
-def list_others(folder: Path, covered: Collection[str]) -> Listing:
-    """Walk a folder, and classify all but the ``covered`` files. Links to folders are listed, and never followed.
+def scan_folder(folder: Path) -> dict[str, os.DirEntry[str]]:
+    """Return a folder's entries at any depth, by relative POSIX path. Links to folders are never followed.
 
     :raises InvalidCertificate: The folder has too many entries, or too long a path.
     """
-    listing = Listing([], [])
-    parents = {str(parent) for path in covered for parent in PurePosixPath(path).parents}
+    entries: dict[str, os.DirEntry[str]] = {}
     prefixes = [""]
-    entry_count = 0
     while prefixes:
         prefix = prefixes.pop()
-        with os.scandir(folder / prefix) as entries:
-            for entry in entries:
+        with os.scandir(folder / prefix) as children:
+            for entry in children:
                 path = prefix + entry.name
-                entry_count += 1
-                require(entry_count <= MAX_ENTRIES, f"the folder has more than {MAX_ENTRIES:,} entries")
+                entries[path] = entry
+                require(len(entries) <= MAX_ENTRIES, f"the folder has more than {MAX_ENTRIES:,} entries")
                 require(len(path) <= MAX_PATH, f"the folder has a path of more than {MAX_PATH:,} characters")
-                if path in covered:
-                    continue
                 if entry.is_dir(follow_symlinks=False):
                     prefixes.append(path + "/")
-                    if path not in parents and _has_searched_name(path):
-                        listing.uncovered.append(path)
-                elif _is_harmless(path) and Path(entry.path).is_file():
-                    listing.harmless.append(path)
-                else:
-                    listing.uncovered.append(path)
-    return Listing(sorted(listing.harmless), sorted(listing.uncovered))
+    return entries
+
+
+def list_others(entries: Mapping[str, os.DirEntry[str]], covered: Collection[str]) -> Listing:
+    """Classify all of a folder's entries but the ``covered`` files."""
+    listing = Listing([], [])
+    parents = {str(parent) for path in covered for parent in PurePosixPath(path).parents}
+    for path in sorted(entries.keys() - covered):
+        if entries[path].is_dir(follow_symlinks=False):
+            if path not in parents and _has_searched_name(path):
+                listing.uncovered.append(path)
+        elif _is_harmless(path) and Path(entries[path]).is_file():
+            listing.harmless.append(path)
+        else:
+            listing.uncovered.append(path)
+    return listing
 
 
 def _is_harmless(path: str) -> bool:

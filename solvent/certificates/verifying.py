@@ -15,7 +15,7 @@ from pathlib import Path
 
 from solvent.certificates.evidence import InvalidCertificate, quote, require
 from solvent.certificates.findings import Findings, describe_training, show_some
-from solvent.certificates.folder import MAX_FILE_BYTES, Listing, list_others, read_file, require_file
+from solvent.certificates.folder import MAX_FILE_BYTES, Listing, list_others, read_file, require_file, scan_folder
 from solvent.certificates.folder import hash_file as hash_file
 from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.records import Certified, verify_evidence
@@ -37,7 +37,7 @@ from solvent.certificates.statement import (
     validate_claims,
 )
 from solvent.certificates.trust import anchor_offline, renew, validate_origin
-from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, verify_weights
+from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, verify_weights
 from solvent.client import Client
 from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_FILE, PLAIN, ModelFormat
 from solvent.runtime.commitments import tensor_root
@@ -144,16 +144,25 @@ def _name_weights_file(subjects: Collection[str]) -> str:
 
 
 def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certified, allowed: set[str]) -> Verified:
-    for name, digest in subjects.items():
-        if name not in (CARD_FILE, _name_weights_file(subjects)):
-            _validate_digest(require_file(folder, name), digest)
-    weights = _verify_weights_file(folder, subjects, certified)
-    model_format = weights.model_format
+    # Every limit is checked before a large weights file is hashed, so that a refusal never waits for that.
+    entries = scan_folder(folder)
+    path = require_file(folder, _name_weights_file(subjects), MAX_WEIGHTS_BYTES)
+    is_small = path.stat().st_size <= MAX_FILE_BYTES
+    if is_small:  # a wrong digest is the clearest cause
+        _validate_digest(path, subjects[path.name])
+    model_format = read_file_format(path, certified)
+    covered = {CERTIFICATE_FILE, SCALARS_FILE, path.name, *model_format.files, *model_format.companions}
+    for name in sorted((covered & entries.keys()) - {path.name}):
+        require_file(folder, name, _get_size_limit(name))
+    for name in sorted(subjects.keys() - {CARD_FILE, path.name}):
+        _validate_digest(require_file(folder, name, _get_size_limit(name)), subjects[name])
     _validate_configuration(folder, subjects, model_format)
     missing = _verify_companions(folder, model_format)
     scalars = _read_scalars(folder, certified)
-    covered = {CERTIFICATE_FILE, SCALARS_FILE, model_format.weights_file, *model_format.files, *model_format.companions}
-    others = list_others(folder, covered)
+    weights = verify_weights(path, certified)
+    if not is_small:
+        _validate_digest(path, subjects[path.name])
+    others = list_others(entries, covered)
 
     findings = describe_training(certified, weights)
     if missing:
@@ -176,17 +185,8 @@ def _validate_digest(path: Path, digest: str) -> None:
     require(hash_file(path) == digest, f"{path.name} was changed: its SHA-256 digest differs")
 
 
-def _verify_weights_file(folder: Path, subjects: Mapping[str, str], certified: Certified) -> Weights:
-    name = _name_weights_file(subjects)
-    path = require_file(folder, name, MAX_WEIGHTS_BYTES)
-    # A wrong digest is the clearest cause. But a large file is read only once its header shows that the chain agrees.
-    is_small = path.stat().st_size <= MAX_FILE_BYTES
-    if is_small:
-        _validate_digest(path, subjects[name])
-    weights = verify_weights(path, certified)
-    if not is_small:
-        _validate_digest(path, subjects[name])
-    return weights
+def _get_size_limit(name: str) -> int:
+    return MAX_JSON_BYTES if name in CONFIG_FILES else MAX_FILE_BYTES
 
 
 def _validate_configuration(folder: Path, subjects: Mapping[str, str], model_format: ModelFormat) -> None:

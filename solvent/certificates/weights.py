@@ -99,6 +99,12 @@ def _name_task(certified: Certified) -> dict[str, str]:
     return {f"solvent.{key}": show_hash(value) for key, value in named.items()}
 
 
+def read_file_format(path: Path, certified: Certified) -> ModelFormat:
+    """Return the format of the model in a file, which takes only its header. Raises `InvalidCertificate`."""
+    metadata, _ = _read_header(path)
+    return find_certified_format(certified, _verify_state(path.name, metadata, certified))
+
+
 def verify_weights(path: Path, certified: Certified) -> Weights:
     """Hash the tensors of a model file, and prove them into the settled root. Raises `InvalidCertificate`."""
     metadata, stored = _read_header(path)

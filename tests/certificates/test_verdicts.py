@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +15,7 @@ from click.testing import CliRunner
 
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder, verifying
 from solvent.certificates.findings import NO_TOKENIZER, STATED_FORMAT, describe_training
+from solvent.certificates.folder import MAX_FILE_BYTES
 from solvent.certificates.redirects import find_redirects
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
 from solvent.cli.verify import command
@@ -298,3 +300,17 @@ def test_a_task_that_fixed_no_companions_is_confirmed_unless_its_model_has_modul
     assert NO_TOKENIZER in document["warnings"]
     (compiled / FORMAT_FILE).write_text(replace(FORMAT, companions=digest_texts({"modules.json": "[]"})).encode())
     assert "guesses the pooling" in verify(dev.site, folder, "--task", compiled)["unconfirmed"][0]
+
+
+@pytest.mark.parametrize(
+    "name", ["config.json", "vocab.txt", "scalars.bin", "/".join(["a" * 200] * 6)], ids=lambda name: name[:11]
+)
+def test_a_limit_is_checked_before_the_tensors_are_hashed(
+    complete: Settled, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    folder = complete.copy(tmp_path / "model")
+    write_texts(folder, {name: ""})
+    os.truncate(folder / name, MAX_FILE_BYTES + 1)
+    monkeypatch.setattr(verifying, "verify_weights", lambda *_: pytest.fail("the tensors were hashed"))
+    with pytest.raises(InvalidCertificate, match=r"is larger than|a path of more than"):
+        verify_folder(folder, complete.site.genesis)
