@@ -32,6 +32,11 @@ from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.job import DataSource
 
+UNALTERED_MODEL = (
+    "The task file's model is what its own configuration describes: after building it, the file replaces no layer and "
+    "changes no setting. This check compares the folder with what that model saves, and does not load it."
+)
+
 
 def list_parts(certified: Certified) -> list[SettledTask]:
     """Return the certified task and those before it that ran the same program and schedule, in training order."""
@@ -152,6 +157,8 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
         # A compiled folder only repeats what its author stated: it has no code that builds the model.
         if source.is_file():
             findings.assumed.remove(STATED_FORMAT)
+            if bundle.model_format.files:
+                findings.assumed.append(UNALTERED_MODEL)
     if not first.origins:
         _confirm_program(verified, bundle, first, init)
         ran = [(part.spec.first_step, part.spec.first_step + part.spec.steps) for part in list_parts(certified)]
@@ -250,8 +257,8 @@ def score_model(verified: Verified, bundle: Bundle, threads: int) -> dict[str, f
     if layout_of(model) != layout_of({one.state: state[one.state] for one in bundle.record.model_tensors}):
         findings.warnings.append("Cannot score the model: the task file's tensors are not exactly the certified ones.")
         return {}
-    # Only of a verified folder is it known that a loader gives these weights' results.
-    whose = "The model's" if verified.ok else "In the task file's model, the certified weights'"
+    # No library loads the folder here: the score is that of the task's own program.
+    whose = "In the task file's model, the certified weights'"
     with stage("scoring the model"):
         if (accuracy := bundle.accuracy(state | model, threads)) is not None:
             findings.established.append(f"{whose} accuracy on the task file's test set is {accuracy:.1%}.")

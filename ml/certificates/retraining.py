@@ -111,7 +111,7 @@ def _report(verified: Verified, matched: int, total: int, replayed_tasks: int) -
     elif matched < total:
         outcome = f"{scope} gave the certified checkpoints bit for bit."
     else:
-        outcome = f"{scope} gave this model bit for bit."
+        outcome = f"{scope} gave these weights bit for bit."
     if matched == total and not earlier:
         if verified.ok:
             outcome += " So nothing is assumed about the solver or the verifiers."

@@ -21,6 +21,7 @@ from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
 from solvent.certificates.findings import STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.ml.capture.file import capture_file
+from solvent.ml.certificates.inputs import UNALTERED_MODEL
 from solvent.ml.submitter import files
 from solvent.runtime.codec import replace
 from tests.certificates.chains import forge_certificate, read_evidence, rewrite_digests
@@ -286,6 +287,7 @@ def test_the_task_file_confirms_an_honest_folder(gallery: Gallery, kind: str) ->
     document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"), "--replay", "all")
     assert document["ok"], document
     assert STATED_FORMAT not in document["assumed"]
+    assert (UNALTERED_MODEL in document["assumed"]) == (kind != "plain")
 
 
 def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(gallery: Gallery, tmp_path: Path) -> None:
