@@ -63,6 +63,7 @@ from solvent.ml.training.bundle import (
     save_repository,
 )
 from solvent.ml.training.data import Dataset, data_root_of
+from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED, WEIGHT
 from solvent.runtime.codec import encode
@@ -115,7 +116,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         )
         with stage("checking the program"):
             captured = with_quick_gelu(captured) if config.quick_gelu else captured
-            _, init, _ = captured.check()
+            step, init, _ = captured.check()
             require_fresh(init, capture.home)
             halves = choose_halves(captured, training.tensors, seen.halves)
             final = with_int8(captured) if config.int8 else captured
@@ -136,7 +137,9 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
         names = captured.model_tensors.values()
-        model_format = describe_format(training.model, names)
+        untouched = find_untouched(step)
+        updated = {name for state, name in captured.model_tensors.items() if state not in untouched}
+        model_format = describe_format(training.model, names, updated)
         model_format = fix_companions(training.model, config.processor, names, model_format, folder / COMPANIONS)
         record = save_format(folder, record, model_format)
         save_hyperparameters(folder, describe_hyperparameters(config, training) if shards == 1 else {})

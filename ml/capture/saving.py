@@ -27,17 +27,24 @@ SETS, PATHS = ("target_modules", "exclude_modules"), ("base_model_name_or_path",
 """Entries of a configuration whose order is arbitrary, and those that may be paths on the submitter's machine."""
 UNSAVED = "_solvent_unsaved"
 """A module's attribute that names the children which are no part of the result, such as a reference model."""
+ADAPTER_PREFIX = "base_model.model."
+"""How the names in an adapter's file begin."""
 FIRST_MARKER = 2**20
 """The value of the first tensor's marker. No real tensor is likely to look like one."""
 
 
-def describe_format(model: nn.Module, names: Collection[str]) -> ModelFormat | None:
-    """Return the format of a model whose task has the tensors ``names``; None if it saves all under these names."""
+def describe_format(model: nn.Module, names: Collection[str], updated: Collection[str] = ()) -> ModelFormat | None:
+    """Return the format of a model whose task has the tensors ``names``; None if it saves all under these names.
+
+    :param updated: the names of the tensors that a training step changes.
+    """
     own = {id(one): name for name, one in (*model.named_parameters(), *model.named_buffers())}
     persistent = {id(one) for one in _list_persistent(model)} & own.keys()
     plain = ModelFormat(digest_names(names), sorted(own[key] for key in own.keys() - persistent))
     saver = find_saver(model, persistent) if set(own.values()) == set(names) else None
     found = None if saver is None else _watch_saving(saver, own, plain)
+    if found is not None and found.weights_file == ADAPTER_FILE:
+        found = _with_updated_buffers(found, saver, own, updated)
     candidates = (found, replace(found, files={})) if found else ()
     fitting = (one for one in (*candidates, plain) if len(one.encode()) <= MAX_ENCODED)
     return next(fitting, None) if found or plain.transient else None
@@ -71,6 +78,22 @@ def _watch_saving(saver: Any, own: dict[int, str], plain: ModelFormat) -> ModelF
                 is_state_dict = found.saved == {name: name for name in {*own.values()} - {*plain.transient}}
                 return replace(found, saved={}) if is_state_dict else found
     return None
+
+
+def _with_updated_buffers(
+    adapter: ModelFormat, saver: Any, own: dict[int, str], updated: Collection[str]
+) -> ModelFormat:
+    """Add the base model's buffers that training changes, such as the statistics of batch normalization.
+
+    PEFT does not save them, so its adapter loads as another model. It does load them.
+    """
+    unsaved = set(updated) - {*adapter.transient, *adapter.saved.values()}
+    buffers = {
+        ADAPTER_PREFIX + name.removeprefix(ADAPTER_PREFIX): own[id(buffer)]
+        for name, buffer in saver.named_buffers()
+        if own[id(buffer)] in unsaved
+    }
+    return replace(adapter, saved=adapter.saved | buffers)
 
 
 def _save_markers(

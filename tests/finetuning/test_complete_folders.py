@@ -15,7 +15,7 @@ import torch
 import transformers
 from datasets import Dataset
 from huggingface_hub import ModelCard
-from peft import AutoPeftModelForCausalLM, LoraConfig
+from peft import AutoPeftModelForCausalLM, LoraConfig, PeftModel, get_peft_model
 from safetensors.torch import load_file
 from sentence_transformers import (
     CrossEncoder,
@@ -159,6 +159,21 @@ def test_a_language_models_folder_reads_raw_text_and_chats(notebook: Notebook, h
     assert AutoTokenizer.from_pretrained("model").chat_template == tiny.TEMPLATE
     card = ModelCard.load(Path("model", "README.md")).data
     assert (card.library_name, card.base_model) == (("peft", "base") if has_adapter else ("transformers", None))
+
+
+def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base(notebook: Notebook) -> None:
+    torch.manual_seed(0)
+    shape = transformers.ResNetConfig(embedding_size=4, hidden_sizes=[4], depths=[1], layer_type="basic")
+    transformers.ResNetForImageClassification(shape).save_pretrained("base")
+    load = transformers.AutoModelForImageClassification.from_pretrained
+    model = get_peft_model(load("base"), LoraConfig(r=2, target_modules=["convolution"])).train()
+    samples = {"pixel_values": torch.randn(8, 3, 8, 8) + 1, "labels": torch.arange(8) % 2}
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+    train(notebook, model, None, optimizer, samples, steps=2, batch_size=4, certify="model")
+    verify_folder("model", notebook.site.genesis)
+    assert any(name.endswith("running_mean") for name in load_file("model/adapter_model.safetensors"))
+    for loaded in (PeftModel.from_pretrained(load("base"), "model"), load("model")):
+        torch.testing.assert_close(loaded(**samples).logits, model.eval()(**samples).logits)
 
 
 def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_stranger(notebook: Notebook) -> None:
