@@ -22,6 +22,7 @@ from solvent.cli.paths import UserPath
 from solvent.cli.processes import INTERRUPTED, ROOT, Family, interrupt
 from solvent.cli.task.report import print_payments, task_document
 from solvent.client import Client
+from solvent.runtime.dispute.records import Reason
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
@@ -256,7 +257,7 @@ def choose_dispute(records: Sequence[DisputeRecord]) -> DisputeRecord | None:
     for record in records:
         if record.verdict is None:
             continue
-        if record.verdict.reason != "silence":
+        if record.verdict.reason != Reason.SILENCE:
             return record
         timed_out = timed_out or record
     return timed_out

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 import time
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from click.testing import CliRunner
@@ -13,6 +15,7 @@ from solvent.cli.demo.stage import WHISTLEBLOWER, account
 from solvent.cli.demo.tales import TALES, tell_field
 from solvent.cli.output import Printer
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.dispute.records import Reason
 
 
 def test_the_chain_stays_until_somebody_presses_ctrl_c(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -43,3 +46,12 @@ def test_numbers_without_a_gap_are_told_as_a_range() -> None:
     assert tell_field("failed", []) == "none"
     assert tell_field("winners", [to_ss58(account(WHISTLEBLOWER))]) == "Whistleblower"
     assert tell_field("evidence", {"step": "1"}) == "{'step': '1'}"
+
+
+def test_a_played_dispute_is_shown_rather_than_a_timeout() -> None:
+    undecided: Any = SimpleNamespace(verdict=None)
+    timed_out: Any = SimpleNamespace(verdict=SimpleNamespace(reason=Reason.SILENCE))
+    played: Any = SimpleNamespace(verdict=SimpleNamespace(reason=Reason.WRONG_RESULT))
+    assert demo.choose_dispute([undecided, timed_out, played]) is played
+    assert demo.choose_dispute([undecided, timed_out]) is timed_out
+    assert demo.choose_dispute([undecided]) is None
