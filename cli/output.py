@@ -93,8 +93,9 @@ class Printer:
 
     def table(self, title: str, columns: Sequence[str], rows: Sequence[Sequence[Line]]) -> None:
         """Print a table; columns whose name starts with ``>`` are right-aligned."""
-        caption = _render(Styled(title, "table.title")) if title else None
-        table = Table(title=caption, title_justify="left", header_style="bold", box=None, pad_edge=False)
+        if title:  # rich would wrap it at the table's width, in the middle of an address
+            self.say(Styled(title, "table.title"))
+        table = Table(header_style="bold", box=None, pad_edge=False)
         for column in columns:
             header = _render(column.removeprefix(">"))
             table.add_column(header, justify="right" if column.startswith(">") else "left", overflow="fold")

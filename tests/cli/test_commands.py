@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
@@ -17,6 +18,7 @@ from click.testing import CliRunner
 
 from solvent.amounts import format_amount
 from solvent.cli.client import tx
+from solvent.cli.output import Printer
 from solvent.cli.ports import reserve_port
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
@@ -228,3 +230,9 @@ def test_the_index_is_built_again_from_the_blocks(tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client):
         assert client.call("explorer_extrinsics") == before
     assert solvent("index", "rebuild", "--base-path", str(tmp_path / "nothing")).returncode == 1
+
+
+def test_an_address_in_the_title_of_a_narrow_table_stays_whole() -> None:
+    output = io.StringIO()
+    Printer(output, width=80).table(BOB, ("", ">"), [("nonce", "0")])
+    assert output.getvalue().splitlines()[0] == BOB
