@@ -173,11 +173,11 @@ class Family:
         """Return the children that ended although nobody stopped them."""
         return [child for child in self.children.values() if not child.running]
 
-    def stop(self, name: str) -> None:
-        """Stop one child and forget it."""
+    def stop(self, name: str, grace: float = GRACE_SECONDS) -> None:
+        """Stop one child as `Child.stop` does, and forget it."""
         child = self.children.pop(name, None)
         if child is not None:
-            child.stop()
+            child.stop(grace)
 
     def stop_all(self) -> None:
         """Stop every child, within one shared grace period. Safe to call again.

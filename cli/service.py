@@ -40,8 +40,7 @@ class Service(click.Command):
             raise
 
     def invoke(self, ctx: click.Context) -> Any:
-        sys.stdout = _ignore_write_errors(sys.stdout)
-        sys.stderr = _ignore_write_errors(sys.stderr)
+        outlive_log_reader()
         if ctx.params["log_format"] == "json":
             _print_only_json()
         return super().invoke(ctx)
@@ -64,6 +63,12 @@ class _LossyFile(io.FileIO):
         except OSError:
             written = None
         return len(data) if written is None else written
+
+
+def outlive_log_reader() -> None:
+    """Drop what cannot be written to stdout or stderr, instead of ending with an error."""
+    sys.stdout = _ignore_write_errors(sys.stdout)
+    sys.stderr = _ignore_write_errors(sys.stderr)
 
 
 def _ignore_write_errors(stream: IO[str] | None) -> IO[str]:

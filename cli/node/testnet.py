@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
 from itertools import pairwise
 from pathlib import Path
+from types import FrameType
 from typing import Any
 
 import click
@@ -23,7 +24,8 @@ from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath
-from solvent.cli.processes import Family, interrupt
+from solvent.cli.processes import INTERRUPTED, Family, interrupt
+from solvent.cli.service import outlive_log_reader
 from solvent.client import Client, ClientError
 from solvent.node.keystore import Keystore, read_password, write_private
 from solvent.node.networks import Validator, build_network_genesis, describe_known_keys, load_node_key
@@ -36,6 +38,8 @@ from solvent.runtime.releases.versions import newest_version
 
 STATUS_SECONDS = 5.0
 START_SECONDS = 120.0
+LEAVE_SECONDS = 20.0
+"""How long a worker may take to stop. It waits for a block with its last call, which takes two slots or more."""
 LOOPBACK = "127.0.0.1"
 FULL = "rpc"
 EXAMPLE = Path(__file__).parents[2] / "examples" / "mnist.py"
@@ -317,7 +321,9 @@ def _take_up(folder: Path, validators: int | None) -> list[Member]:
 
 def run_network(folder: Path, members: list[Member], workers: bool) -> None:
     """Run all members as processes and print their status, until Ctrl-C or until one exits."""
-    previous = {number: signal.signal(number, interrupt) for number in get_stop_signals()}
+    outlive_log_reader()
+    INTERRUPTED.clear()
+    previous = {number: signal.signal(number, _interrupt_once) for number in get_stop_signals()}
     clients = {member.name: Client(member.url, patience=0.0) for member in members}
     try:
         with Family(folder / "logs") as family, ExitStack() as stack:
@@ -331,7 +337,7 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
                 for number, role in enumerate(WORKERS):
                     family.start(role, *worker_arguments(folder, role, members[number % len(members)].url))
             _welcome(folder, members[-1], Invitation(members[-1].url, clients[FULL].genesis_hash()), workers)
-            while True:
+            while not INTERRUPTED.is_set():
                 _fail_if_any_died(family)
                 say(f"{time.strftime('%H:%M:%S')}  {describe(clients)}")
                 time.sleep(STATUS_SECONDS)
@@ -344,13 +350,20 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
             client.close()
 
 
+def _interrupt_once(number: int, frame: FrameType | None) -> None:
+    """Ignore later signals, which would stop the nodes before the workers. A closing terminal sends SIGHUP twice."""
+    for stop_signal in get_stop_signals():
+        signal.signal(stop_signal, signal.SIG_IGN)
+    interrupt(number, frame)
+
+
 def _stop_workers(family: Family) -> None:
     """Stop the workers while the nodes still make blocks, so that they can leave the draw."""
     roles = WORKERS.keys() & family.children.keys()
     for role in roles:
         family.children[role].signal(signal.SIGTERM)
     for role in roles:
-        family.stop(role)
+        family.stop(role, LEAVE_SECONDS)
 
 
 def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) -> None:

@@ -129,3 +129,26 @@ def test_a_solver_whose_terminal_closes_leaves_the_draw(tmp_path: Path) -> None:
             os.close(window)  # the kernel sends SIGHUP, and fails every later write
             assert solver.wait(60) == 0
         assert client.read(workers.WORKERS, key).capacity == 0
+
+
+@pytest.mark.slow
+def test_a_testnet_outlives_its_reader_and_lets_its_workers_leave_despite_repeated_hangups(tmp_path: Path) -> None:
+    rpc_port = reserve_port(2)
+    ports = ("--port", str(reserve_port(2)), "--rpc-port", str(rpc_port), "--prometheus-port", str(reserve_port(2)))
+    arguments = ("testnet", "1", "--out", str(tmp_path), "--run", "--workers", *ports)
+    with (
+        started(*arguments, stdout=subprocess.PIPE, preexec_fn=heed_hangups) as testnet,
+        Client(f"http://127.0.0.1:{rpc_port}") as client,
+    ):
+        assert testnet.stdout is not None
+        assert any(line.startswith(b"Starting") for line in testnet.stdout)
+        testnet.stdout.close()
+        until(lambda: len(list(client.items(workers.WORKERS))) == 2)
+
+        def hang_up() -> bool:
+            testnet.send_signal(signal.SIGHUP)
+            return testnet.poll() is not None
+
+        until(hang_up)
+    for role in (workers.SOLVER, workers.VERIFIER):
+        assert "paused" in (tmp_path / "logs" / f"{role}.log").read_text()
