@@ -49,7 +49,7 @@ export function purseChart(spans, due, clock) {
   for (const one of coming) steps.push([future(one.after), steps.at(-1)[1]], [future(one.after), y(one.paid)]);
   if (coming.length) steps.push([end, steps.at(-1)[1]]);
   const tick = (at, anchor, words) => s("text", { class: "tick", x: at, y: HEIGHT - 8, "text-anchor": anchor }, words);
-  const label = `Received ${f.rough(last.received.toFixed(0))} and paid ${f.rough(last.paid.toFixed(0))} SOLV so far`;
+  const label = "The treasury's income and payments over time; the totals follow";
   return h(
     "figure",
     { class: "chart purse" },

@@ -23,7 +23,7 @@ const voteColumns = (clock) => [
     num: true,
     cell: (one) => [
       p.amount(one.amount),
-      h("span", { class: "dim" }, ` ×\u00a0${WEIGHTS[one.conviction]}`),
+      h("span", { class: "num dim" }, ` × ${WEIGHTS[one.conviction]}`),
     ],
   },
   { head: "Unlocks", cell: (one) => freeFrom(one.free, clock) },

@@ -11,7 +11,9 @@ import pytest
 from solvent.amounts import Rounding, show_amount
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import build_order
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets.treasury import POT
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import newest_version
 from tests.explorer.browser import NO_SOCKET, Browser
@@ -75,10 +77,28 @@ def test_balances_are_exact(recorded: RecordedNode, window: Browser) -> None:
     assert amounts_in(window, "[key='section-Chain totals']") == [free + held, free]
 
 
-def assert_cost_adds_up(window: Browser, task: Any) -> None:
+def assert_cost_adds_up(window: Browser, task: Any) -> list[int]:
+    """Return the parts of the cost that the page lists."""
     cost, escrow, _, *parts = amounts_in(window, "[key='section-Cost']")
     assert (cost, escrow) == (int(task["cost"]), int(task["estimate"]["escrow"]))
     assert sum(parts) == cost
+    return parts
+
+
+def test_what_a_slashed_stake_paid_is_not_counted_as_paid_by_the_escrow(
+    recorded: RecordedNode, window: Browser
+) -> None:
+    task = recorded.answers["tasks_get"]
+    from_stake = {"challenger": 500, "jackpot": 70, "refund": 300}
+    from_escrow = {"solver": 100, "verifier": 50, "treasury": 3, "jackpot": 40, "refund": 7}
+    task["payments"] = [
+        {"account": task["submitter"], "role": role, "amount": str(units)}
+        for role, units in (*from_stake.items(), *from_escrow.items())
+    ]
+    task["estimate"]["escrow"] = "200"
+    task["cost"] = "-107"
+    window.open("task/0x00")
+    assert assert_cost_adds_up(window, task) == [100, 50, 3, 40, -300]
 
 
 def test_the_parts_of_a_settlement_and_of_a_slash_add_up(chain: Chain, window: Browser) -> None:
@@ -126,7 +146,8 @@ def test_payouts_include_a_calibration_a_longer_window_and_a_listing_fee(window:
         assert solver == to_solver > int(event["fields"]["solver_paid"])
         assert earlier == sum(int(move["fields"]["amount"]) for move in moved if is_earlier(move, event, reason)) > 0
         assert int(settled["cost"]) == sum(int(payout["amount"]) for payout in payouts)
-        assert_cost_adds_up(window, settled)
+        to_pot = sum(int(payout["amount"]) for payout in payouts if payout["to"] == to_ss58(POT))
+        assert assert_cost_adds_up(window, settled)[-1] == to_pot > 0
         window.open(f"task/{ended['task']}")
         listing_fee, refund = amounts_in(window, ".story-text", "cancelled")
         assert listing_fee + refund == int(ended["estimate"]["escrow"])
