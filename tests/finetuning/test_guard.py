@@ -131,6 +131,18 @@ def test_the_dry_run_refuses_by_name_and_leaves_the_module_as_it_was(methods: di
     assert module.value.item() == 0
 
 
+def test_a_function_of_the_users_within_a_librarys_own_loss_is_checked_in_every_update() -> None:
+    def smooth(outputs: Any, labels: Tensor, **_: Any) -> Tensor:
+        smoothing = 0.1 if trainer.state.global_step == 3 else 0.0
+        return nn.functional.cross_entropy(outputs.logits, labels, label_smoothing=smoothing)
+
+    rows = [{"input_ids": torch.arange(4, 8), "labels": 1}] * 8
+    trainer = Trainer(tiny.build_bert(), TrainingArguments("out", max_steps=6, use_cpu=True), train_dataset=rows)
+    trainer.label_smoother = smooth
+    with pytest.raises(UnsupportedTrainer, match=r"changes during training \(seen in update 4\)"):
+        find_loop(trainer).record()
+
+
 def test_a_validation_within_an_update_is_refused() -> None:
     options = {"val_check_interval": 1, "accumulate_grad_batches": 2}
     trainer, module, loader = build_lightning({"validation_step": lambda *_: None}, **options)

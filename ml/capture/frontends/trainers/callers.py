@@ -18,10 +18,10 @@ ENTRY = "LibraryLoop._run"
 """The function above which the stack is the script's, and not the loop's."""
 
 
-def list_frames() -> Iterator[FrameType]:
-    """Yield the frames within the running loop that are not Solvent's, the innermost first."""
+def list_frames(entry: str = ENTRY) -> Iterator[FrameType]:
+    """Yield the frames below the function ``entry`` that are not Solvent's, the innermost first."""
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None and frame.f_code.co_qualname != ENTRY:
+    while frame is not None and frame.f_code.co_qualname != entry:
         if not get_module(frame).startswith("solvent."):
             yield frame
         frame = frame.f_back

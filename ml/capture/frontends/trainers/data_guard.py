@@ -56,7 +56,7 @@ def _describe(array: Array) -> tuple[Any, ...]:
 
 def list_data_roots(loaders: Sequence[Any]) -> list[Any]:
     """Return the objects from which the variables of some loaders can be reached, also those of libraries' classes."""
-    roots = []
+    roots: list[Any] = []
     waiting = list(loaders)
     while waiting:
         part = waiting.pop()

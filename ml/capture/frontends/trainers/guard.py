@@ -138,18 +138,19 @@ class Guard:
 
         A library's own loss is checked after the user's code has run, and where a part begins or ends (``is_at_edge``).
         """
-        may_differ = self._has_users_code_run or is_at_edge or has_users_data(self._list_loaders())
-        if not self.has_users_loss and not (self._recording is not None and may_differ):
-            return
-        self._has_users_code_run = False
         if self._recording is None:
-            arrays, constants = split_fields(fields)
-            shapes = describe_shapes(arrays)
-        else:
-            constants = dict(self._recording.constants)
+            if self.has_users_loss or self._update == 1:
+                arrays, constants = split_fields(fields)
+                with self.paused():
+                    digest = self._loss.validate(
+                        compute_loss, describe_shapes(arrays), constants, counters, self._update
+                    )
+                self.has_users_loss |= digest.has_users_code  # such as a function in an attribute of the model
+        elif self.has_users_loss or is_at_edge or self._has_users_code_run or has_users_data(self._list_loaders()):
+            self._has_users_code_run = False
             shapes = self._choose_shapes(self._batch)
-        with self.paused():
-            self._loss.validate(compute_loss, shapes, constants, counters, self._update)
+            with self.paused():
+                self._loss.validate(compute_loss, shapes, self._recording.constants, counters, self._update)
 
     def on_backward(self, factor: float) -> None:
         """Check a backward pass, which gives the batch's loss this ``factor``."""

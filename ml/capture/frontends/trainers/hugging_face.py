@@ -284,10 +284,11 @@ class TransformersLoop(LibraryLoop):
         trainer = self.trainer
         count = batch.pop(COUNT, None)
         # What the library collects for its logs is discarded. What the user's own code counts stays.
+        kind: type = type(trainer)
         logs = {
             name: copy.deepcopy(value) if name.endswith("_metrics") else copy.copy(value)
             for name, value in vars(trainer).items()
-            if isinstance(value, list | dict | int | float) and name in _list_private_names(type(trainer))
+            if isinstance(value, list | dict | int | float) and name in _list_private_names(kind)
         }
         with (
             assigning(trainer, **logs, log=UNLOGGED, track_loss_components=UNLOGGED),

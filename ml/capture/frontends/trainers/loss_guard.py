@@ -43,8 +43,8 @@ class LossGuard:
         constants: Mapping[str, Any],
         counters: Mapping[str, Any],
         update: int,
-    ) -> None:
-        """Raise `UnsupportedTrainer` unless a loss computes what it did for all earlier batches of these shapes."""
+    ) -> StepDigest:
+        """Return a loss's digest. Raises `UnsupportedTrainer` unless all earlier batches of these shapes had it."""
         if not self._digests:
             self._variables = read_variables(self._model, self._list_roots(), counters)
             with keeping_variables(self._list_roots()):  # the digester may repeat its first step
@@ -56,6 +56,7 @@ class LossGuard:
             self._signatures.update(operation.signature for operation in digest.operations)
         elif digest.value != self._digests[shapes]:
             raise UnsupportedTrainer(self._explain(digest, counters, update))
+        return digest
 
     def validate_traced(
         self,

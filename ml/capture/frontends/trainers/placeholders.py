@@ -14,11 +14,10 @@ import functools
 import hashlib
 import math
 import mmap
-import sys
 import weakref
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from types import CodeType, FrameType
+from types import CodeType
 from typing import Any, NamedTuple
 
 import torch
@@ -26,6 +25,7 @@ from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves, tree_map_only
 
+from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
 from solvent.ml.capture.trace.float32_models import MAP_NORESERVE
 from solvent.ml.capture.trace.operation_digest import bytes_of
 
@@ -35,6 +35,8 @@ FILLED = ("zeros_like", "ones_like", "full_like", "new_zeros", "new_ones", "new_
 RUNNING_STATISTICS = ((3, "running_mean"), (4, "running_var"))
 """The arguments that batch norm writes to, although its schema does not say so."""
 MOST_CACHED_LAYOUTS = 20_000
+ENTRY = "StepDigester._run"
+"""The function above which the stack is not the step's."""
 
 
 class Layout(NamedTuple):
@@ -175,6 +177,7 @@ class Dataflow(TorchDispatchMode):
         self.has_branched = False
         """Whether Python has asked for the truth of a placeholder, and was told False."""
         self.has_drawn_scalar = False
+        self.has_run_users_code = False
         self._placeholders = placeholders
         self._digests: dict[torch.UntypedStorage, str] = {}
         self._draws = Counter[str]()
@@ -245,13 +248,19 @@ class Dataflow(TorchDispatchMode):
             digest += f"/{self._draws[digest]}"
             self.has_drawn_scalar |= isinstance(result, Tensor) and result.numel() == 1
         signature = (operator.name, repr(options), *constants)
-        operation = Operation(tuple(filter(None, digests)), signature, *_find_caller())
+        operation = Operation(tuple(filter(None, digests)), signature, *self._find_caller())
         written = [args[at] if at < len(args) else kwargs.get(name) for at, name in operator.written]
         for position, tensor in enumerate(_list_tensors((result, written) if written else result)):
             self._digests[tensor.untyped_storage()] = f"{digest}.{position}"
             self.operations.setdefault(f"{digest}.{position}", operation)
             self.note_result(tensor)
         return result
+
+    def _find_caller(self) -> tuple[CodeType | None, int]:
+        """Return the innermost line that is neither PyTorch's nor Solvent's. Note any of the user's code."""
+        frames = [frame for frame in list_frames(ENTRY) if not get_module(frame).startswith("torch.")]
+        self.has_run_users_code = self.has_run_users_code or any(is_users(get_module(frame)) for frame in frames)
+        return (frames[0].f_code, frames[0].f_lineno) if frames else (None, 0)
 
     def _read_scalar(self, placeholder: Tensor) -> bool | int | float:
         if placeholder.dtype == torch.bool:
@@ -296,13 +305,3 @@ def _digest_constant(tensor: Tensor) -> str:
 
 def _hash(data: bytes | memoryview) -> str:
     return hashlib.blake2b(data, digest_size=16).hexdigest()
-
-
-def _find_caller() -> tuple[CodeType | None, int]:
-    """Return the innermost line that is neither PyTorch's nor Solvent's."""
-    frame: FrameType | None = sys._getframe(1)
-    while frame is not None:
-        if not frame.f_globals.get("__name__", "").startswith(("torch.", "solvent.")):
-            return frame.f_code, frame.f_lineno
-        frame = frame.f_back
-    return None, 0

@@ -50,6 +50,7 @@ class StepDigest:
 
     value: bytes
     operations: list[Operation]
+    has_users_code: bool
 
 
 class StepDigester:
@@ -139,7 +140,8 @@ class StepDigester:
         results += written.values()
         description = repr((graph, list(written), [flow.describe(tensor) for tensor in results]))
         operations = flow.list_live(filter(None, map(flow.find_digest, results)))
-        return StepDigest(hashlib.blake2b(description.encode(), digest_size=16).digest(), operations)
+        value = hashlib.blake2b(description.encode(), digest_size=16).digest()
+        return StepDigest(value, operations, flow.has_run_users_code)
 
     def _make(self, dtype: torch.dtype, shape: tuple[int, ...]) -> Tensor:
         return self._placeholders.make_contiguous(torch.float32 if dtype in NARROW else dtype, shape)
