@@ -95,7 +95,7 @@ def validate_arguments(arguments: Any, has_optimizer: bool) -> None:
 
 def _find_library_fields(kind: type) -> dict[str, dataclasses.Field[Any]]:
     """Return the fields that libraries declare, with their defaults there: the user's subclass may set others."""
-    fields = {}
+    fields: dict[str, dataclasses.Field[Any]] = {}
     for base in reversed(kind.__mro__):
         if _is_library(base.__module__) and dataclasses.is_dataclass(base):
             fields |= {field.name: field for field in dataclasses.fields(base)}

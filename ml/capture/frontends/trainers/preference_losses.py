@@ -14,13 +14,13 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor
 
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.frontends.trainers.patching import assigning
 
 ROW_LABELS = "row_labels"
 """A field that is 0 for each real row. By its name, it is `IGNORED` for the rows that fill a short batch."""
@@ -85,9 +85,9 @@ def _patch_kto(stack: ExitStack, trainer: Any, batch: dict[str, Any], weights: T
         "undesirable_weight": torch.where(is_desirable, 0, 2 * trainer.undesirable_weight * weights),
         "_compute_kl_logps": weigh_kl_log_probabilities,
     }
-    stack.enter_context(mock.patch.multiple(trainer, **replacements))
-    stack.enter_context(mock.patch.object(trainer.accelerator, "gather_for_metrics", gather))
-    stack.enter_context(mock.patch.object(sys.modules[KTO_MODULE], "torch", _SelectingAllRows()))
+    stack.enter_context(assigning(trainer, **replacements))
+    stack.enter_context(assigning(trainer.accelerator, gather_for_metrics=gather))
+    stack.enter_context(assigning(sys.modules[KTO_MODULE], torch=_SelectingAllRows()))
 
 
 class _SelectingAllRows:
@@ -121,4 +121,4 @@ def _patch_pair_loss(stack: ExitStack, trainer: Any, batch: dict[str, Any], weig
         "get_batch_logps": compute_finite_log_probabilities,
         "store_metrics": UNLOGGED,
     }
-    stack.enter_context(mock.patch.multiple(trainer, **replacements))
+    stack.enter_context(assigning(trainer, **replacements))
