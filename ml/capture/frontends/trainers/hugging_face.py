@@ -5,8 +5,9 @@ from __future__ import annotations
 import copy
 import functools
 import inspect
+import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any
 
 import torch
@@ -295,6 +296,7 @@ class TransformersLoop(LibraryLoop):
             assigning(trainer.args, _setup_devices=torch.device("cpu")),
             with_plain_heads(),
             weighing_rows(trainer, batch),
+            _without_false_warning(),
         ):
             loss: Tensor = self._own_loss(self._running_model, batch, num_items_in_batch=count)
         return loss
@@ -310,6 +312,7 @@ class TransformersLoop(LibraryLoop):
             assigning(trainer.accelerator, gather_for_metrics=UNLOGGED),
             with_plain_heads(),
             weighing_rows(trainer, batch),
+            _without_false_warning(),
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss
@@ -321,6 +324,11 @@ def _list_private_names(kind: type) -> frozenset[str]:
     methods = (method for base in kind.__mro__ if not is_users(base.__module__) for method in vars(base).values())
     functions = (inspect.unwrap(method) for method in methods if inspect.isfunction(method))
     return frozenset(name for function in functions for name in function.__code__.co_names if name.startswith("_"))
+
+
+def _without_false_warning() -> AbstractContextManager[None]:
+    """Hide the warning of multi-vector scoring about empty documents: without values, ``empty.any()`` holds."""
+    return assigning(logging.getLogger("sentence_transformers.util.similarity"), disabled=True)
 
 
 def _list_losses(trainer: Any) -> list[nn.Module]:
