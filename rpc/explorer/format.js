@@ -55,9 +55,15 @@ export function roundedTokens(units, rounding = "nearest") {
 /** Dispatch errors in whose messages every number is an amount in units. */
 const ABOUT_MONEY = /^(InsufficientBalance|KeepAlive|ExistentialDeposit|BondTooSmall|BondInUse|StakeTooSmall)$/;
 
-/** The message of a dispatch error, with its amounts in SOLV. They are exact, because the signer chose them. */
+/** As `mark_padded_amounts` in Python: a sealed runtime keeps four digits of an amount, and pads the rest with zeros. */
+const markPaddedAmounts = (message) =>
+  message.replace(/(\d[\d,]*)(\.\d+)? SOLV/g, (amount, whole) =>
+    whole.replaceAll(",", "").length > SIGNIFICANT_DIGITS ? `about ${amount}` : amount,
+  );
+
+/** The message of a dispatch error. Its amounts in units become exact SOLV, because the signer chose them. */
 export const errorText = ({ code, message }) =>
-  String(message).replace(
+  markPaddedAmounts(String(message)).replace(
     ABOUT_MONEY.test(code) ? /(\d+)(?: units)?/g : /(\d+) units(?! per)/g,
     (_, units) => `${tokens(units)} SOLV`,
   );

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
+from solvent.amounts import mark_padded_amounts
 from solvent.rpc.answers.tasks import (
     EstimateJson,
     OriginJson,
@@ -62,7 +63,7 @@ def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes, op
             tasks.require_base(state, found)
     except DispatchError as error:
         parameter = "program or initProgram" if error.code == "InvalidProgram" else "spec"
-        raise InvalidParameter(parameter, f"{error.code}: {error}") from None
+        raise InvalidParameter(parameter, mark_padded_amounts(f"{error.code}: {error}")) from None
     assurance = tasks.assurance_of(found, price, network.market, asked)
     return render_record(price) | {"assurance": task_views.render_assurance(assurance)}
 

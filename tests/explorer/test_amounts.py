@@ -66,6 +66,13 @@ def test_amounts_are_rounded_as_on_the_command_line(
         assert (units_of(text) == 0) == (units == 0)
 
 
+def test_an_error_says_which_amounts_the_runtime_has_rounded(recorded: RecordedNode, window: Browser) -> None:
+    window.open()
+    error = {"code": "SpecError", "message": "the value is 12,350 SOLV; state at most 9,999 SOLV"}
+    text = window.script("return import('./format.js').then((f) => f.errorText(arguments[0]))", error)
+    assert text == "the value is about 12,350 SOLV; state at most 9,999 SOLV"
+
+
 def test_balances_are_exact(recorded: RecordedNode, window: Browser) -> None:
     free = 999_997_483_215_021
     held = 2_500_000_001

@@ -11,6 +11,8 @@ import numpy as np
 import pytest
 
 from solvent.runtime.codec import encode, replace
+from solvent.runtime.pallets import tasks
+from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
 from tests.rpc.view import View, ask
@@ -58,6 +60,15 @@ def test_a_task_names_its_forebears_and_a_settled_one_its_successors(market: Mar
 
     spec, program = "0x" + encode(tiny.spec).hex(), "0x" + program_bytes(tiny.program).hex()
     assert result("tasks_estimate", spec, program, "0x") == shown["estimate"]
+
+
+@pytest.mark.extended
+def test_a_refused_estimate_says_which_amounts_the_runtime_has_rounded(view: View) -> None:
+    tiny = first_part()
+    options = tasks.Options(deterred=123_456 * TOKEN)
+    encoded = (encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), encode(options))
+    refusal = ask(view, "tasks_estimate", *("0x" + part.hex() for part in encoded))["error"]
+    assert "not about 123,500 SOLV" in refusal["message"]
 
 
 def test_a_task_and_those_after_it_name_what_the_submitter_of_the_first_brought(market: Market, view: View) -> None:
