@@ -134,6 +134,15 @@ def test_what_people_write_about_payments_stays_text(recorded: RecordedNode, win
     assert window.errors(NO_SOCKET) == []
 
 
+def test_a_long_word_in_a_purpose_hides_no_column(recorded: RecordedNode, window: Browser) -> None:
+    for payment in recorded.answers["governance_treasury"]["payments"]:
+        payment["pay"]["purpose"] = "W" * 200
+    window.open("governance")
+    window.wait_for("WWWW")
+    hidden = "return [...document.querySelectorAll('.scroller')].map((table) => table.scrollWidth - table.clientWidth)"
+    assert max(window.script(hidden)) <= 1
+
+
 def test_a_chain_without_votes_or_a_node_without_an_index_says_so(recorded: RecordedNode, window: Browser) -> None:
     recorded.is_indexed = False
     window.open("governance")
