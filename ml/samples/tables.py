@@ -176,7 +176,9 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
     # Integers in quotes may well name classes. So may a few fractions, such as ratings.
     is_measured = len(classes) > LISTED and all(map(NUMBER.match, classes))
     if is_measured and not all(float(name).is_integer() for name in classes):
-        raise DataMalformed(f"the target {chosen!r} {QUOTED}. As text, each of its values would be a class")
+        raise DataMalformed(
+            f"the target {chosen!r} {QUOTED}. If each value is a class, such as a code, replace it by an integer label"
+        )
     known: dict[str, str] = {}
     for name in classes:
         other = known.setdefault(unicodedata.normalize("NFKC", name).casefold().strip(" .\0"), name)
