@@ -39,6 +39,10 @@ RESERVED_PATH = re.compile(
     r"(?:generation_)?config\.json|certificate\.json|(?:.*/)?adapter_config\.json|.*\.index\..*", re.IGNORECASE
 )
 """The paths that have another meaning in a model's folder, or that make a loader read other weights."""
+MODULE_FOLDER = r"\d{1,3}_\w{1,59}"
+MODULE_TENSOR = re.compile(rf"({MODULE_FOLDER})/(.+)", re.ASCII | re.DOTALL)
+"""The saved name of a tensor that a Sentence Transformer's module keeps in its own folder: ``2_Dense/linear.bias``."""
+MODULE_WEIGHTS = re.compile(rf"{MODULE_FOLDER}/{re.escape(MODEL_FILE)}", re.ASCII)
 HASH_HEX = re.compile(r"[0-9a-f]{64}")
 
 
@@ -51,7 +55,7 @@ class ModelFormat:
     """The tensors that are no part of its ``state_dict``, such as rotary tables or DPO's reference model."""
     weights_file: str = MODEL_FILE
     saved: dict[str, str] = field(default_factory=dict)
-    """For each tensor in the file of ``save_pretrained``, its name in the model. Empty for the whole ``state_dict``."""
+    """For each tensor that ``save_pretrained`` writes, its name in the model. Empty for the whole ``state_dict``."""
     files: dict[str, str] = field(default_factory=dict)
     """The text of each configuration file."""
     companions: dict[str, str] = field(default_factory=dict)
@@ -71,6 +75,17 @@ class ModelFormat:
             return self.select_state_dict(tensors)
         stored = {_split(name)[0]: name for name in tensors}
         return {theirs + _split(stored[ours])[1]: tensors[stored[ours]] for theirs, ours in self.saved.items()}
+
+    def locate(self, name: str) -> tuple[str, str]:
+        """Return the path of the file that has a saved tensor, and the tensor's name in that file."""
+        match = MODULE_TENSOR.fullmatch(name) if self.saved else None
+        return (f"{match[1]}/{MODEL_FILE}", match[2]) if match else (self.weights_file, name)
+
+    @property
+    def module_files(self) -> dict[str, str]:
+        """The paths of the weights files besides ``weights_file``, each with the prefix of its tensors' saved names."""
+        paths = {self.locate(name)[0] for name in self.saved} - {self.weights_file}
+        return {path: path.removesuffix(MODEL_FILE) for path in sorted(paths)}
 
     def fits(self, names: Iterable[str]) -> bool:
         """Return whether this is the format of a model with these tensors."""

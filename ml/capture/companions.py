@@ -18,13 +18,11 @@ from unittest import mock
 
 from torch import nn
 
-from solvent.ml.capture.saving import UNSAVED, find_saver
+from solvent.ml.capture.saving import find_saver, list_modules
 from solvent.ml.training.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
 from solvent.model_format import MAX_ENCODED, ModelFormat, are_valid_companions, digest_names, is_companion_path
 from solvent.runtime.commitments import tensor_root
 
-WRAPPERS = ("SentenceTransformer", "CrossEncoder")
-"""The classes that save their own files around those of an inner Transformers model."""
 SIDES = ("padding_side", "truncation_side")
 SETTINGS_FILES = ("tokenizer_config.json", "processor_config.json")
 """The endings of the names of the files in which Transformers notes where it loaded an object from."""
@@ -62,9 +60,10 @@ def fix_companions(
 
 
 def _save(model: nn.Module, processor: Any, model_format: ModelFormat | None, folder: Path) -> None:
-    is_wrapper = any(kind.__name__ in WRAPPERS for kind in type(model).__mro__)
-    if is_wrapper and model_format is not None and model_format.files:
+    if list_modules(model) and model_format is not None and model_format.files:
         _save_wrapper(model, folder)
+        for file in model_format.module_files:  # these are the weights before training
+            (folder / file).unlink()
     elif processor is not None:
         with _stating_sides([processor]):
             processor.save_pretrained(str(folder))
@@ -77,7 +76,7 @@ def _save(model: nn.Module, processor: Any, model_format: ModelFormat | None, fo
 
 def _save_wrapper(model: Any, folder: Path) -> None:
     """Write what a Sentence Transformer saves besides its inner model."""
-    modules = {name: module for name, module in model._modules.items() if name not in vars(model).get(UNSAVED, ())}
+    modules = list_modules(model)
     processors = [value for module in modules.values() for value in vars(module).values()]
     with (
         mock.patch.object(find_saver(model, set()), "save_pretrained"),

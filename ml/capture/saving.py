@@ -19,10 +19,24 @@ import torch
 from safetensors.torch import load_file
 from torch import Tensor, nn
 
-from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MAX_ENCODED, MODEL_FILE, ModelFormat, digest_names
+from solvent.certificates.folder import MAX_FILE_BYTES
+from solvent.certificates.parsing import MAX_JSON_BYTES
+from solvent.model_format import (
+    ADAPTER_FILE,
+    CONFIG_FILES,
+    MAX_ENCODED,
+    MODEL_FILE,
+    MODULE_WEIGHTS,
+    ModelFormat,
+    digest_names,
+)
 
 SAVERS = ("PreTrainedModel", "PeftModel")
 """The base classes whose ``save_pretrained`` takes a ``state_dict``."""
+WRAPPERS = ("SentenceTransformer", "CrossEncoder", "SparseEncoder", "MultiVectorEncoder")
+"""The classes that save their own files around those of an inner Transformers model."""
+MAX_MODULE_ELEMENTS = (MAX_FILE_BYTES - MAX_JSON_BYTES) // 4
+"""The most numbers that fit into a module's weights file, beside its header."""
 SETS, PATHS = ("target_modules", "exclude_modules"), ("base_model_name_or_path", "_name_or_path")
 """Entries of a configuration whose order is arbitrary, and those that may be paths on the submitter's machine."""
 UNSAVED = "_solvent_unsaved"
@@ -41,10 +55,14 @@ def describe_format(model: nn.Module, names: Collection[str], updated: Collectio
     own = {id(one): name for name, one in (*model.named_parameters(), *model.named_buffers())}
     persistent = {id(one) for one in _list_persistent(model)} & own.keys()
     plain = ModelFormat(digest_names(names), sorted(own[key] for key in own.keys() - persistent))
-    saver = find_saver(model, persistent) if set(own.values()) == set(names) else None
+    in_modules = _name_module_tensors(model)
+    inner = persistent - set(in_modules.values())
+    saver = find_saver(model, inner) if set(own.values()) == set(names) else None
     found = None if saver is None else _watch_saving(saver, own, plain)
     if found is not None and found.weights_file == ADAPTER_FILE:
         found = _with_updated_buffers(found, saver, own, updated)
+    if found is not None:
+        found = replace(found, saved=found.saved | {name: own[key] for name, key in in_modules.items()})
     candidates = (found, replace(found, files={})) if found else ()
     fitting = (one for one in (*candidates, plain) if len(one.encode()) <= MAX_ENCODED)
     return next(fitting, None) if found or plain.transient else None
@@ -58,6 +76,35 @@ def _list_persistent(module: nn.Module) -> Iterator[Tensor]:
     for name, child in module._modules.items():
         if child is not None and name not in vars(module).get(UNSAVED, ()):
             yield from _list_persistent(child)
+
+
+def list_modules(model: nn.Module) -> dict[str, Any]:
+    """Return the modules that a Sentence Transformer saves, by name; none for any other model."""
+    if not any(kind.__name__ in WRAPPERS for kind in type(model).__mro__):
+        return {}
+    return {name: module for name, module in model._modules.items() if name not in vars(model).get(UNSAVED, ())}
+
+
+def _name_module_tensors(model: nn.Module) -> dict[str, int]:
+    """Return the ids of the tensors that a Sentence Transformer's later modules save, by their saved names."""
+    tensors = {}
+    for index, module in enumerate(list_modules(model).values()):
+        prefix = f"{index}_{type(module).__name__}/"
+        if index and MODULE_WEIGHTS.fullmatch(prefix + MODEL_FILE) and _saves_state_dict(module):
+            tensors |= {prefix + name: id(tensor) for name, tensor in module.state_dict(keep_vars=True).items()}
+    return tensors
+
+
+def _saves_state_dict(module: Any) -> bool:
+    """Return whether a module has tensors, and saves exactly these, in a file that a certificate can cover."""
+    with TemporaryDirectory(prefix="solvent-") as folder, suppress(Exception):  # whatever the user's class raises
+        tensors = module.state_dict()
+        if 0 < sum(tensor.numel() for tensor in tensors.values()) <= MAX_MODULE_ELEMENTS:
+            module.save(folder)
+            written = load_file(Path(folder, MODEL_FILE))
+            has_names = written.keys() == tensors.keys()
+            return has_names and all(tensor.equal(tensors[name].cpu()) for name, tensor in written.items())
+    return False
 
 
 def find_saver(model: nn.Module, persistent: set[int]) -> Any:

@@ -58,7 +58,8 @@ def is_same_init(certified: Certified, spec: TaskSpec, init: bytes) -> bool:
 def _compare_names(fixed: ModelFormat, expected: ModelFormat) -> str:
     """Raise if the tensors are saved in another way. Return what cannot be confirmed, as the next three do."""
     is_same_file = fixed.weights_file == expected.weights_file
-    if fixed == PLAIN:
+    # Release 0.4.0 saved a model with weights in its modules as one state_dict.
+    if fixed == PLAIN or (expected.module_files and not fixed.saved):
         if is_same_file and not expected.saved:
             return ""
         return "The certificate does not save the tensors under the names that the task file's model loads."

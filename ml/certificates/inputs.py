@@ -106,7 +106,10 @@ def _is_same_training(bundle: Bundle, spec: TaskSpec) -> bool:
 
 def _map_model(verified: Verified) -> Tensors:
     """Map the certified tensors of a folder, by their names in the state."""
-    tensors = map_file(verified.folder / verified.weights.model_format.weights_file)
+    model_format = verified.weights.model_format
+    tensors = map_file(verified.folder / model_format.weights_file)
+    for path, prefix in model_format.module_files.items():
+        tensors |= {prefix + name: tensor for name, tensor in map_file(verified.folder / path).items()}
     return {source: tensors[name] for name, source in verified.weights.certified.items()}
 
 

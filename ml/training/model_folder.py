@@ -95,7 +95,7 @@ def write_model_folder(
             weights_path = staging / model_format.weights_file
             count, weights = _write_weights(weights_path, certified, model_format, state, bundle)
             card = render_card(certified, describe_training(certified, weights), weights_path.name, details)
-            digests = {weights_path.name: hash_file(weights_path)}
+            digests = {path: hash_file(staging / path) for path in (weights_path.name, *model_format.module_files)}
             # The init program has the companions' digests, and release 0.4.0 refuses subjects that it does not know.
             subjects = {path: data for path, data in covered.items() if path not in model_format.companions}
             digests |= {path: sha256_of(data) for path, data in (subjects | {CARD_FILE: card}).items()}
@@ -157,12 +157,19 @@ def _count_lacking(certified: Certified) -> int:
 def _write_weights(
     path: Path, certified: Certified, model_format: ModelFormat, state: Tensors, bundle: Bundle | None
 ) -> tuple[int, Weights]:
-    """Write the weights file and verify it. Return its number of tensors, and which of them are certified."""
+    """Write the weights files and verify them. Return their number of tensors, and which of them are certified."""
     roots = hash_weights(state)
     leaves = {key: Leaf(*kind, roots[key]) for key, kind in layout_of(state).items()}
     model = {key: state[source] for key, source in name_model(state).items()}
     saved = model_format.select_saved(bundle.complete(model) if bundle else model)
-    write_model(path, saved, build_metadata(certified, leaves))
+    files: dict[str, Tensors] = {path.name: {}}
+    for key, tensor in saved.items():
+        file, name = model_format.locate(key)
+        files.setdefault(file, {})[name] = tensor
+    write_model(path, files.pop(path.name), build_metadata(certified, leaves))
+    for file, tensors in files.items():
+        (path.parent / file).parent.mkdir(exist_ok=True)
+        write_model(path.parent / file, tensors)
     return len(saved), verify_weights(path, certified)
 
 
@@ -191,7 +198,7 @@ def _gather_covered(
 def _gather_uncovered(certified: Certified, model_format: ModelFormat, bundle: Bundle) -> dict[str, bytes]:
     """Return the files that only the submitter's machine knows to be the model's."""
     local = bundle.model_format
-    if local.weights_file != model_format.weights_file:
+    if local.weights_file != model_format.weights_file or local.module_files != model_format.module_files:
         return {}
     files = {path: text.encode() for path, text in local.files.items() if path not in model_format.files}
     # A tokenizer that an earlier task did not fix would keep an otherwise complete folder from being verified.

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object, validate_packed_size
 from solvent.certificates.records import Certified, SettledTask
-from solvent.model_format import ADAPTER_FILE, CONFIG_FILES
+from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODULE_WEIGHTS
 from solvent.model_format import MODEL_FILE as MODEL_FILE
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.crypto import to_ss58
@@ -103,9 +103,11 @@ def _read_subjects(subjects: Any) -> dict[str, str]:
         digests = {subject["name"]: subject["digest"]["sha256"] for subject in subjects}
     except (KeyError, TypeError):
         raise InvalidCertificate(f"{CERTIFICATE_FILE} has malformed subjects") from None
+    modules = {name for name in digests if isinstance(name, str) and MODULE_WEIGHTS.fullmatch(name)}
     require(
-        digests.keys() - OTHER_SUBJECTS in ({MODEL_FILE}, {ADAPTER_FILE}),
-        f"the subjects must be {MODEL_FILE} or {ADAPTER_FILE}, and may include {', '.join(OTHER_SUBJECTS)}",
+        digests.keys() - {*OTHER_SUBJECTS, *modules} in ({MODEL_FILE}, {ADAPTER_FILE}),
+        f"the subjects must be {MODEL_FILE} or {ADAPTER_FILE}, and may include {', '.join(OTHER_SUBJECTS)} and the "
+        "weights of modules",
     )
     require(len(digests) == len(subjects), "a subject is listed twice")
     is_known = subjects == _build_subjects(digests) and all(isinstance(digest, str) for digest in digests.values())

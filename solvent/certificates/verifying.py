@@ -149,19 +149,22 @@ def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certifie
     path = require_file(folder, _name_weights_file(subjects), MAX_WEIGHTS_BYTES)
     is_small = path.stat().st_size <= MAX_FILE_BYTES
     if is_small:  # a wrong digest is the clearest cause
-        _validate_digest(path, subjects[path.name])
+        _validate_digest(folder, path.name, subjects)
     model_format = read_file_format(path, certified)
-    covered = {CERTIFICATE_FILE, SCALARS_FILE, path.name, *model_format.files, *model_format.companions}
+    covered = {CERTIFICATE_FILE, SCALARS_FILE, path.name}
+    covered |= {*model_format.files, *model_format.companions, *model_format.module_files}
     for name in sorted((covered & entries.keys()) - {path.name}):
-        require_file(folder, name, _get_size_limit(name))
+        require_file(folder, name, MAX_JSON_BYTES if name in CONFIG_FILES else MAX_FILE_BYTES)
     for name in sorted(subjects.keys() - {CARD_FILE, path.name}):
-        _validate_digest(require_file(folder, name, _get_size_limit(name)), subjects[name])
-    _validate_configuration(folder, subjects, model_format)
+        require(name in covered, f"the certificate lists {name}, but does not show that the task fixed it")
+        _validate_digest(folder, name, subjects)
+    for name, text in sorted(model_format.files.items()):
+        require(read_file(folder, name) == text.encode(), f"{name} is not the configuration that the task names")
     missing = _verify_companions(folder, model_format)
     scalars = _read_scalars(folder, certified)
     weights = verify_weights(path, certified)
     if not is_small:
-        _validate_digest(path, subjects[path.name])
+        _validate_digest(folder, path.name, subjects)
     others = list_others(entries, covered)
 
     findings = describe_training(certified, weights)
@@ -181,19 +184,9 @@ def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certifie
     return Verified(folder, certified, weights, scalars, findings, others.uncovered, others.harmless, missing)
 
 
-def _validate_digest(path: Path, digest: str) -> None:
-    require(hash_file(path) == digest, f"{path.name} was changed: its SHA-256 digest differs")
-
-
-def _get_size_limit(name: str) -> int:
-    return MAX_JSON_BYTES if name in CONFIG_FILES else MAX_FILE_BYTES
-
-
-def _validate_configuration(folder: Path, subjects: Mapping[str, str], model_format: ModelFormat) -> None:
-    files = model_format.files
-    for name in sorted(files.keys() | (subjects.keys() & CONFIG_FILES)):
-        is_same = name in files and read_file(folder, name, MAX_JSON_BYTES) == files[name].encode()
-        require(is_same, f"{name} is not the configuration that the task names")
+def _validate_digest(folder: Path, name: str, subjects: Mapping[str, str]) -> None:
+    digest = hash_file(require_file(folder, name, MAX_WEIGHTS_BYTES))
+    require(digest == subjects[name], f"{name} was changed: its SHA-256 digest differs")
 
 
 def _verify_companions(folder: Path, model_format: ModelFormat) -> list[str]:
@@ -267,7 +260,7 @@ def _list_needed(certified: Certified, model_format: ModelFormat) -> Iterator[st
         yield ADAPTER_CONFIG
     elif model_format.saved or is_hidden:
         yield "config.json"
-    if model_format.saved and all(map(FIRST_MODULE.match, model_format.saved.values())):
+    if any(map(FIRST_MODULE.match, model_format.saved.values())):
         yield MODULES_FILE
 
 

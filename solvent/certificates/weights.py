@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import InvalidCertificate, quote, require, show_hash
+from solvent.certificates.folder import require_file
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.records import Certified
 from solvent.half_names import join_name, split_name
@@ -102,25 +103,42 @@ def _name_task(certified: Certified) -> dict[str, str]:
 def read_file_format(path: Path, certified: Certified) -> ModelFormat:
     """Return the format of the model in a file, which takes only its header. Raises `InvalidCertificate`."""
     metadata, _ = _read_header(path)
-    return find_certified_format(certified, _verify_state(path.name, metadata, certified))
+    return _find_format(path, certified, _verify_state(path.name, metadata, certified))
+
+
+def _find_format(path: Path, certified: Certified, state: Iterable[str]) -> ModelFormat:
+    model_format = find_certified_format(certified, state)
+    if path.name != model_format.weights_file:
+        cause = f"the certificate lacks the init program that names the tensors of {path.name}"
+        require(_is_known(model_format, certified), cause)
+        raise InvalidCertificate(f"the task saves {model_format.weights_file}, not {path.name}")
+    return model_format
+
+
+def _is_known(model_format: ModelFormat, certified: Certified) -> bool:
+    return model_format != PLAIN or None not in _list_init_programs(certified)
 
 
 def verify_weights(path: Path, certified: Certified) -> Weights:
-    """Hash the tensors of a model file, and prove them into the settled root. Raises `InvalidCertificate`."""
+    """Prove the tensors of a model file, and of its modules, into the settled root. Raises `InvalidCertificate`."""
     metadata, stored = _read_header(path)
     state = _verify_state(path.name, metadata, certified)
-    model_format = find_certified_format(certified, state)
-    is_format_known = model_format != PLAIN or None not in _list_init_programs(certified)
-    if path.name != model_format.weights_file:
-        require(is_format_known, f"the certificate lacks the init program that names the tensors of {path.name}")
-        raise InvalidCertificate(f"the task saves {model_format.weights_file}, not {path.name}")
+    model_format = _find_format(path, certified, state)
     whole = name_model(state)
     saved = model_format.select_saved(whole)
-    leaves = _hash_tensors(path, stored, {name: state[source] for name, source in saved.items()})
+    settled = {name: state[source] for name, source in saved.items()}
+    for name in stored:
+        require(model_format.locate(name)[0] == path.name, f"tensor {quote(name)} does not belong in {path.name}")
+    leaves = _hash_tensors(path, stored, settled)
+    for file, prefix in model_format.module_files.items():
+        module_path = require_file(path.parent, file)
+        metadata, stored = _read_header(module_path)
+        require(metadata == {}, f"{file} has metadata, which a certified module does not have")
+        leaves |= _hash_tensors(module_path, {prefix + name: stored[name] for name in stored}, settled)
     fields = {field.name for field in certified.last.spec.data.fields}
     matching, uncertified = _match_tensors(leaves, state, fields, model_format)
     omitted = {name: state[name] for name in {*whole.values()} - {*saved.values()}}
-    return Weights(matching, uncertified, omitted, model_format, is_format_known)
+    return Weights(matching, uncertified, omitted, model_format, _is_known(model_format, certified))
 
 
 def _verify_state(file: str, metadata: Any, certified: Certified) -> dict[str, Leaf]:
@@ -152,15 +170,16 @@ def _match_tensors(
 ) -> tuple[dict[str, str], list[str]]:
     """Only a task whose spec shows local preprocessing may have tensors that the chain did not settle."""
     model = model_format.select_saved(name_model(state))
-    file = model_format.weights_file
     for name in model:
-        require(name in leaves, f"{file} lacks the trained tensor {quote(name)}")
+        require(name in leaves, f"{model_format.locate(name)[0]} lacks the trained tensor {quote(name)}")
     changed = [name for name in model if leaves[name] != state[model[name]]]
     added = sorted(leaves.keys() - model.keys())
     if len(changed) > (1 if MAPPED_FIELD in fields else 0):
-        raise InvalidCertificate(f"tensor {quote(changed[0])} in {file} differs from the one that the chain settled")
+        file, name = model_format.locate(changed[0])
+        raise InvalidCertificate(f"tensor {quote(name)} in {file} differs from the one that the chain settled")
     if added and not fields & {MAPPED_FIELD, FEATURES_FIELD}:
-        raise InvalidCertificate(f"tensor {quote(added[0])} in {file} is not part of the settled model")
+        file, name = model_format.locate(added[0])
+        raise InvalidCertificate(f"tensor {quote(name)} in {file} is not part of the settled model")
     return {name: model[name] for name in model if name not in changed}, sorted(changed + added)
 
 

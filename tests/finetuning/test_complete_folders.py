@@ -16,14 +16,17 @@ import transformers
 from datasets import Dataset
 from huggingface_hub import ModelCard
 from peft import AutoPeftModelForCausalLM, LoraConfig, PeftModel, get_peft_model
-from safetensors.torch import load_file
+from safetensors.torch import load_file, save_file
 from sentence_transformers import (
     CrossEncoder,
+    MultiVectorEncoder,
     SentenceTransformer,
     SentenceTransformerTrainer,
     SentenceTransformerTrainingArguments,
+    SparseEncoder,
 )
 from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
+from sentence_transformers.sentence_transformer.modules import Dense, Normalize
 from torch.utils.data import DataLoader
 from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification, AutoTokenizer, Trainer
 from trl import SFTConfig, SFTTrainer
@@ -176,10 +179,13 @@ def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base
         torch.testing.assert_close(loaded(**samples).logits, model.eval()(**samples).logits)
 
 
-def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_stranger(notebook: Notebook) -> None:
+@pytest.mark.parametrize("has_dense", [False, True], ids=["pooling", "dense"])
+def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_stranger(notebook: Notebook, has_dense: bool) -> None:
     save_base(tiny.build_bert("BertModel"))
     model = SentenceTransformer("base", prompts={"query": "w7 "}, default_prompt_name="query")
     model.max_seq_length = 4
+    for module in [Dense(64, 16), Dense(16, 8, bias=False), Normalize()] if has_dense else []:
+        model.append(module)
     rows = Dataset.from_list(tiny.list_rows("pairs", 8))
     arguments = SentenceTransformerTrainingArguments(**ARGUMENTS)
     train(notebook, SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model)))
@@ -295,6 +301,25 @@ def test_an_image_processor_and_a_cross_encoders_files_are_fixed() -> None:
     assert json.loads(Path("images/preprocessor_config.json").read_text())["size"] == {"height": 16, "width": 16}
     save_base(tiny.build_bert(num_labels=1))
     assert {"modules.json", "tokenizer.json"} <= fix(CrossEncoder("base"), None, "pairs").companions.keys()
+
+
+@pytest.mark.parametrize(
+    ("kind", "base"), [(SparseEncoder, "BertForMaskedLM"), (MultiVectorEncoder, "BertModel")], ids=["sparse", "multi"]
+)
+def test_the_files_of_the_other_encoders_load_as_they_were(kind: Any, base: str) -> None:
+    save_base(tiny.build_bert(base))
+    model = kind("base")
+    model_format = fix(model, None, "model")
+    assert "modules.json" in model_format.companions
+    files: dict[str, dict[str, torch.Tensor]] = {}
+    for key, tensor in model_format.select_saved(dict([*model.named_parameters(), *model.named_buffers()])).items():
+        path, name = model_format.locate(key)
+        files.setdefault(path, {})[name] = tensor
+    for path, tensors in files.items():
+        assert not Path("model", path).exists()
+        save_file(tensors, Path("model", path))
+    Path("model/config.json").write_text(model_format.files["config.json"])
+    torch.testing.assert_close(kind("model").encode_document(TEXTS), model.encode_document(TEXTS))
 
 
 def test_code_is_not_fixed_and_a_tokenizer_that_cannot_be_saved_does_not_stop_the_training() -> None:

@@ -37,6 +37,7 @@ from datasets import Dataset
 from peft import LoraConfig, get_peft_model
 from sentence_transformers import SentenceTransformer, SentenceTransformerTrainer, SentenceTransformerTrainingArguments
 from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
+from sentence_transformers.sentence_transformer.modules import Dense
 from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainingArguments
 
 STEPS = 2
@@ -74,6 +75,8 @@ def build():
 def build():
     model = SentenceTransformer("bert")
     model[1].pooling_mode = "cls"
+    torch.manual_seed(0)
+    model.append(Dense(64, 8))
     rows = Dataset.from_list([{"anchor": f"w{number} w9", "positive": f"w{number}"} for number in range(8)])
     arguments = SentenceTransformerTrainingArguments(**OPTIONS)
     return SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model))
@@ -156,6 +159,7 @@ NAMES = """
     additional_chat_templates/a.png 1_Pooling/README .cache/huggingface/download/config.json.metadata
     tokenizer.model.png tekken.json.log config.json Config.json modules.json model.safetensors pytorch_model.bin
     model.safetensors.index.json llama/config.json chat_template.jinja tokenizer.model vocab.txt modeling.py
+    2_Dense/model.safetensors 2_Dense/pytorch_model.bin
 """
 
 
@@ -198,7 +202,7 @@ def edit_file(folder: Path, spare: Path, random: Random) -> None:
 
 
 def edit_weights(folder: Path, spare: Path, random: Random) -> None:
-    path = min(folder.glob("*model.safetensors"))
+    path = random.choice(sorted(folder.rglob("*model.safetensors")) or [folder / "model.safetensors"])
     with safe_open(path, "pt") as file:
         metadata = file.metadata()
     tensors = {name: tensor.clone() for name, tensor in load_file(path).items()}
@@ -279,6 +283,25 @@ def test_the_spare_files_do_change_what_a_loader_does(gallery: Gallery, tmp_path
             shutil.copy(source, folder / source.relative_to(gallery.spare))
         assert not torch.equal(run_language_model(folder), run_language_model(original))
         assert not verify_folder(folder, gallery.notebook.site.genesis, accept_unconfirmed=True).ok
+
+
+def test_a_modules_tensor_counts_only_in_the_modules_own_file(gallery: Gallery, tmp_path: Path) -> None:
+    folder = Path(shutil.copytree(get_folder(gallery, "sentence"), tmp_path / "model"))
+    module_path = folder / "2_Dense/model.safetensors"
+    module = {name: tensor.clone() for name, tensor in load_file(module_path).items()}
+
+    def refuse(tensors: dict[str, torch.Tensor], cause: str) -> None:
+        save_file(tensors, module_path)
+        rewrite_digests(folder)
+        with pytest.raises(InvalidCertificate, match=cause):
+            verify_folder(folder, gallery.notebook.site.genesis)
+
+    refuse(module | {"linear.bias": module["linear.bias"] + 1}, "`linear.bias` in 2_Dense/model.safetensors differs")
+    with safe_open(folder / "model.safetensors", "pt") as file:
+        metadata = file.metadata()
+    inner = {name: tensor.clone() for name, tensor in load_file(folder / "model.safetensors").items()}
+    save_file(inner | {"2_Dense/linear.bias": module.pop("linear.bias")}, folder / "model.safetensors", metadata)
+    refuse(module, "does not belong in model.safetensors")
 
 
 @pytest.mark.parametrize("kind", TASKS)
