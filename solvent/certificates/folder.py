@@ -19,7 +19,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
-from solvent.certificates.evidence import InvalidCertificate, quote, require
+from solvent.certificates.evidence import quote, require
 
 MAX_ENTRIES = 20_000
 MAX_PATH = 1024
@@ -112,15 +112,25 @@ def require_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> Pa
     path = folder / name
     require(path.is_file(), f"{quote(name)} is missing, or is not a regular file")
     require(path.stat().st_size <= max_bytes, f"{quote(name)} is larger than {max_bytes:,} bytes")
-    target = Path(os.path.realpath(folder), name)
-    for _ in range(MAX_LINKS):
-        if not target.is_symlink():
-            return path
-        target = target.parent / target.readlink()
-        for parent in target.parents:
-            is_view = any(Path(os.path.realpath(parent)).is_relative_to(view) for view in PROCESS_VIEWS)
-            require(not is_view, f"{quote(name)} is a link to a file that differs from process to process")
-    raise InvalidCertificate(f"{quote(name)} leads through {MAX_LINKS} links or more")
+    _validate_links(Path(os.path.realpath(folder)), name)
+    return path
+
+
+def _validate_links(folder: Path, name: str) -> None:
+    """Resolve a path part by part, since its final target does not show whether it led through `PROCESS_VIEWS`."""
+    current = folder
+    parts = list(Path(name).parts)
+    link_count = 0
+    while parts:
+        current = Path(os.path.normpath(current / parts.pop(0)))
+        is_view = any(current.is_relative_to(view) for view in PROCESS_VIEWS)
+        require(not is_view, f"{quote(name)} is a link to a file that differs from process to process")
+        if current.is_symlink():
+            link_count += 1
+            require(link_count < MAX_LINKS, f"{quote(name)} leads through {MAX_LINKS} links or more")
+            # A path that begins with two slashes has another root for pathlib, but not for the kernel.
+            parts[:0] = Path(re.sub("^/+", "/", str(current.readlink()))).parts
+            current = current.parent
 
 
 def read_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:

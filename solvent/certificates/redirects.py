@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 from solvent.certificates.evidence import InvalidCertificate
@@ -16,6 +16,9 @@ from solvent.certificates.parsing import parse_json
 
 ADAPTER_CONFIG = "adapter_config.json"
 MODULES_FILE = "modules.json"
+SPECIAL_TOKENS_FILE = "special_tokens_map.json"
+"""Transformers takes any entry of this file as a setting of the tokenizer."""
+LABEL_KEYS = ("id2label", "label2id")
 BASE_KEY = "base_model_name_or_path"
 REDIRECTING_KEY = re.compile(r"transformers_weights|custom_pipelines|subfolder|.+_files?|.+_name_or_path")
 """The keys whose value is a file, a folder or a repository. A bare ``_name_or_path`` is only a label."""
@@ -28,17 +31,24 @@ MODULE_FOLDER = re.compile(r"(\w[\w-]*(/\w[\w-]*)*)?", re.ASCII)
 def is_configuration(path: str) -> bool:
     """Return whether a file has settings, as opposed to a vocabulary or a template."""
     name = posixpath.basename(path).lower()
-    return name == MODULES_FILE or (name.endswith(".json") and "config" in name)
+    return name in (MODULES_FILE, SPECIAL_TOKENS_FILE) or (name.endswith(".json") and "config" in name)
 
 
-def find_redirects(path: str, text: bytes) -> list[str]:
-    """Return the keys of a configuration file that point outside the covered files. Raises `InvalidCertificate`."""
+def find_redirects(path: str, text: bytes, harmless: Collection[str] = ()) -> list[str]:
+    """Return the keys of a configuration file that point outside the covered files. Raises `InvalidCertificate`.
+
+    :param harmless: The files that the folder's publisher may edit. Whatever its key, no setting may name one.
+    """
     document = parse_json(text, path)
     if posixpath.basename(path).lower() == MODULES_FILE:
         return sorted(set(_find_foreign_modules(document)))
     if path == ADAPTER_CONFIG and isinstance(document, dict):
         document.pop(BASE_KEY, None)  # every adapter has one, and the findings name it
-    return sorted({key for key, value in _walk(document) if _is_redirect(key, value)})
+    keys = set()
+    for key, value in _walk(document):
+        if _is_redirect(key, value) or any(target in harmless for target in _list_targets(path, value)):
+            keys.add(key)
+    return sorted(keys)
 
 
 def read_base_name(adapter_config: str) -> str:
@@ -52,19 +62,28 @@ def read_base_name(adapter_config: str) -> str:
 
 
 def _walk(document: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the keys and values of all objects in a document, at any depth."""
+    """Yield the keys and values of all objects in a document, at any depth. A classifier's labels are only text."""
     pending = [document]
     while pending:
         value = pending.pop()
         if isinstance(value, dict):
-            yield from value.items()
-            pending += value.values()
+            settings = {key: entry for key, entry in value.items() if key not in LABEL_KEYS}
+            yield from settings.items()
+            pending += settings.values()
         elif isinstance(value, list):
             pending += value
 
 
+def _list_targets(path: str, value: Any) -> Iterator[str]:
+    """Yield the files that a value in the configuration ``path`` names, from the folder's top or from beside it."""
+    for text in value if isinstance(value, list) else [value]:
+        if isinstance(text, str):
+            yield posixpath.normpath(text)
+            yield posixpath.normpath(posixpath.join(posixpath.dirname(path), text))
+
+
 def _is_redirect(key: str, value: Any) -> bool:
-    if not value or isinstance(value, int | float):  # such as the number of a label that is called "open_file"
+    if not value or isinstance(value, int | float):
         return False
     if key == "auto_map":
         return not all(isinstance(name, str) and OWN_CLASS.fullmatch(name) for name in _list_classes(value))

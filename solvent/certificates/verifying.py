@@ -174,7 +174,7 @@ def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certifie
             f"{show_some(missing)}. Get them from the submitter."
         )
     _report_others(others, allowed, findings)
-    for name, doubt in _list_doubts(folder, certified, model_format):
+    for name, doubt in _list_doubts(folder, certified, model_format, set(others.harmless)):
         if name in allowed:
             findings.warnings.append(f"{doubt} You allowed {quote(name)}.")
         else:
@@ -224,13 +224,15 @@ def _report_others(others: Listing, allowed: set[str], findings: Findings) -> No
         )
 
 
-def _list_doubts(folder: Path, certified: Certified, model_format: ModelFormat) -> Iterator[tuple[str, str]]:
+def _list_doubts(
+    folder: Path, certified: Certified, model_format: ModelFormat, harmless: Collection[str]
+) -> Iterator[tuple[str, str]]:
     """Yield why a loader might not build the certified model from the covered files, each with the file concerned."""
     for name in filter(is_configuration, (*model_format.files, *model_format.companions)):
         if not os.path.lexists(folder / name):
             continue
         try:
-            keys = find_redirects(name, read_file(folder, name, MAX_JSON_BYTES))
+            keys = find_redirects(name, read_file(folder, name, MAX_JSON_BYTES), harmless)
         except InvalidCertificate as error:
             yield name, f"Cannot tell what {quote(name)} makes a loader do: {quote(str(error))}."
             continue

@@ -124,13 +124,15 @@ def test_the_links_of_the_hubs_cache_are_followed(complete: Settled, tmp_path: P
 
 
 @pytest.mark.skipif(not Path("/proc/self/cwd").exists(), reason="needs Linux")
+@pytest.mark.parametrize("target", ["/proc/self/cwd", "//proc/self/cwd", "../beside"])
 def test_a_link_that_depends_on_the_process_fails(
-    complete: Settled, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    complete: Settled, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, target: str
 ) -> None:
     folder = complete.copy(tmp_path / "model")
     monkeypatch.chdir(tmp_path)
     (folder / "vocab.txt").rename("vocab.txt")
-    (folder / "vocab.txt").symlink_to("/proc/self/cwd/vocab.txt")
+    Path("beside").symlink_to("/proc/self/cwd")
+    (folder / "vocab.txt").symlink_to(f"{target}/vocab.txt")
     with pytest.raises(InvalidCertificate, match="differs from process to process"):
         verify_folder(folder, complete.site.genesis)
 
@@ -216,7 +218,7 @@ def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, 
         ("config.json", {"configuration_files": ["config.4.json"]}, ["configuration_files"]),
         ("config.json", {"text_config": {"attn_implementation": "owner/kernel"}}, ["attn_implementation"]),
         ("config.json", {"base_model_name_or_path": "other"}, ["base_model_name_or_path"]),
-        ("config.json", {"_name_or_path": "a/b", "label2id": {"a_file": 1}, "auto_map": {"A": "m.C"}}, []),
+        ("config.json", {"_name_or_path": "a/b", "label2id": {"a_file": "1"}, "auto_map": {"A": "m.C"}}, []),
         ("tokenizer_config.json", {"auto_map": {"A": [None, "o/r--m.C"]}, "vocab_file": None}, ["auto_map"]),
         ("tokenizer_config.json", {"tokenizer_file": "LICENSE"}, ["tokenizer_file"]),
         ("sentence_bert_config.json", {"model_args": {"subfolder": ".git"}}, ["subfolder"]),
@@ -226,6 +228,17 @@ def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, 
 )
 def test_settings_that_point_elsewhere_are_found(name: str, settings: object, keys: list[str]) -> None:
     assert find_redirects(name, json.dumps(settings).encode()) == keys
+
+
+def test_no_setting_may_name_a_file_that_the_publisher_can_edit(dev: Settled, tmp_path: Path) -> None:
+    companions = {"special_tokens_map.json": '{"vocab": "./NOTICE"}'}
+    write_texts(tmp_path / "model-task" / COMPANIONS, companions)
+    stated = replace(FORMAT, files=configure(id2label={"0": "LICENSE"}), companions=digest_texts(companions))
+    folder = dev.site.certify(dev.site.settle_with(stated, PLAN._replace(salt=36)), tmp_path / "model")
+    (folder / "LICENSE").touch()
+    assert verify(dev.site, folder)["ok"]
+    (folder / "NOTICE").touch()
+    assert "not certified: `vocab`" in verify(dev.site, folder)["unconfirmed"][0]
 
 
 @pytest.mark.parametrize(
