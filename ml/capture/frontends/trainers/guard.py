@@ -77,7 +77,7 @@ class Guard:
     @contextmanager
     def watching_dry_run(self, list_stops: Callable[[], Collection[int]]) -> Iterator[None]:
         """Watch the dry run, after which ``list_stops`` returns the updates that end a part."""
-        weights = DryRunWeightGuard(self._model)
+        weights = DryRunWeightGuard(self._model, self._loss.digester.written)
         with self._watching(weights):
             yield
         weights.validate_uses(list_stops())
@@ -99,7 +99,7 @@ class Guard:
         assert self._recording is not None
         self._batches = iter(self._recording.batches)
         self._transcript.rewind()
-        weights = ReplayWeightGuard(self._model, optimizer)
+        weights = ReplayWeightGuard(self._model, self._loss.digester.written, optimizer)
         with dropping_unknown(self._list_roots()), self._watching(weights):
             yield weights
 

@@ -61,7 +61,7 @@ class StepDigester:
         self._model = model
         self._placeholders = Placeholders()
         self._stand_ins: dict[str, Tensor] = {}
-        self._written: set[str] = set()
+        self.written: set[str] = set()
         """The buffers that the step writes to. The others are constants, from which a layer may fill a cache."""
         self._denied: list[int] = []
         self._flips_coins = False
@@ -78,7 +78,7 @@ class StepDigester:
         while True:
             flow = Dataflow(self._placeholders)
             assuming = Assuming(Selecting(), self._denied)
-            written = len(self._written)
+            written = len(self.written)
             try:
                 digest = self._run(flow, assuming, compute_loss, shapes, constants)
             except Exception as error:  # whatever the user's code raises
@@ -97,7 +97,7 @@ class StepDigester:
                 self._kept.mark(flow.results)
             if flow.has_branched and flow.has_drawn_scalar and not self._flips_coins:
                 self._flips_coins = True  # both sides of a branch on a random number count
-            elif len(self._written) == written:
+            elif len(self.written) == written:
                 return digest
 
     def release(self) -> None:
@@ -134,7 +134,7 @@ class StepDigester:
                 for name, tensor in _list_tensors(self._model).items()
                 if tensor is not inputs.get(name) or (tensor._version, flow.find_digest(tensor)) != states[name]
             }
-        self._written.update(written)
+        self.written.update(written)
         for name in written:
             self._stand_ins.pop(name, None)
         results += written.values()
@@ -151,7 +151,7 @@ class StepDigester:
         """Give the model stand-ins for its tensors in this block. Yield them by the identity of the real ones."""
         stand_ins: dict[int, Tensor] = {}
         for name, tensor in _list_tensors(self._model).items():
-            is_constant = not (isinstance(tensor, nn.Parameter) or tensor.is_meta or name in self._written)
+            is_constant = not (isinstance(tensor, nn.Parameter) or tensor.is_meta or name in self.written)
             if name not in self._stand_ins:
                 self._stand_ins[name] = self._make_stand_in(tensor, is_constant)
             stand_ins[id(tensor)] = self._stand_ins[name].requires_grad_(tensor.requires_grad)

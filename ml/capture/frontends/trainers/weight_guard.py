@@ -26,8 +26,11 @@ from solvent.ml.capture.trace.operation_digest import bytes_of
 WITHOUT_VALUES = frozenset(
     {"__get__", "__hash__", "__len__", "size", "dim", "numel", "nelement", "stride", "element_size", "detach"}
     | {"is_floating_point", "is_complex", "is_contiguous", "get_device", "requires_grad_", "register_hook"}
+    | {"new_zeros", "new_ones", "new_full", "new_tensor", "zeros_like", "ones_like", "rand_like", "randn_like"}
 )
 """The functions that read no values. Some give a view, which is then watched like the tensor itself."""
+CONVERSIONS = ("to", "type_as")
+"""The functions that read the values of their first argument only."""
 GET_GRADIENT = Tensor.grad.__get__  # type: ignore[union-attr]
 SET_GRADIENT = Tensor.grad.__set__  # type: ignore[union-attr]
 GRADIENT = "the gradient of "
@@ -42,12 +45,17 @@ MID_PART = (
 
 
 class WeightGuard(TorchFunctionMode, ABC):
-    """The guard of one run of a loop, as a context manager around it. Mutable."""
+    """The guard of one run of a loop, as a context manager around it. Mutable.
 
-    def __init__(self, model: nn.Module) -> None:
+    :param written: the names of the buffers that the step writes to. Other buffers and frozen parameters are constant,
+        and may be read at any time.
+    """
+
+    def __init__(self, model: nn.Module, written: Collection[str]) -> None:
         super().__init__()
         self.is_mid_part = False
         self._model = model
+        self._written = written
         self._optimizer: Optimizer | None = None
         self._updates = 0
         self._batches = 0
@@ -130,12 +138,14 @@ class WeightGuard(TorchFunctionMode, ABC):
     # -- Watching functions -------------------------------------------------------------------------------------------
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        function_name = getattr(func, "__name__", "")
         if self._is_paused:
             pass
         elif func in (GET_GRADIENT, SET_GRADIENT):
             self._on_gradient(args[0], is_cleared=args[1:] != () and args[1] is None)
-        elif getattr(func, "__name__", "") not in WITHOUT_VALUES:
-            for tensor in _find_tensors((args, tuple((kwargs or {}).values()))):
+        elif function_name not in WITHOUT_VALUES:
+            arguments = args[:1] if function_name in CONVERSIONS else (*args, *(kwargs or {}).values())
+            for tensor in _find_tensors(arguments):
                 if name := self._names.get(_identify(tensor)):
                     self._find_user(name)
         return func(*args, **(kwargs or {}))
@@ -160,6 +170,9 @@ class WeightGuard(TorchFunctionMode, ABC):
             update = self._updates + self.is_mid_update
             self._on_use(name, MID_PART.format(caller=caller, name=name, update=update))
 
+    def _is_constant(self, name: str) -> bool:
+        return name in self._tensors and not self._requires_grad[name] and name not in self._written
+
     @abstractmethod
     def _on_use(self, name: str, refusal: str) -> None:
         """Handle a hook that reads or writes the values of a tensor, which in the middle of a part is a ``refusal``."""
@@ -168,17 +181,18 @@ class WeightGuard(TorchFunctionMode, ABC):
 class DryRunWeightGuard(WeightGuard):
     """In the dry run, where the ends of the parts are not yet known. It undoes what hooks write."""
 
-    def __init__(self, model: nn.Module) -> None:
-        super().__init__(model)
+    def __init__(self, model: nn.Module, written: Collection[str]) -> None:
+        super().__init__(model, written)
         self._uses: dict[int, str] = {}
         """By the number of updates before it, the refusal of a use that is right only if a part ends there."""
         self._backups: dict[str, tuple[Tensor, Tensor]] = {}
         """The data of each tensor that a hook has used, and a copy from before."""
 
     def _on_use(self, name: str, refusal: str) -> None:
-        if self.is_mid_update:
-            raise UnsupportedTrainer(refusal)
-        self._uses.setdefault(self._updates, refusal)
+        if not self._is_constant(name):
+            if self.is_mid_update:
+                raise UnsupportedTrainer(refusal)
+            self._uses.setdefault(self._updates, refusal)
         if name in self._tensors and name not in self._backups:
             self._backups[name] = (self._tensors[name].data, self._tensors[name].detach().clone())
 
@@ -210,14 +224,26 @@ class DryRunWeightGuard(WeightGuard):
 class ReplayWeightGuard(WeightGuard):
     """In the replay, where the model and the optimizer hold the network's results."""
 
-    def __init__(self, model: nn.Module, optimizer: Optimizer) -> None:
-        super().__init__(model)
+    def __init__(self, model: nn.Module, written: Collection[str], optimizer: Optimizer) -> None:
+        super().__init__(model, written)
         self._state_owner = optimizer
         self._checksums = self._compute_checksums()
+        self._used_constants: set[str] = set()
+        """Those that a hook has used since the last batch. A write to one might be undone before the part ends."""
 
     def _on_use(self, name: str, refusal: str) -> None:
-        if self.is_mid_part:
+        if self._is_constant(name):
+            self._used_constants.add(name)
+        elif self.is_mid_part:
             raise UnsupportedTrainer(refusal)
+
+    def on_batch(self, optimizer: Optimizer) -> None:
+        super().on_batch(optimizer)
+        with self.paused():
+            for name in self._used_constants:
+                if _compute_checksum(self._tensors[name]) != self._checksums[name]:
+                    raise UnsupportedTrainer(CHANGED.format(name=name))
+        self._used_constants.clear()
 
     def begin_part(self) -> None:
         """Note that a part's result has been loaded."""

@@ -1,0 +1,62 @@
+"""Hooks and callbacks as real scripts have them, each compared with the library's own training."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from tests.finetuning import tiny
+from tests.finetuning.changing import train_in_library
+from tests.finetuning.test_guard import Mean, build_lightning, replay_without_network
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
+
+
+def assert_trains_as_lightning(build: Callable[[], tuple[Any, ...]]) -> None:
+    expected = build()
+    train_in_library(*expected)
+    objects = build()
+    tiny.train_locally(*objects)
+    torch.testing.assert_close(objects[1].state_dict(), expected[1].state_dict())
+
+
+def add_offset(self: Any) -> None:
+    Mean.__init__(self)
+    self.register_buffer("offset", torch.ones(1))
+
+
+def test_a_hook_may_read_a_constant_buffer_in_every_update() -> None:
+    def normalize(self: Any, batch: Tensor, _: int) -> Tensor:
+        return (batch - self.offset).type_as(self.value)
+
+    assert_trains_as_lightning(lambda: build_lightning({"__init__": add_offset, "on_after_batch_transfer": normalize}))
+
+
+@pytest.mark.parametrize("is_in_dry_run", [True, False])
+def test_a_constant_buffer_may_not_be_written_even_if_it_is_restored(is_in_dry_run: bool) -> None:
+    def set_offset(self: Any, *_: Any) -> None:
+        if is_in_dry_run or self.trainer is trainer:
+            self.offset.fill_(2 if self.global_step == 5 else 1)
+
+    trainer, module, loader = build_lightning({"__init__": add_offset, "on_train_batch_start": set_offset})
+    with pytest.raises(UnsupportedTrainer, match="changes, freezes or unfreezes offset"):
+        replay_without_network(trainer, module, loader, paid=[])
+
+
+def test_a_hook_may_not_read_a_buffer_that_the_step_updates() -> None:
+    def training_step(self: Any, batch: Tensor, index: int) -> Tensor:
+        self.offset.add_(batch.mean())
+        return Mean.training_step(self, batch, index)
+
+    def report(self: Any, *_: Any) -> None:
+        print(self.offset.item())
+
+    objects = build_lightning({"__init__": add_offset, "training_step": training_step, "on_train_batch_end": report})
+    with pytest.raises(UnsupportedTrainer, match="report uses offset in update 1"):
+        find_loop(*objects).record()
