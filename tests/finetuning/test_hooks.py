@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import lightning
 import pytest
 import torch
 from torch import Tensor, nn
@@ -60,3 +61,30 @@ def test_a_hook_may_not_read_a_buffer_that_the_step_updates() -> None:
     objects = build_lightning({"__init__": add_offset, "training_step": training_step, "on_train_batch_end": report})
     with pytest.raises(UnsupportedTrainer, match="report uses offset in update 1"):
         find_loop(*objects).record()
+
+
+@pytest.mark.parametrize("is_callback", [False, True])
+def test_a_parameter_may_not_move_to_another_group(is_callback: bool) -> None:
+    def add_scale(self: Any) -> None:
+        Mean.__init__(self)
+        self.scale = nn.Parameter(torch.ones(1))
+
+    def configure_optimizers(self: Any) -> Any:
+        return torch.optim.SGD([{"params": [self.scale]}, {"params": [self.value], "lr": 0.01}], lr=0.1)
+
+    def move(*_: Any) -> None:
+        first, second = module.trainer.optimizers[0].param_groups
+        first["params"] += second["params"]
+        second["params"].clear()
+
+    methods: dict[str, Any] = {"__init__": add_scale, "configure_optimizers": configure_optimizers}
+    callbacks = []
+    if is_callback:
+        callbacks.append(type("Moving", (lightning.Callback,), {"on_train_start": move})())
+    else:
+        methods["on_train_epoch_end"] = move
+    trainer, module, loader = build_lightning(methods, callbacks=callbacks)
+    paid: list[int] = []
+    with pytest.raises(UnsupportedTrainer, match="the parameters of the optimizer's groups"):
+        replay_without_network(trainer, module, loader, paid=paid)
+    assert not paid

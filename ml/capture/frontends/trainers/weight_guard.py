@@ -63,7 +63,8 @@ class WeightGuard(TorchFunctionMode, ABC):
         self._tensors = _list_tensors(model)
         self._requires_grad = {name: tensor.requires_grad for name, tensor in self._tensors.items()}
         self._names = {_identify(tensor): name for name, tensor in self._tensors.items()}
-        self._trained: list[int] = []
+        self._trained: dict[int, int] = {}
+        """The number of each trained parameter's group, by the parameter's identity."""
         self._with_gradient: set[int] = set()
         """The parameters that would have a gradient in the library's own loop."""
         self._is_paused = False
@@ -80,7 +81,7 @@ class WeightGuard(TorchFunctionMode, ABC):
         """Raise `UnsupportedTrainer` if the model or the optimizer has other tensors or hooks than at the start."""
         if self._optimizer is None:
             self._optimizer = optimizer
-            self._trained = _list_trained(optimizer)
+            self._trained = self._trained or _find_groups(optimizer)
         self._batches += 1
         with self.paused():
             self._validate_structure(optimizer)
@@ -124,13 +125,13 @@ class WeightGuard(TorchFunctionMode, ABC):
                 raise UnsupportedTrainer(CHANGED.format(name=name))
             if tensor._backward_hooks or tensor._post_accumulate_grad_hooks:
                 raise UnsupportedTrainer(f"{name} has a gradient hook, which a trainer's task cannot run; remove it")
-        if _list_trained(optimizer) != self._trained:
-            raise UnsupportedTrainer(CHANGED.format(name="the parameters of the optimizer"))
+        if _find_groups(optimizer) != self._trained:
+            raise UnsupportedTrainer(CHANGED.format(name="the parameters of the optimizer's groups"))
         if optimizer._optimizer_step_pre_hooks or len(optimizer._optimizer_step_post_hooks) > 1:  # one is Solvent's
             raise UnsupportedTrainer("a hook or callback gives the optimizer a step hook, which a task cannot run")
 
     def _validate_gradients_kept(self) -> None:
-        if len(self._with_gradient) < len(set(self._trained)):
+        if len(self._with_gradient) < len(self._trained):
             raise UnsupportedTrainer(
                 f"a hook discards gradients within update {self._updates + 1}, which the network would not do"
             )
@@ -227,6 +228,7 @@ class ReplayWeightGuard(WeightGuard):
     def __init__(self, model: nn.Module, written: Collection[str], optimizer: Optimizer) -> None:
         super().__init__(model, written)
         self._state_owner = optimizer
+        self._trained = _find_groups(optimizer)
         self._checksums = self._compute_checksums()
         self._used_constants: set[str] = set()
         """Those that a hook has used since the last batch. A write to one might be undone before the part ends."""
@@ -261,13 +263,12 @@ class ReplayWeightGuard(WeightGuard):
         """Raise `UnsupportedTrainer` if a weight, a buffer or the optimizer's state has been written to."""
         with self.paused():
             checksums = self._compute_checksums()
-            trained = set(self._trained)
             for name in (*self._checksums, *checksums):
                 if checksums.get(name) != self._checksums.get(name):
                     raise UnsupportedTrainer(CHANGED.format(name=name))
             for name, tensor in self._tensors.items():
                 # Before the first update, the loop is yet to discard what the script has left.
-                if self._updates and id(tensor) in trained and tensor.grad is not None:
+                if self._updates and id(tensor) in self._trained and tensor.grad is not None:
                     raise UnsupportedTrainer(CHANGED.format(name=GRADIENT + name))
 
     def _list_with_state(self) -> dict[str, Tensor]:
@@ -286,8 +287,9 @@ def _list_tensors(model: nn.Module) -> dict[str, Tensor]:
     return dict((*model.named_parameters(), *model.named_buffers()))
 
 
-def _list_trained(optimizer: Optimizer) -> list[int]:
-    return [id(tensor) for group in optimizer.param_groups for tensor in group["params"] if tensor.requires_grad]
+def _find_groups(optimizer: Optimizer) -> dict[int, int]:
+    groups = enumerate(optimizer.param_groups)
+    return {id(tensor): number for number, group in groups for tensor in group["params"] if tensor.requires_grad}
 
 
 def _find_tensors(values: Any) -> Iterator[Tensor]:
