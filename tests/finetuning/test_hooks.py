@@ -88,3 +88,26 @@ def test_a_parameter_may_not_move_to_another_group(is_callback: bool) -> None:
     with pytest.raises(UnsupportedTrainer, match="the parameters of the optimizer's groups"):
         replay_without_network(trainer, module, loader, paid=paid)
     assert not paid
+
+
+def test_a_branch_on_the_loss_that_only_later_steps_reach_is_refused() -> None:
+    def training_step(self: Any, batch: Tensor, index: int) -> Tensor:
+        loss = Mean.training_step(self, batch, index)
+        if self.global_step > 4 and loss > 0.1:
+            return loss / 10
+        return loss
+
+    with pytest.raises(UnsupportedTrainer, match=r"in update 6, .*test_hooks\.py:\d+ branches on a tensor"):
+        find_loop(*build_lightning({"training_step": training_step})).record()
+
+
+def test_the_first_batch_of_each_epoch_may_be_inspected() -> None:
+    def training_step(self: Any, batch: Tensor, index: int) -> Tensor:
+        loss = Mean.training_step(self, batch, index)
+        if index == 0 and loss > 100:
+            print("diverged")
+        if index == 2:
+            print(loss, batch, float(loss), batch.tolist())
+        return loss
+
+    assert_trains_as_lightning(lambda: build_lightning({"training_step": training_step}))

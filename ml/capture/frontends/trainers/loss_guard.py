@@ -15,6 +15,8 @@ from solvent.ml.capture.frontends.trainers.step_digest import ComputeLoss, Shape
 from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
 
 MOST_NAMED = 3
+TRACED_UPDATE = 2
+"""The last update whose branches the tracer or the comparison with PyTorch decides about."""
 ONE_PROGRAM = (
     "All steps run one program, so no hook or callback may change what the loss computes: set the value before the "
     "call, or make it a field of the batch, or a buffer that the step updates"
@@ -33,6 +35,7 @@ class LossGuard:
         self._list_roots = list_roots
         self._digests: dict[Shapes, bytes] = {}
         self._signatures: set[tuple[Any, ...]] = set()
+        self._branches: set[str] = set()
         self._variables: dict[Any, Variable] = {}
         """The variables as they were at the first digest."""
 
@@ -56,6 +59,13 @@ class LossGuard:
             self._signatures.update(operation.signature for operation in digest.operations)
         elif digest.value != self._digests[shapes]:
             raise UnsupportedTrainer(self._explain(digest, counters, update))
+        if update <= TRACED_UPDATE:
+            self._branches |= digest.branches
+        elif new_branches := digest.branches - self._branches:
+            raise UnsupportedTrainer(
+                f"in update {update}, {min(new_branches)} branches on a tensor whose value only the worker has, and "
+                "the first steps do not: all steps run one program, so use torch.where, or remove the condition"
+            )
         return digest
 
     def validate_traced(

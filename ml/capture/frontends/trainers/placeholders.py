@@ -176,6 +176,8 @@ class Dataflow(TorchDispatchMode):
         """Every tensor that should have got values, and has not."""
         self.has_branched = False
         """Whether Python has asked for the truth of a placeholder, and was told False."""
+        self.users_branches: set[str] = set()
+        """The user's lines that have asked, as ``file:line``."""
         self.has_drawn_scalar = False
         self.has_run_users_code = False
         self._placeholders = placeholders
@@ -265,6 +267,9 @@ class Dataflow(TorchDispatchMode):
     def _read_scalar(self, placeholder: Tensor) -> bool | int | float:
         if placeholder.dtype == torch.bool:
             self.has_branched = True
+            caller = next(frame for frame in list_frames() if not get_module(frame).startswith("torch."))
+            if is_users(get_module(caller)):
+                self.users_branches.add(f"{caller.f_code.co_filename}:{caller.f_lineno}")
             return False
         return math.nan if placeholder.is_floating_point() else 0
 

@@ -51,6 +51,8 @@ class StepDigest:
     value: bytes
     operations: list[Operation]
     has_users_code: bool
+    branches: set[str]
+    """The user's lines that branch on a placeholder. The digest covers only one side of each."""
 
 
 class StepDigester:
@@ -141,7 +143,7 @@ class StepDigester:
         description = repr((graph, list(written), [flow.describe(tensor) for tensor in results]))
         operations = flow.list_live(filter(None, map(flow.find_digest, results)))
         value = hashlib.blake2b(description.encode(), digest_size=16).digest()
-        return StepDigest(value, operations, flow.has_run_users_code)
+        return StepDigest(value, operations, flow.has_run_users_code, flow.users_branches)
 
     def _make(self, dtype: torch.dtype, shape: tuple[int, ...]) -> Tensor:
         return self._placeholders.make_contiguous(torch.float32 if dtype in NARROW else dtype, shape)
