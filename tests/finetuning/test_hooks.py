@@ -111,3 +111,19 @@ def test_the_first_batch_of_each_epoch_may_be_inspected() -> None:
         return loss
 
     assert_trains_as_lightning(lambda: build_lightning({"training_step": training_step}))
+
+
+def test_a_step_may_use_what_a_hook_creates() -> None:
+    def begin_epoch(self: Any) -> None:
+        self.total = 0.0
+        self.losses = []
+        self.row_weight = torch.tensor(0.5)
+
+    def training_step(self: Any, batch: Tensor, index: int) -> Tensor:
+        loss = self.row_weight * Mean.training_step(self, batch, index)
+        self.total += loss.item()
+        self.losses.append(loss.detach())
+        return loss
+
+    methods = {"on_train_epoch_start": begin_epoch, "training_step": training_step}
+    assert_trains_as_lightning(lambda: build_lightning(methods))

@@ -10,12 +10,12 @@ import traceback
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stdout
-from typing import Any
+from typing import Any, cast
 from unittest import mock
 
 import torch
 from torch import Tensor
-from torch.utils._pytree import tree_leaves
+from torch.utils._pytree import tree_leaves, tree_map
 
 from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
@@ -68,6 +68,9 @@ class LightningLoop(LibraryLoop):
         self._configuration: list[Any] = []
         self._own_step = bind_late(module, "training_step")
         self._metrics = LoggedMetrics()
+        self._attribute_names = frozenset(vars(module))
+        self._created: dict[str, Any] | None = None
+        """The attributes that hooks have created by the first batch of the dry run. The traced step needs them too."""
         self.seed = int(os.environ.get("PL_GLOBAL_SEED", 0))  # set by seed_everything
 
     @classmethod
@@ -166,6 +169,8 @@ class LightningLoop(LibraryLoop):
 
         def training_step(batch: Any, *index: int) -> Tensor:
             self._place = {"batch_idx": index[0]} if index else {}
+            if self._created is None and self._guard.is_watching:
+                self._created = self._copy_created()
             loss = step(batch, lambda: _loss_in(own(batch, *index)))
             if not is_quiet:
                 self._metrics.replay(module, loss.detach())
@@ -186,6 +191,10 @@ class LightningLoop(LibraryLoop):
                 if self._is_checkpoint_loaded:
                     stack.enter_context(skipping_first_call(self._running.strategy, "load_model_state_dict"))
             return self._running.fit(module, **keywords)
+
+    def _copy_created(self) -> dict[str, Any]:
+        names = vars(self.module).keys() - self._attribute_names - set(dir(type(self.module)))
+        return _copy_containers({name: vars(self.module)[name] for name in names})
 
     def _surround_callbacks(self, stack: ExitStack, callbacks: Sequence[Any]) -> None:
         for callback in callbacks:
@@ -341,6 +350,7 @@ class LightningLoop(LibraryLoop):
 
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
         own = {name: one for name, one in counters.items() if name not in (*self._place, *OF_THE_TRAINER)}
+        own = _copy_containers(self._created or {}) | own
         with (
             mock.patch.multiple(type(self._running), **{name: counters[name] for name in OF_THE_TRAINER}),
             assigning(self.module, **own, _trainer=self._running),
@@ -354,6 +364,11 @@ def _loss_in(output: Any) -> Tensor:
     if loss is None:
         raise UnsupportedTrainer("training_step returns no loss, but a task cannot skip a step")
     return loss
+
+
+def _copy_containers(attributes: dict[str, Any]) -> dict[str, Any]:
+    """Copy the lists and dictionaries among some attributes, since a step may add to them."""
+    return cast(dict[str, Any], tree_map(lambda leaf: leaf, attributes))
 
 
 def _leave_uncomputed(metric: Any) -> Any:
