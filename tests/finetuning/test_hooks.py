@@ -9,12 +9,13 @@ import lightning
 import pytest
 import torch
 from torch import Tensor, nn
+from torch.utils.data import DataLoader, TensorDataset, random_split
 
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from tests.finetuning import tiny
 from tests.finetuning.changing import train_in_library
-from tests.finetuning.test_guard import Mean, build_lightning, replay_without_network
+from tests.finetuning.test_guard import TARGETS, Mean, build_lightning, replay_without_network
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 
@@ -127,3 +128,24 @@ def test_a_step_may_use_what_a_hook_creates() -> None:
 
     methods = {"on_train_epoch_start": begin_epoch, "training_step": training_step}
     assert_trains_as_lightning(lambda: build_lightning(methods))
+
+
+def test_hooks_may_draw_other_random_numbers_than_in_the_dry_run() -> None:
+    class SplitOnce(lightning.LightningDataModule):
+        rows: Any = None
+
+        def setup(self, stage: str) -> None:
+            if self.rows is None:
+                (self.rows,) = random_split(TensorDataset(TARGETS), [len(TARGETS)])
+
+        def train_dataloader(self) -> Any:
+            return DataLoader(self.rows, len(TARGETS), shuffle=True)  # one batch, so its order does not matter
+
+    def training_step(self: Any, batch: list[Tensor], index: int) -> Tensor:
+        return Mean.training_step(self, batch[0], index)
+
+    def generate(self: Any) -> None:
+        print(torch.rand(int(100 * self.value.item())))
+
+    methods = {"training_step": training_step, "on_train_epoch_end": generate}
+    assert_trains_as_lightning(lambda: (*build_lightning(methods)[:2], SplitOnce()))

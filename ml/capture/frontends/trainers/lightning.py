@@ -10,6 +10,7 @@ import traceback
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stdout
+from functools import partial
 from typing import Any, cast
 from unittest import mock
 
@@ -183,6 +184,9 @@ class LightningLoop(LibraryLoop):
                 stack.enter_context(without_scaling(getattr(self.trainer.precision_plugin, "scaler", None)))
                 stack.enter_context(surrounding(self.trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
                 self._surround_callbacks(stack, self.trainer.callbacks)
+            fit_loop = self._running.fit_loop
+            stack.enter_context(surrounding(fit_loop, "setup_data", partial(self._aligning, "data")))
+            stack.enter_context(surrounding(fit_loop.epoch_loop, "run", partial(self._aligning, "batches")))
             configure = self._configuring(stack, is_quiet)
             stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
             keywords = {name: value for name, value in self._keywords.items() if name != "ckpt_path"}
@@ -191,6 +195,12 @@ class LightningLoop(LibraryLoop):
                 if self._is_checkpoint_loaded:
                     stack.enter_context(skipping_first_call(self._running.strategy, "load_model_state_dict"))
             return self._running.fit(module, **keywords)
+
+    @contextmanager
+    def _aligning(self, stage: str) -> Iterator[None]:
+        """Begin a ``stage`` of this epoch with the dry run's random numbers, whatever the hooks have drawn."""
+        self._streams.align((stage, self._running.current_epoch))
+        yield
 
     def _copy_created(self) -> dict[str, Any]:
         names = vars(self.module).keys() - self._attribute_names - set(dir(type(self.module)))

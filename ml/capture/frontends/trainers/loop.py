@@ -255,6 +255,7 @@ class LibraryLoop(ABC):
         self.order_seed = order_seed
         self.seed, self._seen, self._reads = self.seed if seed is None else seed, _Seen(), set()
         self._guard = Guard(self.model, self._list_roots, self._list_loaders)
+        self._streams = RandomStreams()
         with on_cpu(self.model):
             recording = self._record()
             self._validate_restored_options(recording)

@@ -7,7 +7,7 @@ augment differently, and its batches could not be compared with the recorded one
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -23,10 +23,14 @@ class RandomStreams:
     def __init__(self) -> None:
         self._script_state: tuple[Any, ...] | None = None
         """The state of the script's own stream, while the loop's is in use."""
+        self._marks: dict[Hashable, tuple[Any, ...]] = {}
+        self._reached: set[Hashable] = set()
+        """The marks that the current run has passed."""
 
     @contextmanager
     def of_loop(self, seed: int) -> Iterator[None]:
         """Draw from the loop's stream in this block, from its start."""
+        self._reached.clear()
         self._script_state = _get_state()
         try:
             with seeded(seed):
@@ -34,6 +38,15 @@ class RandomStreams:
         finally:
             _set_state(self._script_state)
             self._script_state = None
+
+    def align(self, mark: Hashable) -> None:
+        """Give the loop's stream the state that it had when the first run reached this ``mark``. Once in each run.
+
+        A module's own hooks draw from the loop's stream, and not always as much: one may sample from the model.
+        """
+        if mark not in self._reached:
+            self._reached.add(mark)
+            _set_state(self._marks.setdefault(mark, _get_state()))
 
     @contextmanager
     def of_script(self) -> Iterator[None]:
