@@ -149,3 +149,11 @@ def test_hooks_may_draw_other_random_numbers_than_in_the_dry_run() -> None:
 
     methods = {"training_step": training_step, "on_train_epoch_end": generate}
     assert_trains_as_lightning(lambda: (*build_lightning(methods)[:2], SplitOnce()))
+
+
+def test_a_module_may_do_anything_once_training_has_ended() -> None:
+    def finish(self: Any) -> None:
+        self.value = nn.Parameter(2 * self.value.detach())
+        self.freeze()
+
+    assert_trains_as_lightning(lambda: build_lightning({"on_train_end": finish}))

@@ -275,6 +275,8 @@ class LightningLoop(LibraryLoop):
             # What a data module's setup() creates stays, since the traced loss may read it.
             trainer.callbacks[-1].on_fit_start = lambda *_: stack.enter_context(keeping_variables(data_modules))
             stack.enter_context(assigning(module, configure_callbacks=list))
+            # These cannot affect the training, and often export, prune or freeze the model.
+            stack.enter_context(assigning(module, on_train_end=lambda: None, on_fit_end=lambda: None))
             stack.enter_context(self._without_logging(self._metrics.log_in_hook, self._metrics.log_dict_in_hook))
             stack.enter_context(_silencing(library))
             stack.enter_context(_naming_hooks(module))
