@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -10,12 +12,14 @@ import pytest
 import torch
 from torch import Tensor, nn
 from torch.utils.data import DataLoader, TensorDataset, random_split
+from torchmetrics.classification import BinaryAUROC
+from transformers import TrainerCallback
 
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from tests.finetuning import tiny
 from tests.finetuning.changing import train_in_library
-from tests.finetuning.test_guard import TARGETS, Mean, build_lightning, replay_without_network
+from tests.finetuning.test_guard import TARGETS, Mean, build_lightning, build_transformers, replay_without_network
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 
@@ -157,3 +161,59 @@ def test_a_module_may_do_anything_once_training_has_ended() -> None:
         self.freeze()
 
     assert_trains_as_lightning(lambda: build_lightning({"on_train_end": finish}))
+
+
+def add_metric(self: Any) -> None:
+    Mean.__init__(self)
+    self.area = BinaryAUROC()
+
+
+def measuring(self: Any, batch: Tensor, index: int) -> Tensor:
+    self.area.update(self.value + batch, batch.long())
+    self.log("error", (self.value - batch).abs().mean(), on_step=True, on_epoch=True)
+    return Mean.training_step(self, batch, index)
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda module: module.area.compute(),
+        lambda module: module.trainer.callback_metrics["error_epoch"],
+        lambda module: module.trainer.callback_metrics.get("error", 0.0),
+        lambda module: module.trainer.logged_metrics["error_step"].item(),
+    ],
+)
+def test_a_training_metric_prints_as_nan_and_decides_nothing(read: Callable[[Any], Any]) -> None:
+    class Printing(lightning.Callback):
+        def on_train_epoch_end(self, _: Any, module: Any) -> None:
+            lines.append(f"{read(module):.2f}" if read(module) else "none")
+            module.log("area", module.area)
+
+    class Stopping(lightning.Callback):
+        def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
+            trainer.should_stop = bool(read(module) > 0.1)
+
+    lines: list[str] = []
+    methods = {"__init__": add_metric, "training_step": measuring}
+    replay_without_network(*build_lightning(methods, callbacks=[Printing()]), paid=[])
+    assert lines == ["nan"] * 3
+    with pytest.raises(UnsupportedTrainer, match=r"^Stopping\.on_train_epoch_end depends on"):
+        replay_without_network(*build_lightning(methods, callbacks=[Stopping()]), paid=[])
+
+
+@pytest.mark.parametrize("is_bad", [lambda norm: norm > 0.1, math.isnan])
+def test_the_gradient_norm_prints_as_nan_and_decides_nothing(is_bad: Callable[[float], bool]) -> None:
+    class Printing(TrainerCallback):
+        def on_log(self, *_: Any, logs: dict[str, float], **__: Any) -> None:
+            if "loss" in logs:
+                lines.append(f"{logs['grad_norm']:.2f} {json.dumps(logs.get('grad_norm'))}")
+
+    class Stopping(TrainerCallback):
+        def on_log(self, _: Any, __: Any, control: Any, logs: dict[str, float], **___: Any) -> None:
+            control.should_training_stop = bool(is_bad(logs.get("grad_norm", 0.0)))
+
+    lines: list[str] = []
+    replay_without_network(build_transformers(callbacks=[Printing]), paid=[])
+    assert lines == ["nan NaN"] * 3
+    with pytest.raises(UnsupportedTrainer, match="only their loss comes back"):
+        replay_without_network(build_transformers(callbacks=[Stopping], eval_strategy="steps"), paid=[])

@@ -31,9 +31,11 @@ from solvent.ml.capture.frontends.trainers.patching import (
 from solvent.ml.capture.frontends.trainers.preference_losses import prepare_batch, weighing_rows
 from solvent.ml.capture.frontends.trainers.trainer_kinds import validate_kind
 from solvent.ml.capture.frontends.trainers.transcript import Settings, read_schedules
+from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs, UnknownMetric
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.trace.fused_heads import with_plain_heads
+from solvent.ml.capture.trace.side_effects import Unread
 from solvent.ml.capture.trace.wrappers import unwrap
 
 COUNT, ACCUMULATED = "num_items_in_batch", "current_gradient_accumulation_steps"
@@ -62,6 +64,7 @@ class TransformersLoop(LibraryLoop):
         self._own_optimizer: torch.optim.Optimizer | None = None
         self._own_loss = bind_late(trainer, "compute_loss")
         self._running_model: nn.Module = trainer.model
+        self._unlogged_names = {"grad_norm"}
 
     def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
         processor = self.trainer.processing_class
@@ -182,10 +185,26 @@ class TransformersLoop(LibraryLoop):
             as_recorded = functools.partial(assigning, trainer.args, dataloader_persistent_workers=False)
             stack.enter_context(surrounding(trainer, "get_train_dataloader", as_recorded))
             stack.enter_context(assigning(trainer.model, activation_checkpointing_enable=lambda *_, **__: None))
-            for callback in trainer.callback_handler.callbacks:
+            handler = trainer.callback_handler
+            stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
+            for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):
                     stack.enter_context(self._surround_hook(callback, hook))
             yield
+
+    def _log(self, on_log: Callable[..., Any], arguments: Any, state: Any, control: Any, logs: dict[str, Any]) -> Any:
+        """Let callbacks print the metrics that the logs of training lack, as NaN, but not stop because of one."""
+        if "loss" not in logs:
+            return on_log(arguments, state, control, logs)
+        incomplete = IncompleteLogs(logs, self._unlogged_names, lambda: Unread(UnknownMetric.of_shape()))
+        was_stopping = control.should_training_stop
+        control = on_log(arguments, state, control, incomplete)
+        if incomplete.asked_names and control.should_training_stop and not was_stopping:
+            raise UnsupportedTrainer(
+                f"a callback reads {min(incomplete.asked_names)} and stops training, but steps run on the network, and "
+                "only their loss comes back: decide by the loss or by the evaluation"
+            )
+        return control
 
     def _at_stops_only(self) -> Callable[..., None]:
         """Wrap the trainer's method, so that it never evaluates or saves the weights of a later update."""
@@ -299,6 +318,8 @@ class TransformersLoop(LibraryLoop):
             _without_false_warning(),
         ):
             loss: Tensor = self._own_loss(self._running_model, batch, num_items_in_batch=count)
+        if isinstance(collected := logs.get("_metrics"), dict):  # by TRL
+            self._unlogged_names.update(collected.get("train", ()))
         return loss
 
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:

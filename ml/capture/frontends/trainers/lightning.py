@@ -183,6 +183,7 @@ class LightningLoop(LibraryLoop):
             if not is_quiet:
                 stack.enter_context(without_scaling(getattr(self.trainer.precision_plugin, "scaler", None)))
                 stack.enter_context(surrounding(self.trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
+                stack.enter_context(self._metrics.hiding_updated_metrics())
                 self._surround_callbacks(stack, self.trainer.callbacks)
             fit_loop = self._running.fit_loop
             stack.enter_context(surrounding(fit_loop, "setup_data", partial(self._aligning, "data")))
@@ -318,9 +319,15 @@ class LightningLoop(LibraryLoop):
             stack.enter_context(mock.patch.object(type(self.module), "logger", UNLOGGED))
             for layer in self.module.modules():
                 if any(kind.__module__.startswith("torchmetrics.") for kind in type(layer).__mro__):
+                    update = partial(self._skip_update, layer)
                     compute = _leave_uncomputed(layer)
-                    stack.enter_context(assigning(layer, forward=compute, update=UNLOGGED, compute=compute))
+                    stack.enter_context(assigning(layer, forward=update, update=update, compute=compute))
             yield
+
+    def _skip_update(self, metric: Any, /, *_: Any, **__: Any) -> Any:
+        if self._guard.is_digesting:
+            self._metrics.note_update(metric)
+        return _leave_uncomputed(metric)()
 
     def _stop(self) -> None:
         self._running.should_stop = True

@@ -6,15 +6,20 @@ Lightning reduces it as it would locally.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
+from torch.utils._pytree import tree_map_only
 
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
-from solvent.ml.capture.frontends.trainers.unknown_values import has_unknown
+from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs, UnknownMetric, has_unknown
 from solvent.ml.capture.trace.side_effects import Unread
 
 DEFAULT_NAME = "train_loss"
@@ -38,6 +43,10 @@ class LoggedMetrics:
         self._step_names: set[str] = set()
         self._loss_names: set[str] = {DEFAULT_NAME}
         self._unknown_names: set[str] = set()
+        self._missing_keys: set[str] = set()
+        """The keys of Lightning's own logs that the replay lacks."""
+        self._updated_metrics: dict[int, Any] = {}
+        """The objects of torchmetrics that the step updates, by their identity."""
 
     def begin_step(self) -> None:
         """Forget the calls of the previous step."""
@@ -60,14 +69,34 @@ class LoggedMetrics:
             self._step_names.add(call.name)
             options = (*call.args, *call.kwargs.values())
             if any(isinstance(option, Tensor | Unread) for option in options):
-                self._unknown_names.add(call.name)
+                self._note_unknown(call)
             elif _is_same_number(call.value, loss):
                 self._loss_names.add(call.name)
                 self._calls.append(call._replace(value=None))
             elif type(call.value) in (int, float) and call.value == call.value:  # NaN is what is left of a tensor
                 self._calls.append(call)
             else:
-                self._unknown_names.add(call.name)
+                self._note_unknown(call)
+
+    def _note_unknown(self, call: _Call) -> None:
+        self._unknown_names.add(call.name)
+        self._missing_keys.add(call.name)
+        if call.kwargs.get("on_epoch") and call.kwargs.get("on_step") is not False:
+            self._missing_keys.update((f"{call.name}_step", f"{call.name}_epoch"))
+
+    def note_update(self, metric: Any) -> None:
+        """Note that the step updates a metric of torchmetrics, or a collection of them."""
+        for part in metric.modules():
+            if hasattr(type(part), "update_called"):
+                self._updated_metrics[id(part)] = part
+
+    @contextmanager
+    def hiding_updated_metrics(self) -> Iterator[None]:
+        """Make the metrics that the step should have updated `Unknown` in this block, and not those of no data."""
+        with ExitStack() as stack:
+            for metric in self._updated_metrics.values():
+                stack.enter_context(assigning(metric, compute=partial(_compute_if_updated, metric, metric.compute)))
+            yield
 
     def log_in_hook(self, name: str, value: Any, *_: Any, **__: Any) -> None:
         """Note a call of ``log`` by another hook, in the dry run."""
@@ -81,6 +110,10 @@ class LoggedMetrics:
 
     def replay(self, module: Any, loss: Tensor) -> None:
         """Repeat the known calls of the latest step, with the network's ``loss``."""
+        connector = module.trainer._logger_connector
+        for name in ("_callback_metrics", "_logged_metrics"):
+            if self._missing_keys and not isinstance(getattr(connector, name), IncompleteLogs):
+                setattr(connector, name, IncompleteLogs(getattr(connector, name), self._missing_keys))
         for call in self._calls:
             module.log(call.name, loss if call.value is None else call.value, *call.args, **call.kwargs)
         if DEFAULT_NAME not in self._step_names:
@@ -112,6 +145,18 @@ class LoggedMetrics:
             if names & self._loss_names:
                 monitored = monitor
         return monitored
+
+
+def _compute_if_updated(metric: Any, compute: Callable[[], Any]) -> Any:
+    """A metric that the validation has updated too is computed as usual."""
+    if metric.update_called:
+        return compute()
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            empty = type(metric).compute(metric)
+    except (ValueError, IndexError, RuntimeError):  # some metrics need data
+        return UnknownMetric.of_shape()
+    return tree_map_only(Tensor, lambda tensor: UnknownMetric.of_shape(tensor.shape), empty)
 
 
 def _list_entries(dictionary: Any) -> list[tuple[str, Any]]:

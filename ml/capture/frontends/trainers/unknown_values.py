@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import weakref
-from collections.abc import Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 import torch
@@ -31,7 +31,7 @@ class Unknown(Tensor):
         name = getattr(func, "__name__", "")
         if name in DECISIONS:
             raise UnsupportedTrainer(
-                f"{name_caller() or 'a hook'} depends on a value that the training step has kept, but steps run on "
+                f"{name_caller() or 'a hook'} depends on a value or metric of the training step, but steps run on "
                 "the network, and only their loss comes back: compute the value in the evaluation"
             )
         if name in ("ne", "__ne__") and args[0] is args[1]:  # as `json` and loggers ask for NaN
@@ -45,6 +45,51 @@ class Unknown(Tensor):
 
 def _as_nan(tensor: Tensor) -> Tensor:
     return torch.full(tensor.shape, math.nan)
+
+
+class UnknownMetric(Unknown):
+    """A metric of the training step. As a condition it holds, since scripts ask ``if accuracy:`` for its presence."""
+
+    def __bool__(self) -> bool:
+        return True
+
+    @staticmethod
+    def of_shape(shape: tuple[int, ...] = ()) -> Tensor:
+        return torch.full(shape, math.nan).as_subclass(UnknownMetric)
+
+
+class IncompleteLogs(dict[str, Any]):
+    """Logs that lack the metrics of some ``unknown_names``. Code that asks for one by name gets ``make_unknown()``.
+
+    Mutable. Loggers list the entries, and so report only what is known.
+    """
+
+    def __init__(
+        self,
+        known: Mapping[str, Any],
+        unknown_names: Collection[str] = (),
+        make_unknown: Callable[[], Any] = UnknownMetric.of_shape,
+    ) -> None:
+        super().__init__(known)
+        self.asked_names: set[str] = set()
+        self._unknown_names = unknown_names
+        self._make_unknown = make_unknown
+
+    def __missing__(self, name: str) -> Any:
+        if name not in self._unknown_names:
+            raise KeyError(name)
+        self.asked_names.add(name)
+        return self._make_unknown()
+
+    def __contains__(self, name: object) -> bool:
+        return super().__contains__(name) or name in self._unknown_names
+
+    def get(self, name: str, default: Any = None, /) -> Any:
+        return self[name] if name in self else default  # noqa: SIM401 - this is `get`
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A copy is a plain dictionary, as a checkpoint needs."""
+        return dict, (dict(self),)
 
 
 class KeptTensors:
