@@ -48,6 +48,8 @@ def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
         fail(f"{error} ({advice})" if chain in CHAINS else f"{chain}: {error}")
     except (SolventError, OSError) as error:
         fail(f"{chain}: {error}")
+    except (RecursionError, ValueError):  # Python's own limits, which the runtime's parser does not expect
+        fail(f"{chain} is not a genesis file: it is nested too deeply, or has a number with thousands of digits")
 
 
 def load_chain_for(chain: str, folder: Path | None) -> dict[str, Any]:

@@ -53,6 +53,16 @@ def test_build_spec_refuses_what_would_stop_a_node(words: str, tmp_path: Path) -
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize(
+    "text", ["[" * 100_000, json.dumps(local_genesis() | {"upgrades": {"9" * 5000: 1}})], ids=["nesting", "digits"]
+)
+def test_a_file_beyond_the_limits_of_python_is_refused_in_one_line(text: str, tmp_path: Path) -> None:
+    (tmp_path / "genesis.json").write_text(text)
+    result = CliRunner().invoke(build_spec.command, ["--chain", str(tmp_path / "genesis.json")])
+    assert result.exit_code == 1
+    assert "is not a genesis file" in result.output
+
+
 def test_files_that_work_are_accepted() -> None:
     for genesis in (build() for build in CHAINS.values()):
         if genesis["authorities"]:
