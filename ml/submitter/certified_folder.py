@@ -112,7 +112,7 @@ class CertifiedFolder:
                 f"the model is trained and loaded, but {self.path} was not written: {error}. Write it at no cost "
                 f"with: {command}"
             ) from error
-        _report_tokenizer(self.path, compiled)
+        _report_earlier_files(self.path, compiled)
         verify = f"solvent verify {quote(str(self.path))} --genesis 0x{client.genesis_hash().hex()}"
         print_line(f"Wrote the model and its certificate. Anybody can check them: {verify}")
 
@@ -142,17 +142,20 @@ class CertifiedFolder:
         print_line(f"The model cannot be certified: {UNCERTIFIABLE}{advice}")
 
 
-def _report_tokenizer(folder: Path, compiled: Path) -> None:
-    """Say so if a folder lacks the trainer's tokenizer, because an earlier call submitted the task with none or
-    another one."""
+def _report_earlier_files(folder: Path, compiled: Path) -> None:
+    """Say so if a folder lacks the call's configuration or tokenizer, because an earlier call fixed none or another."""
     wanted = Bundle.open(compiled).model_format if (compiled / RECORD_FILE).exists() else PLAIN
     differing = wanted.companions.keys() - find_local_companions(wanted, [folder]).keys()
     if explanation := explain_unfixed_files(folder):
         print_line(explanation)
-    elif differing:
+        differing.clear()
+    for path, text in wanted.files.items():
+        if not (folder / path).is_file() or (folder / path).read_bytes() != text.encode():
+            differing.add(path)
+    if differing:
         print_line(
             f"The folder does not have the current {', '.join(sorted(differing))}: the first call of this training "
-            "fixed the tokenizer's files."
+            "fixed its configuration and tokenizer. Another `name` trains again with the current ones."
         )
 
 

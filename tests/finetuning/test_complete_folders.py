@@ -246,6 +246,18 @@ def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
     assert "The task fixed no tokenizer" in capsys.readouterr().out
 
 
+def test_a_repeated_call_says_that_the_folder_keeps_the_first_configuration(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    train(notebook, build_classifier(), certify="model")
+    assert "does not have the current" not in capsys.readouterr().out
+    relabelled = build_classifier()
+    relabelled.model.config.id2label = {0: "bad", 1: "good"}
+    train(notebook, relabelled, certify="model")
+    assert len(notebook.tasks) == 1
+    assert "does not have the current config.json:" in capsys.readouterr().out
+
+
 def test_weights_that_a_callback_changed_are_not_certified(notebook: Notebook) -> None:
     class Rounding(transformers.TrainerCallback):
         def on_train_end(self, *_: Any, model: Any, **__: Any) -> None:
