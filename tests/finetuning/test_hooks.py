@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import lightning
@@ -217,3 +218,18 @@ def test_the_gradient_norm_prints_as_nan_and_decides_nothing(is_bad: Callable[[f
     assert lines == ["nan NaN"] * 3
     with pytest.raises(UnsupportedTrainer, match="only their loss comes back"):
         replay_without_network(build_transformers(callbacks=[Stopping], eval_strategy="steps"), paid=[])
+
+
+@pytest.mark.parametrize("has_generator", [False, True])
+def test_the_call_leaves_pytorchs_generators_as_the_library_does(has_generator: bool) -> None:
+    """Or a later call of the script would get other data than in release 0.4.0, and pay again."""
+
+    def draw_after(train: Callable[..., Any]) -> list[Tensor]:
+        trainer, module, _ = build_lightning({"validation_step": lambda *_: None})
+        generator = torch.Generator().manual_seed(1) if has_generator else None
+        loaders = [DataLoader(TARGETS, 2, shuffle=shuffle, generator=generator) for shuffle in (True, False)]
+        torch.manual_seed(2)
+        train(trainer, module, *loaders)
+        return [torch.rand(2), torch.rand(2, generator=generator)]
+
+    torch.testing.assert_close(draw_after(partial(replay_without_network, paid=[])), draw_after(train_in_library))

@@ -183,6 +183,7 @@ class LightningLoop(LibraryLoop):
             if not is_quiet:
                 stack.enter_context(without_scaling(getattr(self.trainer.precision_plugin, "scaler", None)))
                 stack.enter_context(surrounding(self.trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
+                stack.enter_context(surrounding(self.trainer, "_run_sanity_check", self._checking_sanity))
                 stack.enter_context(self._metrics.hiding_updated_metrics())
                 self._surround_callbacks(stack, self.trainer.callbacks)
             fit_loop = self._running.fit_loop
@@ -202,6 +203,12 @@ class LightningLoop(LibraryLoop):
         """Begin a ``stage`` of this epoch with the dry run's random numbers, whatever the hooks have drawn."""
         self._streams.align((stage, self._running.current_epoch))
         yield
+
+    @contextmanager
+    def _checking_sanity(self) -> Iterator[None]:
+        """Lightning undoes what its sanity check draws, but it knows only of the loop's stream."""
+        with self._streams.of_script(), self.library.utilities.seed.isolate_rng():
+            yield
 
     def _copy_created(self) -> dict[str, Any]:
         names = vars(self.module).keys() - self._attribute_names - set(dir(type(self.module)))

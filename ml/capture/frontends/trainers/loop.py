@@ -186,7 +186,12 @@ class LibraryLoop(ABC):
     def _evaluating(self) -> Iterator[None]:
         """Run an evaluation of the replay. It may share a collator with training, but not its random numbers."""
         data_roots = list_data_roots(self._list_loaders())
-        with self._guard.evaluating(), self._streams.of_script(), keeping_generators(data_roots):
+        with (
+            self._guard.evaluating(),
+            self._streams.of_script(),
+            keeping_generators(data_roots) as generators,
+            self._streams.borrowing(generators),
+        ):
             yield
 
     def _surround_hook(self, callback: Any, hook: str) -> AbstractContextManager[None]:
@@ -210,7 +215,7 @@ class LibraryLoop(ABC):
             if is_quiet:
                 stack.enter_context(_keeping_modes(self.model))
                 stack.enter_context(seeded(self.seed))  # which restores the script's own stream afterwards
-            stack.enter_context(self._streams.of_loop(self.seed))
+            stack.enter_context(self._streams.of_loop(self.seed, is_quiet))
             return self._fit(step, is_quiet)
 
     # -- Checkpoints --------------------------------------------------------------------------------------------------

@@ -2,19 +2,27 @@
 
 The dry run has no callbacks and no evaluation. If these drew from the loop's stream in the replay, it would shuffle and
 augment differently, and its batches could not be compared with the recorded ones.
+
+Afterwards each of PyTorch's generators has advanced as far as with a single stream. A script may draw the data of its
+next call from it, and release 0.4.0, whose tasks must be found again, had a single stream.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Hashable, Iterator
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import numpy as np
 import torch
+from torch import Tensor
 
 from solvent.ml.samples.recording import seeded
+
+SEARCHED_WORDS = (2**6, 2**12, 2**18, 2**24)
+"""How far a generator's stream is searched for a later state, in turn."""
 
 
 class RandomStreams:
@@ -26,18 +34,28 @@ class RandomStreams:
         self._marks: dict[Hashable, tuple[Any, ...]] = {}
         self._reached: set[Hashable] = set()
         """The marks that the current run has passed."""
+        self._loop_start = torch.get_rng_state()
+        """PyTorch's state when the loop's stream was last switched to."""
+        self._is_quiet = True
+        self._owed_words = Counter[torch.Generator]()
+        """How far each generator has yet to advance, outside of the loop's stream."""
 
     @contextmanager
-    def of_loop(self, seed: int) -> Iterator[None]:
-        """Draw from the loop's stream in this block, from its start."""
+    def of_loop(self, seed: int, is_quiet: bool) -> Iterator[None]:
+        """Draw from the loop's stream in this block, from its start. A quiet run does not advance the script's."""
+        self._is_quiet = is_quiet
         self._reached.clear()
         self._script_state = _get_state()
         try:
             with seeded(seed):
+                self._loop_start = torch.get_rng_state()
                 yield
+                self._note_loop_draws()
         finally:
             _set_state(self._script_state)
             self._script_state = None
+            while self._owed_words:
+                _skip_words(*self._owed_words.popitem())
 
     def align(self, mark: Hashable) -> None:
         """Give the loop's stream the state that it had when the first run reached this ``mark``. Once in each run.
@@ -46,7 +64,8 @@ class RandomStreams:
         """
         if mark not in self._reached:
             self._reached.add(mark)
-            _set_state(self._marks.setdefault(mark, _get_state()))
+            self._note_loop_draws()
+            self._switch_to_loop(self._marks.setdefault(mark, _get_state()))
 
     @contextmanager
     def of_script(self) -> Iterator[None]:
@@ -54,6 +73,7 @@ class RandomStreams:
         if self._script_state is None:
             yield
             return
+        self._note_loop_draws()
         loop_state = _get_state()
         _set_state(self._script_state)
         self._script_state = None
@@ -61,7 +81,44 @@ class RandomStreams:
             yield
         finally:
             self._script_state = _get_state()
-            _set_state(loop_state)
+            self._switch_to_loop(loop_state)
+
+    @contextmanager
+    def borrowing(self, generators: Iterable[torch.Generator]) -> Iterator[None]:
+        """Note how far this block advances some of the loop's ``generators``, which the caller then resets."""
+        states = {generator: generator.get_state() for generator in generators}
+        yield
+        for generator, state in states.items():
+            self._owed_words[generator] += _count_words(state, generator.get_state())
+
+    def _switch_to_loop(self, state: tuple[Any, ...]) -> None:
+        _set_state(state)
+        self._loop_start = state[0]
+
+    def _note_loop_draws(self) -> None:
+        if not self._is_quiet:
+            self._owed_words[torch.default_generator] += _count_words(self._loop_start, torch.get_rng_state())
+
+
+def _count_words(before: Tensor, after: Tensor) -> int:
+    """Return how many 32-bit words a CPU generator has drawn between two states; 0 if it was seeded meanwhile."""
+    if torch.equal(before, after):
+        return 0
+    next_words = _draw_words(torch.Generator().set_state(after), 4)
+    for count in SEARCHED_WORDS:
+        offset = _draw_words(torch.Generator().set_state(before), count).find(next_words)
+        if offset >= 0:
+            return offset // 4
+    return 0
+
+
+def _skip_words(generator: torch.Generator, count: int) -> None:
+    for start in range(0, count, SEARCHED_WORDS[-1]):
+        _draw_words(generator, min(count - start, SEARCHED_WORDS[-1]))
+
+
+def _draw_words(generator: torch.Generator, count: int) -> bytes:
+    return torch.empty(count, dtype=torch.int32, device="cpu").random_(generator=generator).numpy().tobytes()
 
 
 def _get_state() -> tuple[Any, ...]:

@@ -93,20 +93,21 @@ def _is_equal(array: Any, earlier: Any) -> bool:
 
 
 @contextmanager
-def _keeping_generators(variables: Iterable[Mapping[Any, Any]]) -> Iterator[None]:
+def _keeping_generators(variables: Iterable[Mapping[Any, Any]]) -> Iterator[list[torch.Generator]]:
+    values = list(_list_values(variables))
     with ExitStack() as stack:
-        for value in _list_values(variables):
+        for value in values:
             if type(value) in (torch.Generator, np.random.RandomState):
                 stack.callback(value.set_state, value.get_state())
             elif type(value) is np.random.Generator:
                 stack.callback(setattr, value.bit_generator, "state", value.bit_generator.state)
             elif type(value) is random.Random:
                 stack.callback(value.setstate, value.getstate())
-        yield
+        yield [value for value in values if type(value) is torch.Generator and value.device.type == "cpu"]
 
 
-def keeping_generators(roots: Iterable[Any]) -> AbstractContextManager[None]:
-    """Restore the random number generators that some objects lead to after this block."""
+def keeping_generators(roots: Iterable[Any]) -> AbstractContextManager[list[torch.Generator]]:
+    """Restore the random number generators that some objects lead to after this block. Yield PyTorch's on the CPU."""
     return _keeping_generators(PythonState(roots).read().values())
 
 
