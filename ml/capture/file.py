@@ -17,6 +17,7 @@ from typing import Any
 from solvent.ml.capture.compiler import compile_task, describe_error
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.frontends.overrides import choosing_options, read_figures
+from solvent.ml.capture.init.provenance import forget_origins
 from solvent.ml.capture.process import fail, report_to_parent, warn, warn_parent
 from solvent.ml.capture.task_file import from_settings, from_task_file
 from solvent.ml.capture.trace.wrappers import seeing_through
@@ -31,14 +32,15 @@ __getattr__ = forward(__name__)
 def capture_file(  # noqa: PLR0913 - one for each option of the program
     path: Path, folder: Path, steps: int | None = None, batch_size: int | None = None, settings: Settings | None = None,
     shards: int = 1, figures: Mapping[str, Any] | None = None, on_warning: Callable[[str], None] | None = None,
-    is_released: bool = False,
+    is_released: bool = False, as_script: bool = False,
 ) -> None:  # fmt: skip
     """Run a task file, capture its model, and write the bundle to ``folder``.
 
     ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
     (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
-    go to ``on_warning``, or are logged. If it ``is_released``, a loader is read as release 0.2.0 did. Raises
-    `TaskFileError` or the errors of the capture.
+    go to ``on_warning``, or are logged. If it ``is_released``, a loader is read as release 0.2.0 did. With
+    ``as_script``, random initial weights are kept where `solvent.train` keeps them. Raises `TaskFileError` or the
+    errors of the capture.
     """
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
@@ -52,6 +54,8 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
             )
         else:
             config = from_task_file(path, on_warning, steps, batch_size, constants, is_released)
+        if as_script:
+            forget_origins()
         compile_task(config, folder, shards)
 
 
@@ -80,6 +84,7 @@ def main() -> None:
         "--report-progress", action="store_true", help="report progress to the parent process on stderr"
     )
     parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
+    parser.add_argument("--as-script", action="store_true", help="keep random initial weights, as solvent.train does")
     given = parser.parse_args()
     sys.path.append(str(given.file.resolve().parent))  # for the user's modules beside it
     try:
@@ -87,7 +92,17 @@ def main() -> None:
         figures = read_figures(given.figures)
         sizes = given.steps, given.batch_size
         with reporting(report_to_parent) if given.report_progress else nullcontext():
-            capture_file(given.file, given.folder, *sizes, settings, given.shards, figures, warn_parent, given.released)
+            capture_file(
+                given.file,
+                given.folder,
+                *sizes,
+                settings,
+                given.shards,
+                figures,
+                warn_parent,
+                given.released,
+                given.as_script,
+            )
     except SolventError as error:
         fail(str(error))
     except SystemExit as error:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import require, show_hash
-from solvent.certificates.findings import STATED_FORMAT, is_fully_traced
+from solvent.certificates.findings import STATED_FORMAT, is_fully_traced, show_some
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.half_names import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
@@ -17,11 +19,13 @@ from solvent.ml.certificates.shards import rebuild_shards
 from solvent.ml.progress import stage
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, initialise
 from solvent.ml.submitter.errors import CaptureFailed
-from solvent.ml.submitter.files import open_task
+from solvent.ml.submitter.files import capture, open_task
 from solvent.ml.submitter.results import SCORED
 from solvent.ml.training.bundle import Bundle, stays_at_home
 from solvent.ml.training.data import data_root_of
+from solvent.ml.training.half_programs import Formats
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
+from solvent.ml.training.start_weights import find_drawn, find_untouched
 from solvent.ml.training.tensor_files import map_file, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.training.updates import choose_order
@@ -32,6 +36,7 @@ from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.job import DataSource
 
+OTHER_BASE = "the task file's base model is not the one that training started from"
 UNALTERED_MODEL = (
     "The task file's model is what its own configuration describes: after building it, the file replaces no layer and "
     "changes no setting. This check compares the folder with what that model saves, and does not load it."
@@ -60,23 +65,46 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     halves = find_halves({**layout_of(_map_model(verified)), **omitted})
     if source.is_dir() or last.origins:
         return open_task(source, scratch).with_halves(halves)
+    bundle = _compile_closest(source, scratch, last.spec, halves)
+    first = list_parts(verified.certified)[0].spec
+    if _list_uploaded_draws(verified.certified, first, bundle):
+        with suppress(CaptureFailed):
+            as_script = _compile_closest(source, scratch / "script", last.spec, halves, as_script=True)
+            if as_script.start_root == first.start:
+                return as_script
+    return bundle
+
+
+def _list_uploaded_draws(certified: Certified, spec: TaskSpec, bundle: Bundle) -> list[str]:
+    """Return the tensors that a bundle draws at random, and that a task's submitter uploaded instead.
+
+    `solvent.train` does that with an adapter or a new head: it did not see how the script drew them.
+    """
+    init = certified.programs.get(spec.init_program)
+    if spec.base or init is None or not bundle.record.init or spec.start == bundle.start_root:
+        return []
+    uploaded = {name for name, _, _ in check_bytes(init).start_state}
+    return sorted(uploaded.intersection(find_drawn(check_bytes(bundle.record.init))))
+
+
+def _compile_closest(file: Path, scratch: Path, spec: TaskSpec, halves: Formats, as_script: bool = False) -> Bundle:
     bundles = []
-    for compiled in _compile_variants(source, scratch, last.spec):
+    for compiled in _compile_variants(partial(capture, file, as_script=as_script), scratch, spec):
         bundle = compiled.with_halves(halves)
-        if _is_same_training(bundle, last.spec) and bundle.record.data_root == last.spec.data.root:
+        if _is_same_training(bundle, spec) and bundle.record.data_root == spec.data.root:
             return bundle
         bundles.append(bundle)
     # None is the certified task. The one with its sizes shows best what differs.
-    return next((bundle for bundle in bundles if _has_sizes(bundle, last.spec)), bundles[0])
+    return next((bundle for bundle in bundles if _has_sizes(bundle, spec)), bundles[0])
 
 
-def _compile_variants(file: Path, scratch: Path, spec: TaskSpec) -> Iterator[Bundle]:
+def _compile_variants(compile_file: Callable[..., Bundle], scratch: Path, spec: TaskSpec) -> Iterator[Bundle]:
     """Compile a file in the ways in which it may have been submitted. Raises `CaptureFailed` if none works."""
     certified_sizes = (spec.scalar_rows, spec.data.batch_size)
     try:
-        bundle = open_task(file, scratch / "as-written")
+        bundle = compile_file(scratch / "as-written")
     except CaptureFailed:
-        yield open_task(file, scratch / "resized", *certified_sizes)
+        yield compile_file(scratch / "resized", *certified_sizes)
         return
     yield bundle
     # A trainer refuses a batch size, and counts optimizer updates, each of which may take several steps.
@@ -84,7 +112,7 @@ def _compile_variants(file: Path, scratch: Path, spec: TaskSpec) -> Iterator[Bun
     needs_batch_size = bundle.record.batch_size != spec.data.batch_size
     sizes = certified_sizes if needs_batch_size else (updates, None)
     try:
-        yield open_task(file, scratch / "resized", *sizes)
+        yield compile_file(scratch / "resized", *sizes)
     except CaptureFailed:
         return
 
@@ -190,10 +218,18 @@ def _confirm_start(verified: Verified, bundle: Bundle, first: SettledTask, base:
     """Compare the weights that training started from. Return the init program that the task file gives for that
     start: empty if it needs none, and None if the start is unknown."""
     findings = verified.findings
+    if draws := _list_uploaded_draws(verified.certified, first.spec, bundle):
+        require(_has_frozen_weights(verified, bundle), OTHER_BASE)
+        findings.unconfirmed.append(
+            "Cannot confirm the initial weights, not even the base model's that were trained. The submitter uploaded "
+            f"them together with values that the task file draws at random: {show_some(draws)}. If a script trained "
+            "this model, seed PyTorch in the file as that script did."
+        )
+        return None
     if not first.spec.base:
         ancestors = verified.certified.lineage.values() if first.origins else [first]
         starts = {task.spec.start for task in ancestors if not task.origins and not task.spec.base}
-        require(starts <= {bundle.start_root}, "the task file's base model is not the one that training started from")
+        require(starts <= {bundle.start_root}, OTHER_BASE)
         if starts - {EMPTY_STATE_ROOT}:
             findings.established.append("The task file's base model has the certified root.")
         return bundle.record.init
@@ -210,6 +246,14 @@ def _confirm_start(verified: Verified, bundle: Bundle, first: SettledTask, base:
     init = check_bytes(bundle.record.init)
     inherited = find_common(init, layout_of(state), [tensor.state for tensor in bundle.record.model_tensors])
     return encode(inherit(init, layout_of(state), inherited))
+
+
+def _has_frozen_weights(verified: Verified, bundle: Bundle) -> bool:
+    """Return whether the base's tensors that no step changes are those of the certified state."""
+    frozen = find_untouched(check_bytes(bundle.record.train)) & bundle.start_roots.keys()
+    roots = {name: leaf.root for name, leaf in verified.weights.omitted.items()}
+    roots |= hash_tensors({name: tensor for name, tensor in _map_model(verified).items() if name in frozen})
+    return all(roots.get(name) == bundle.start_roots[name] for name in frozen)
 
 
 @dataclass(frozen=True)

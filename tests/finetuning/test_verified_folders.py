@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import runpy
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
@@ -17,6 +18,7 @@ from safetensors.torch import load_file, save_file
 from sentence_transformers import SentenceTransformer
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
+import solvent
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
 from solvent.certificates.findings import STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
@@ -119,7 +121,7 @@ def capture_here(file: Path, arguments: list[str]) -> None:
     """Stand in for the subprocess that compiles a task file, which would import the libraries again each time."""
     steps = int(arguments[arguments.index("--steps") + 1]) if "--steps" in arguments else None
     assert "--batch-size" not in arguments
-    capture_file(file, Path(arguments[0]), steps)
+    capture_file(file, Path(arguments[0]), steps, as_script="--as-script" in arguments)
 
 
 def certify(notebook: Notebook, text: str, folder: Path, steps: int | None = None) -> Path:
@@ -318,6 +320,23 @@ def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(gallery
     folder = certify(gallery.notebook, text, tmp_path / "model", steps=3)
     document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"))
     assert document["ok"], document
+
+
+def test_a_scripts_adapter_is_confirmed_by_a_file_that_draws_the_same_weights(gallery: Gallery, tmp_path: Path) -> None:
+    text = COMMON + TASKS["adapter"].replace("    settings =", "    torch.manual_seed(5)\n    settings =")
+    file = tmp_path / "task.py"
+    file.write_text(text)
+    solvent.train(runpy.run_path(str(file))["build"](), certify=tmp_path / "model", **gallery.notebook.terms)
+
+    def check(changed: str) -> Any:
+        file.write_text(changed)
+        return verify(gallery.notebook.site, tmp_path / "model", "--task", file, "--replay", "all")
+
+    assert check(text)["verdict"] == "verified"
+    other_seed = text.replace("seed(5)", "seed(6)")
+    assert "Cannot confirm the initial weights" in check(other_seed)["unconfirmed"][0]
+    other_base = other_seed.replace("    return build_t", "    model.lm_head.weight.data[0] += 1\n    return build_t")
+    assert "base model is not the one" in check(other_base)["error"]
 
 
 @pytest.mark.parametrize(

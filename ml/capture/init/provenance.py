@@ -46,6 +46,11 @@ def origin_of(tensor: Tensor) -> Origin | None:
     return None if found is None else found[1]
 
 
+def forget_origins() -> None:
+    """Treat all tensors as built before any recording, as those of a script's model are."""
+    _NOTED.clear()
+
+
 def was_zeroed(origin: Origin) -> bool:
     """Return whether zeros among a draw's numbers may have been written, and not drawn."""
     return any(one in _ZEROED for one in (origin, *origin.made_of))
