@@ -112,6 +112,9 @@ def test_the_first_batch_of_each_epoch_may_be_inspected() -> None:
         loss = Mean.training_step(self, batch, index)
         if index == 0 and loss > 100:
             print("diverged")
+        if index == 0:
+            assert batch.isfinite().all()
+            assert loss >= 0
         if index == 2:
             print(loss, batch, float(loss), batch.tolist())
         return loss

@@ -16,7 +16,7 @@ import math
 import mmap
 import weakref
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from types import CodeType
 from typing import Any, NamedTuple
 
@@ -166,9 +166,11 @@ class Dataflow(TorchDispatchMode):
     """One run of some code on placeholders. Mutable.
 
     A digest belongs to a storage, so a write through one view changes all of them.
+
+    :param assertions: the user's lines at which a placeholder is true, since they raise otherwise.
     """
 
-    def __init__(self, placeholders: Placeholders) -> None:
+    def __init__(self, placeholders: Placeholders, assertions: Collection[str]) -> None:
         super().__init__()  # type: ignore[no-untyped-call]
         self.operations: dict[str, Operation] = {}
         """By the digest of a result, the operation that gave it, in the order in which they ran."""
@@ -176,11 +178,12 @@ class Dataflow(TorchDispatchMode):
         """Every tensor that should have got values, and has not."""
         self.has_branched = False
         """Whether Python has asked for the truth of a placeholder, and was told False."""
-        self.users_branches: set[str] = set()
-        """The user's lines that have asked, as ``file:line``."""
+        self.users_branches: list[str] = []
+        """The user's lines that have asked, as ``file:line`` and in order."""
         self.has_drawn_scalar = False
         self.has_run_users_code = False
         self._placeholders = placeholders
+        self._assertions = assertions
         self._digests: dict[torch.UntypedStorage, str] = {}
         self._draws = Counter[str]()
 
@@ -266,10 +269,13 @@ class Dataflow(TorchDispatchMode):
 
     def _read_scalar(self, placeholder: Tensor) -> bool | int | float:
         if placeholder.dtype == torch.bool:
-            self.has_branched = True
             caller = next(frame for frame in list_frames() if not get_module(frame).startswith("torch."))
+            line = f"{caller.f_code.co_filename}:{caller.f_lineno}"
+            if line in self._assertions:
+                return True
+            self.has_branched = True
             if is_users(get_module(caller)):
-                self.users_branches.add(f"{caller.f_code.co_filename}:{caller.f_lineno}")
+                self.users_branches.append(line)
             return False
         return math.nan if placeholder.is_floating_point() else 0
 

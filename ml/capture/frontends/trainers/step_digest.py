@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import sys
+import traceback
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -66,6 +67,7 @@ class StepDigester:
         self.written: set[str] = set()
         """The buffers that the step writes to. The others are constants, from which a layer may fill a cache."""
         self._denied: list[int] = []
+        self._assertions: set[str] = set()
         self._flips_coins = False
         self._kept = KeptTensors()
 
@@ -78,7 +80,7 @@ class StepDigester:
         :raises UnsupportedTrainer: if the step raises.
         """
         while True:
-            flow = Dataflow(self._placeholders)
+            flow = Dataflow(self._placeholders, self._assertions)
             assuming = Assuming(Selecting(), self._denied)
             written = len(self.written)
             try:
@@ -86,6 +88,9 @@ class StepDigester:
             except Exception as error:  # whatever the user's code raises
                 if isinstance(error, SolventError) and not isinstance(error, Refused):
                     raise
+                if flow.users_branches and flow.users_branches[-1] == _locate_raise(error):
+                    self._assertions.add(flow.users_branches[-1])
+                    continue
                 if isinstance(error, Refused) or assuming.asked in (0, *self._denied):
                     raise UnsupportedTrainer(
                         f"the loss cannot be traced: {locate_error(error, self._model)} raised {error!r}"
@@ -143,7 +148,7 @@ class StepDigester:
         description = repr((graph, list(written), [flow.describe(tensor) for tensor in results]))
         operations = flow.list_live(filter(None, map(flow.find_digest, results)))
         value = hashlib.blake2b(description.encode(), digest_size=16).digest()
-        return StepDigest(value, operations, flow.has_run_users_code, flow.users_branches)
+        return StepDigest(value, operations, flow.has_run_users_code, set(flow.users_branches))
 
     def _make(self, dtype: torch.dtype, shape: tuple[int, ...]) -> Tensor:
         return self._placeholders.make_contiguous(torch.float32 if dtype in NARROW else dtype, shape)
@@ -202,6 +207,11 @@ class StepDigester:
             if hasattr(library, "is_fake_tensor"):  # so that it does not look into masks
                 stack.enter_context(assigning(library, is_fake_tensor=lambda _: True))
             yield
+
+
+def _locate_raise(error: Exception) -> str:
+    *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+    return f"{frame.f_code.co_filename}:{line}"
 
 
 def _as_torch(dtype: np.dtype[Any]) -> torch.dtype:
