@@ -11,6 +11,7 @@ from typing import Any
 import lightning
 import pytest
 import torch
+from lightning.pytorch.callbacks import EarlyStopping
 from torch import Tensor, nn
 from torch.utils.data import DataLoader, TensorDataset, random_split
 from torchmetrics.classification import BinaryAUROC
@@ -236,3 +237,17 @@ def test_the_call_leaves_pytorchs_generators_as_the_library_does(has_generator: 
         return [torch.rand(2), torch.rand(2, generator=generator)]
 
     torch.testing.assert_close(draw_after(partial(replay_without_network, paid=[])), draw_after(train_in_library))
+
+
+def test_a_number_that_the_step_computes_with_numpy_is_not_logged_or_monitored() -> None:
+    def training_step(self: Any, batch: Tensor, index: int) -> Tensor:
+        if index == 0:
+            self.log("positives", float(batch.numpy().sum()))
+        return Mean.training_step(self, batch, index)
+
+    trainer, module, loader = build_lightning({"training_step": training_step})
+    replay_without_network(trainer, module, loader, paid=[])
+    assert list(trainer.callback_metrics) == ["train_loss"]
+    objects = build_lightning({"training_step": training_step}, callbacks=[EarlyStopping("positives")])
+    with pytest.raises(UnsupportedTrainer, match="EarlyStopping monitors positives"):
+        find_loop(*objects).record()

@@ -68,6 +68,11 @@ class Guard:
         return self._loss.digester.is_running
 
     @property
+    def has_read_values(self) -> bool:
+        """Whether the step that the guard is running has read values, which it does not really have."""
+        return self._loss.digester.has_read_values
+
+    @property
     def is_mid_update(self) -> bool:
         """Whether a batch has begun that the optimizer has not stepped for."""
         return self._weights is not None and self._weights.is_mid_update

@@ -371,7 +371,7 @@ class LightningLoop(LibraryLoop):
         with assigning(self.module, _device=torch.device("cpu")), self._without_logging(metrics.log, metrics.log_dict):
             loss = _loss_in(self._own_step(batch, *self._place.values()))
         if isinstance(loss, Tensor):
-            metrics.end_step(loss)
+            metrics.end_step(loss, self._guard.has_read_values)
         return loss
 
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:

@@ -6,6 +6,7 @@ Lightning reduces it as it would locally.
 
 from __future__ import annotations
 
+import math
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -61,8 +62,11 @@ class LoggedMetrics:
         for name, value in _list_entries(dictionary):
             self.log(name, value, *args, **kwargs)
 
-    def end_step(self, loss: Tensor) -> None:
-        """Sort the step's calls into those of its ``loss``, those of plain numbers, and the unknown ones."""
+    def end_step(self, loss: Tensor, has_read_values: bool) -> None:
+        """Sort the step's calls into those of its ``loss``, those of plain numbers, and the unknown ones.
+
+        If the step ``has_read_values`` of placeholders, any plain number may come from them.
+        """
         calls = self._calls
         self._calls = []
         for call in calls:
@@ -73,7 +77,7 @@ class LoggedMetrics:
             elif _is_same_number(call.value, loss):
                 self._loss_names.add(call.name)
                 self._calls.append(call._replace(value=None))
-            elif type(call.value) in (int, float) and call.value == call.value:  # NaN is what is left of a tensor
+            elif type(call.value) in (int, float) and not math.isnan(call.value) and not has_read_values:
                 self._calls.append(call)
             else:
                 self._note_unknown(call)

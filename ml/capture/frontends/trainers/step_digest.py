@@ -43,6 +43,7 @@ Shapes = tuple[tuple[str, np.dtype[Any], tuple[int, ...]], ...]
 """The name, dtype and shape of each array of a batch."""
 ComputeLoss = Callable[[dict[str, Any]], Tensor]
 """The loss of a batch's flat fields."""
+TO_PYTHON = frozenset({"numpy", "__array__", "tolist", "__int__", "__float__", "__index__"})
 
 
 @dataclass(frozen=True)
@@ -56,11 +57,24 @@ class StepDigest:
     """The user's lines that branch on a placeholder. The digest covers only one side of each."""
 
 
+class _NotingReads(AsTraced):
+    """Also notes whether Python takes the values of a placeholder, which are made up. Mutable."""
+
+    def __init__(self, stand_ins: Mapping[int, Tensor], flow: Dataflow) -> None:
+        super().__init__(stand_ins)
+        self.has_read = False
+        self._flow = flow
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if getattr(func, "__name__", "") in TO_PYTHON and self._flow.find_digest(args[0]) is not None:
+            self.has_read = True
+        return super().__torch_function__(func, types, args, kwargs)
+
+
 class StepDigester:
     """Digests the steps of one model. Mutable."""
 
     def __init__(self, model: nn.Module) -> None:
-        self.is_running = False
         self._model = model
         self._placeholders = Placeholders()
         self._stand_ins: dict[str, Tensor] = {}
@@ -70,6 +84,17 @@ class StepDigester:
         self._assertions: set[str] = set()
         self._flips_coins = False
         self._kept = KeptTensors()
+        self._tracing: _NotingReads | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a step is running on placeholders."""
+        return self._tracing is not None
+
+    @property
+    def has_read_values(self) -> bool:
+        """Whether the running step has made Python values of placeholders, so that its numbers may be made up."""
+        return self._tracing is not None and self._tracing.has_read
 
     def digest(self, compute_loss: ComputeLoss, shapes: Shapes, constants: Mapping[str, Any]) -> StepDigest:
         """Run a step on a batch of placeholders. The model's tensors are not touched.
@@ -124,13 +149,13 @@ class StepDigester:
             flow.name(field, f"field {name}")
             flow.note_result(field)
         with ExitStack() as stack:
-            self.is_running = True
-            stack.callback(setattr, self, "is_running", False)
             stand_ins = stack.enter_context(self._standing_in(flow))
             inputs = _list_tensors(self._model)
             states = {name: (tensor._version, flow.find_digest(tensor)) for name, tensor in inputs.items()}
             hooks = stack.enter_context(_noting_hooks())
-            with self._as_traced(assuming), AsTraced(stand_ins), flow:
+            self._tracing = _NotingReads(stand_ins, flow)
+            stack.callback(setattr, self, "_tracing", None)
+            with self._as_traced(assuming), self._tracing, flow:
                 loss = compute_loss(fields | dict(constants))
                 graph, has_python = _describe_graph(loss, flow)
                 results = [loss]
