@@ -251,3 +251,25 @@ def test_a_number_that_the_step_computes_with_numpy_is_not_logged_or_monitored()
     objects = build_lightning({"training_step": training_step}, callbacks=[EarlyStopping("positives")])
     with pytest.raises(UnsupportedTrainer, match="EarlyStopping monitors positives"):
         find_loop(*objects).record()
+
+
+def test_a_hook_that_asks_for_an_output_besides_the_loss_is_refused_by_the_dry_run() -> None:
+    def training_step(self: Any, batch: Tensor, index: int) -> dict[str, Tensor]:
+        return {"loss": Mean.training_step(self, batch, index), "mean": batch.mean()}
+
+    def stop(self: Any, outputs: dict[str, Tensor], *_: Any) -> None:
+        self.trainer.should_stop = bool(outputs.get("mean", 0) > 0.5)
+
+    with pytest.raises(UnsupportedTrainer, match="on_train_batch_end reads the step's output mean"):
+        find_loop(*build_lightning({"training_step": training_step, "on_train_batch_end": stop})).record()
+
+
+def test_the_gradient_norm_in_the_history_decides_nothing() -> None:
+    class Stopping(TrainerCallback):
+        def on_epoch_end(self, _: Any, state: Any, control: Any, **__: Any) -> None:
+            control.should_training_stop = bool(state.log_history[-1].get("grad_norm", 0.0) > 0.1)
+
+    trainer = build_transformers(callbacks=[Stopping])
+    with pytest.raises(UnsupportedTrainer, match=r"^Stopping\.on_epoch_end depends on"):
+        replay_without_network(trainer, paid=[])
+    assert "grad_norm" not in trainer.state.log_history[-1]

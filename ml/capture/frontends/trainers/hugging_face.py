@@ -187,6 +187,7 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(assigning(trainer.model, activation_checkpointing_enable=lambda *_, **__: None))
             handler = trainer.callback_handler
             stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
+            stack.callback(self._make_history_plain)
             for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):
                     stack.enter_context(self._surround_hook(callback, hook))
@@ -194,9 +195,10 @@ class TransformersLoop(LibraryLoop):
 
     def _log(self, on_log: Callable[..., Any], arguments: Any, state: Any, control: Any, logs: dict[str, Any]) -> Any:
         """Let callbacks print the metrics that the logs of training lack, as NaN, but not stop because of one."""
-        if "loss" not in logs:
+        if "loss" not in logs or not state.log_history:
             return on_log(arguments, state, control, logs)
-        incomplete = IncompleteLogs(logs, self._unlogged_names, lambda: Unread(UnknownMetric.of_shape()))
+        state.log_history[-1] = self._as_incomplete(state.log_history[-1])
+        incomplete = self._as_incomplete(logs)
         was_stopping = control.should_training_stop
         control = on_log(arguments, state, control, incomplete)
         if incomplete.asked_names and control.should_training_stop and not was_stopping:
@@ -205,6 +207,13 @@ class TransformersLoop(LibraryLoop):
                 "only their loss comes back: decide by the loss or by the evaluation"
             )
         return control
+
+    def _as_incomplete(self, logs: dict[str, Any]) -> IncompleteLogs:
+        return IncompleteLogs(logs, self._unlogged_names, lambda: Unread(UnknownMetric.of_shape()))
+
+    def _make_history_plain(self) -> None:
+        history = self.trainer.state.log_history
+        history[:] = map(dict, history)
 
     def _at_stops_only(self) -> Callable[..., None]:
         """Wrap the trainer's method, so that it never evaluates or saves the weights of a later update."""

@@ -33,6 +33,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
     without_scaling,
 )
 from solvent.ml.capture.frontends.trainers.transcript import Settings, read_options, read_schedules
+from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.runtime.errors import SolventError
@@ -69,6 +70,7 @@ class LightningLoop(LibraryLoop):
         self._configuration: list[Any] = []
         self._own_step = bind_late(module, "training_step")
         self._metrics = LoggedMetrics()
+        self._output_names: set[str] = set()
         self._attribute_names = frozenset(vars(module))
         self._created: dict[str, Any] | None = None
         """The attributes that hooks have created by the first batch of the dry run. The traced step needs them too."""
@@ -189,6 +191,9 @@ class LightningLoop(LibraryLoop):
             fit_loop = self._running.fit_loop
             stack.enter_context(surrounding(fit_loop, "setup_data", partial(self._aligning, "data")))
             stack.enter_context(surrounding(fit_loop.epoch_loop, "run", partial(self._aligning, "batches")))
+            if list_overridden(module, self.library.LightningModule, "on_train_batch_end"):
+                hook = partial(self._end_batch, module.on_train_batch_end)
+                stack.enter_context(assigning(module, on_train_batch_end=hook))
             configure = self._configuring(stack, is_quiet)
             stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
             keywords = {name: value for name, value in self._keywords.items() if name != "ckpt_path"}
@@ -209,6 +214,19 @@ class LightningLoop(LibraryLoop):
         """Lightning undoes what its sanity check draws, but it knows only of the loop's stream."""
         with self._streams.of_script(), self.library.utilities.seed.isolate_rng():
             yield
+
+    def _end_batch(self, hook: Callable[..., None], outputs: Any, *args: Any) -> None:
+        """Call the module's ``on_train_batch_end``, which gets only the loss of what the step returns."""
+        incomplete = IncompleteLogs(outputs, self._output_names)
+        try:
+            hook(incomplete, *args)
+        finally:
+            if incomplete.asked_names:
+                raise UnsupportedTrainer(
+                    f"{type(self.module).__name__}.on_train_batch_end reads the step's output "
+                    f"{min(incomplete.asked_names)}, but training_step runs on the network, and only its loss comes "
+                    "back: remove the hook, or compute its metrics in validation_step"
+                )
 
     def _copy_created(self) -> dict[str, Any]:
         names = vars(self.module).keys() - self._attribute_names - set(dir(type(self.module)))
@@ -369,7 +387,9 @@ class LightningLoop(LibraryLoop):
         metrics = self._metrics
         metrics.begin_step()
         with assigning(self.module, _device=torch.device("cpu")), self._without_logging(metrics.log, metrics.log_dict):
-            loss = _loss_in(self._own_step(batch, *self._place.values()))
+            output = self._own_step(batch, *self._place.values())
+        self._output_names.update(output if isinstance(output, Mapping) else ())
+        loss = _loss_in(output)
         if isinstance(loss, Tensor):
             metrics.end_step(loss, self._guard.has_read_values)
         return loss
