@@ -273,3 +273,17 @@ def test_the_gradient_norm_in_the_history_decides_nothing() -> None:
     with pytest.raises(UnsupportedTrainer, match=r"^Stopping\.on_epoch_end depends on"):
         replay_without_network(trainer, paid=[])
     assert "grad_norm" not in trainer.state.log_history[-1]
+
+
+def test_a_changed_hyperparameter_is_named() -> None:
+    def training_step(self: Any, batch: Tensor, index: int) -> Tensor:
+        return self.hparams.beta * Mean.training_step(self, batch, index)
+
+    def anneal(self: Any) -> None:
+        self.hparams.beta /= 2
+
+    trainer, module, loader = build_lightning({"training_step": training_step, "on_train_epoch_end": anneal})
+    module.hparams.beta = 1.0
+    with pytest.raises(UnsupportedTrainer, match=r"the loss depends on hparams\.beta"):
+        find_loop(trainer, module, loader).record()
+    assert module.hparams.beta == 1.0

@@ -29,6 +29,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
     assigning,
     bind_late,
     list_overridden,
+    restore,
     surrounding,
     without_scaling,
 )
@@ -298,6 +299,8 @@ class LightningLoop(LibraryLoop):
         loaders = tree_leaves([data for data in self.data if not isinstance(data, library.LightningDataModule)])
         with ExitStack() as stack:
             stack.enter_context(keeping_variables([module, *list_data_roots(loaders)]))
+            if isinstance(module.hparams, dict):
+                stack.callback(restore, module.hparams, dict(module.hparams))
             # What a data module's setup() creates stays, since the traced loss may read it.
             trainer.callbacks[-1].on_fit_start = lambda *_: stack.enter_context(keeping_variables(data_modules))
             stack.enter_context(assigning(module, configure_callbacks=list))

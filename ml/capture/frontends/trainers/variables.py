@@ -152,6 +152,10 @@ class Variable(NamedTuple):
 def read_variables(model: nn.Module, roots: Iterable[Any], counters: Mapping[str, Any]) -> dict[Any, Variable]:
     """Return the numbers, strings and small tensors that some objects lead to, by an identity of their variable."""
     variables: dict[Any, Variable] = {name: Variable(name, name, value) for name, value in counters.items()}
+    hyperparameters = getattr(model, "hparams", None)  # Lightning's, in a class that the search does not enter
+    if isinstance(hyperparameters, dict):
+        for key, value in hyperparameters.items():
+            variables["hparams", key] = Variable(key, f"hparams.{key}", repr(value))
     layers = {id(vars(layer)): layer for layer in model.modules()}
     for identity, layer in layers.items():
         variables[identity] = Variable("training", f"the train() mode of {type(layer).__name__}", layer.training, True)
