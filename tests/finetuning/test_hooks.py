@@ -17,11 +17,13 @@ from torch.utils.data import DataLoader, TensorDataset, random_split
 from torchmetrics.classification import BinaryAUROC
 from transformers import TrainerCallback
 
+import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from tests.finetuning import tiny
 from tests.finetuning.changing import train_in_library
 from tests.finetuning.test_guard import TARGETS, Mean, build_lightning, build_transformers, replay_without_network
+from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 
@@ -287,3 +289,17 @@ def test_a_changed_hyperparameter_is_named() -> None:
     with pytest.raises(UnsupportedTrainer, match=r"the loss depends on hparams\.beta"):
         find_loop(trainer, module, loader).record()
     assert module.hparams.beta == 1.0
+
+
+def test_a_checkpoint_with_a_gradient_scaler_resumes(notebook: Notebook) -> None:
+    def build() -> Any:
+        trainer = build_transformers(save_steps=3, max_grad_norm=0, adam_epsilon=1e-4)
+        trainer.accelerator.scaler = torch.amp.GradScaler("cpu")  # as fp16=True gives it on a GPU
+        return trainer
+
+    build().train()
+    expected = build()
+    expected.train("out/checkpoint-3")
+    trainer = build()
+    solvent.train(trainer, resume_from_checkpoint="out/checkpoint-3", **notebook.terms)
+    torch.testing.assert_close(trainer.model.slope, expected.model.slope)

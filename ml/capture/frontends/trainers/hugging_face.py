@@ -243,6 +243,7 @@ class TransformersLoop(LibraryLoop):
         with (
             keeping_variables([*self._list_roots(), *list_data_roots([trainer.train_dataset, trainer.data_collator])]),
             assigning(trainer.accelerator, native_amp=False, scaler=None, device_placement=False),
+            assigning(trainer, _load_scaler=lambda _: None),  # the replay loads it
             assigning(trainer.accelerator, prepare_model=lambda model, *_, **__: model),
             assigning(trainer, args=arguments, callback_handler=handler, control=TrainerControl()),
             assigning(trainer, _maybe_log_save_evaluate=self._note_flow, log=UNLOGGED, floating_point_ops=lambda _: 0),
