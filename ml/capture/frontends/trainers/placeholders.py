@@ -178,8 +178,8 @@ class Dataflow(TorchDispatchMode):
         """Every tensor that should have got values, and has not."""
         self.has_branched = False
         """Whether Python has asked for the truth of a placeholder, and was told False."""
-        self.users_branches: list[str] = []
-        """The user's lines that have asked, as ``file:line`` and in order."""
+        self.users_branches: set[str] = set()
+        """The user's lines that have asked, as ``file:line``."""
         self.has_drawn_scalar = False
         self.has_run_users_code = False
         self._placeholders = placeholders
@@ -275,7 +275,7 @@ class Dataflow(TorchDispatchMode):
                 return True
             self.has_branched = True
             if is_users(get_module(caller)):
-                self.users_branches.append(line)
+                self.users_branches.add(line)
             return False
         return math.nan if placeholder.is_floating_point() else 0
 

@@ -113,8 +113,8 @@ class StepDigester:
             except Exception as error:  # whatever the user's code raises
                 if isinstance(error, SolventError) and not isinstance(error, Refused):
                     raise
-                if flow.users_branches and flow.users_branches[-1] == _locate_raise(error):
-                    self._assertions.add(flow.users_branches[-1])
+                if (line := _locate_raise(error)) in flow.users_branches:
+                    self._assertions.add(line)
                     continue
                 if isinstance(error, Refused) or assuming.asked in (0, *self._denied):
                     raise UnsupportedTrainer(
@@ -173,7 +173,7 @@ class StepDigester:
         description = repr((graph, list(written), [flow.describe(tensor) for tensor in results]))
         operations = flow.list_live(filter(None, map(flow.find_digest, results)))
         value = hashlib.blake2b(description.encode(), digest_size=16).digest()
-        return StepDigest(value, operations, flow.has_run_users_code, set(flow.users_branches))
+        return StepDigest(value, operations, flow.has_run_users_code, flow.users_branches)
 
     def _make(self, dtype: torch.dtype, shape: tuple[int, ...]) -> Tensor:
         return self._placeholders.make_contiguous(torch.float32 if dtype in NARROW else dtype, shape)
