@@ -87,7 +87,7 @@ def list_modules(model: nn.Module) -> dict[str, Any]:
 
 def _name_module_tensors(model: nn.Module) -> dict[str, int]:
     """Return the ids of the tensors that a Sentence Transformer's later modules save, by their saved names."""
-    tensors = {}
+    tensors: dict[str, int] = {}
     for index, module in enumerate(list_modules(model).values()):
         prefix = f"{index}_{type(module).__name__}/"
         if index and MODULE_WEIGHTS.fullmatch(prefix + MODEL_FILE) and _saves_state_dict(module):
