@@ -43,6 +43,8 @@ MODULE_FOLDER = r"\d{1,3}_\w{1,59}"
 MODULE_TENSOR = re.compile(rf"({MODULE_FOLDER})/(.+)", re.ASCII | re.DOTALL)
 """The saved name of a tensor that a Sentence Transformer's module keeps in its own folder: ``2_Dense/linear.bias``."""
 MODULE_WEIGHTS = re.compile(rf"{MODULE_FOLDER}/{re.escape(MODEL_FILE)}", re.ASCII)
+RUNNING_STATISTICS = (".running_mean", ".running_var", ".num_batches_tracked")
+"""How the names of the buffers of batch normalization end."""
 HASH_HEX = re.compile(r"[0-9a-f]{64}")
 
 

@@ -27,6 +27,7 @@ from solvent.model_format import (
     MAX_ENCODED,
     MODEL_FILE,
     MODULE_WEIGHTS,
+    RUNNING_STATISTICS,
     ModelFormat,
     digest_names,
 )
@@ -43,6 +44,8 @@ UNSAVED = "_solvent_unsaved"
 """A module's attribute that names the children which are no part of the result, such as a reference model."""
 ADAPTER_PREFIX = "base_model.model."
 """How the names in an adapter's file begin."""
+MODULE_COPY = ".original_module."
+"""A part of the names in a module that PEFT keeps unchanged beside its trained copy (``modules_to_save``)."""
 FIRST_MARKER = 2**20
 """The value of the first tensor's marker. No real tensor is likely to look like one."""
 
@@ -132,9 +135,11 @@ def _with_updated_buffers(
 ) -> ModelFormat:
     """Add the base model's buffers that training changes, such as the statistics of batch normalization.
 
-    PEFT does not save them, so its adapter loads as another model. It does load them.
+    PEFT does not save them, so its adapter loads as another model. It does load them. Statistics are saved even if
+    this task leaves them alone, since an earlier training of the same model may have changed them.
     """
-    unsaved = set(updated) - {*adapter.transient, *adapter.saved.values()}
+    statistics = {name for name in own.values() if name.endswith(RUNNING_STATISTICS) and MODULE_COPY not in name}
+    unsaved = {*updated, *statistics} - {*adapter.transient, *adapter.saved.values()}
     buffers = {
         ADAPTER_PREFIX + name.removeprefix(ADAPTER_PREFIX): own[id(buffer)]
         for name, buffer in saver.named_buffers()

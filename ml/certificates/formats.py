@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+from dataclasses import replace
 from typing import Any
 
 from solvent.certificates import InvalidCertificate, Verified
@@ -18,8 +19,10 @@ from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
 from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, is_configuration
 from solvent.ml.training.bundle import COMPANIONS, Bundle
-from solvent.model_format import PLAIN, ModelFormat, with_format
+from solvent.ml.training.start_weights import find_untouched
+from solvent.model_format import ADAPTER_FILE, PLAIN, RUNNING_STATISTICS, ModelFormat, with_format
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 VERSION_STAMPS = ("transformers_version", "peft_version", "__version__")
 """The keys under which Transformers, PEFT and Sentence Transformers note their own versions."""
@@ -38,7 +41,7 @@ def confirm_format(verified: Verified, bundle: Bundle) -> bool:
     """
     expected = bundle.model_format
     doubts = [
-        _compare_names(verified.weights.model_format, expected),
+        _compare_names(verified.weights.model_format, _without_constant_statistics(verified, bundle)),
         _compare_configuration(verified, expected),
         _compare_companions(verified, bundle),
         _compare_stamps(verified, bundle),
@@ -53,6 +56,22 @@ def is_same_init(certified: Certified, spec: TaskSpec, init: bytes) -> bool:
         return bool(init) == bool(spec.init_program)
     certified_init = certified.programs.get(spec.init_program)
     return certified_init is not None and with_format(certified_init, None) == with_format(init, None)
+
+
+def _without_constant_statistics(verified: Verified, bundle: Bundle) -> ModelFormat:
+    """Return the task file's format, less the statistics that an adapter omits and that no task changed.
+
+    Release 0.4.0 saved no statistics with an adapter.
+    """
+    expected = bundle.model_format
+    programs = {task.spec.program for task in verified.certified.lineage.values()}
+    if expected.weights_file != ADAPTER_FILE or len(programs) > 1:
+        return expected
+    untouched = find_untouched(check_bytes(bundle.record.train))
+    constant = {tensor.name for tensor in bundle.record.model_tensors if tensor.state in untouched}
+    omitted = expected.saved.keys() - verified.weights.model_format.saved.keys()
+    needless = {name for name in omitted if name.endswith(RUNNING_STATISTICS) and expected.saved[name] in constant}
+    return replace(expected, saved={name: source for name, source in expected.saved.items() if name not in needless})
 
 
 def _compare_names(fixed: ModelFormat, expected: ModelFormat) -> str:
@@ -111,10 +130,11 @@ def _compare_companions(verified: Verified, bundle: Bundle) -> str:
 def _compare_stamps(verified: Verified, bundle: Bundle) -> str:
     """Version stamps may differ, except in the models that a library is known to load differently by its stamp."""
     expected = bundle.model_format
-    tokenizer = verified.folder / TOKENIZER_CONFIG
+    # The submitter may write the setting's name with JSON escapes, so the task file's copy is searched too.
+    copies = (verified.folder / TOKENIZER_CONFIG, bundle.folder / COMPANIONS / TOKENIZER_CONFIG)
     if any(ADAPTED_ATTENTION in name for name in expected.saved):
         name = ADAPTER_CONFIG
-    elif tokenizer.is_file() and MISTRAL_FIX in read_file(verified.folder, TOKENIZER_CONFIG):
+    elif any(MISTRAL_FIX in read_file(path.parent, path.name) for path in copies if path.is_file()):
         name = "config.json"
     else:
         return ""

@@ -44,6 +44,8 @@ from solvent.runtime.commitments import tensor_root
 
 FIRST_MODULE = re.compile(r"(model\.)?0\.(auto_)?model\.")
 """How the names of a Sentence Transformer's tensors begin. Without its modules, a loader guesses the pooling."""
+TRANSFORMER_SETTINGS = "sentence_bert_config.json"
+"""The file of a Transformer module. A `Router` keeps that module in a subfolder, and looks for its weights there."""
 
 
 @dataclass(frozen=True)
@@ -264,6 +266,9 @@ def _list_needed(certified: Certified, model_format: ModelFormat) -> Iterator[st
         yield "config.json"
     if any(map(FIRST_MODULE.match, model_format.saved.values())):
         yield MODULES_FILE
+    for name in model_format.companions:
+        if name.endswith(f"/{TRANSFORMER_SETTINGS}"):
+            yield posixpath.join(posixpath.dirname(name), MODEL_FILE)
 
 
 def _report_card(folder: Path, subjects: Mapping[str, str], findings: Findings) -> None:

@@ -301,6 +301,19 @@ def test_a_stamp_that_a_loader_acts_on_must_be_the_task_files(
     assert "changes how this model is loaded" in verify(dev.site, folder, "--task", compiled)["unconfirmed"][0]
 
 
+def test_a_json_escape_does_not_hide_a_setting_that_acts_on_a_stamp(dev: Settled, tmp_path: Path) -> None:
+    def state(version: str, settings: str) -> ModelFormat:
+        companions = {"tokenizer_config.json": settings}
+        write_texts(tmp_path / "model-task" / COMPANIONS, companions)
+        return replace(FORMAT, files=configure(transformers_version=version), companions=digest_texts(companions))
+
+    task_id = dev.site.settle_with(state("4.0", r'{"\u0066ix_mistral_regex": true}'), PLAN._replace(salt=37))
+    folder = dev.site.certify(task_id, tmp_path / "model")
+    compiled = tmp_path / "model-task"
+    (compiled / FORMAT_FILE).write_text(state("5.0", '{"fix_mistral_regex": true}').encode())
+    assert verify(dev.site, folder, "--task", compiled)["verdict"] == "unconfirmed"
+
+
 def test_a_task_that_fixed_no_companions_is_confirmed_unless_its_model_has_modules(
     dev: Settled, tmp_path: Path
 ) -> None:

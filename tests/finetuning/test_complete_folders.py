@@ -26,13 +26,13 @@ from sentence_transformers import (
     SparseEncoder,
 )
 from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
-from sentence_transformers.sentence_transformer.modules import Dense, Normalize
+from sentence_transformers.sentence_transformer.modules import Dense, Normalize, Pooling, Router, Transformer
 from torch.utils.data import DataLoader
 from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification, AutoTokenizer, Trainer
 from trl import SFTConfig, SFTTrainer
 
 import solvent
-from solvent.certificates import verify_folder
+from solvent.certificates import Unconfirmed, verify_folder
 from solvent.ml.capture import compiler
 from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.frontends.trainers import find_loop
@@ -164,7 +164,10 @@ def test_a_language_models_folder_reads_raw_text_and_chats(notebook: Notebook, h
     assert (card.library_name, card.base_model) == (("peft", "base") if has_adapter else ("transformers", None))
 
 
-def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base(notebook: Notebook) -> None:
+@pytest.mark.parametrize("is_frozen_later", [False, True], ids=["once", "frozen later"])
+def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base(
+    notebook: Notebook, is_frozen_later: bool
+) -> None:
     torch.manual_seed(0)
     shape = transformers.ResNetConfig(embedding_size=4, hidden_sizes=[4], depths=[1], layer_type="basic")
     transformers.ResNetForImageClassification(shape).save_pretrained("base")
@@ -172,11 +175,30 @@ def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base
     model = get_peft_model(load("base"), LoraConfig(r=2, target_modules=["convolution"])).train()
     samples = {"pixel_values": torch.randn(8, 3, 8, 8) + 1, "labels": torch.arange(8) % 2}
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+    if is_frozen_later:
+        train(notebook, model, None, optimizer, samples, steps=2, batch_size=4)
+        for module in model.modules():
+            if isinstance(module, torch.nn.BatchNorm2d):
+                module.eval()
     train(notebook, model, None, optimizer, samples, steps=2, batch_size=4, certify="model")
     verify_folder("model", notebook.site.genesis)
     assert any(name.endswith("running_mean") for name in load_file("model/adapter_model.safetensors"))
     for loaded in (PeftModel.from_pretrained(load("base"), "model"), load("model")):
         torch.testing.assert_close(loaded(**samples).logits, model.eval()(**samples).logits)
+
+
+def test_a_folder_without_the_weights_of_a_routers_transformer_is_not_verified(notebook: Notebook) -> None:
+    save_base(tiny.build_bert("BertModel"))
+    shared = Transformer("base")
+    router = Router.for_query_document([shared, Pooling(64, "cls")], [shared, Pooling(64, "mean")])
+    model = SentenceTransformer(modules=[router])
+    rows = Dataset.from_list(tiny.list_rows("pairs", 8))
+    routes = {"anchor": "query", "positive": "document"}
+    arguments = SentenceTransformerTrainingArguments(**ARGUMENTS, router_mapping=routes)
+    trainer = SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model))
+    train(notebook, trainer, certify="model")
+    with pytest.raises(Unconfirmed, match="query_0_Transformer/model"):
+        verify_folder("model", notebook.site.genesis)
 
 
 @pytest.mark.parametrize("has_dense", [False, True], ids=["pooling", "dense"])
