@@ -108,8 +108,9 @@ def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]
 
     monkeypatch.setattr(chain, "put_blob", put_blob)
     monkeypatch.setattr(chain, "get_blob", get_blob)
-    for module in (hashing, lean, saving):
+    for module in (hashing, saving):
         monkeypatch.setattr(module, "tensor_root", hash_tensor)
+    monkeypatch.setattr(lean, "_hash_in_pieces", hash_tensor)
     return moved
 
 
