@@ -22,7 +22,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-all format check docs screenshots seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-cluster test-stories test-join test-s3 test-links test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install install-all format check docs screenshots seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-finetuning-slow test-cluster test-stories test-join test-s3 test-links test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -109,7 +109,10 @@ test-stories: $(DEV)  ## Nodes, workers and people as processes of their own: so
 	$(AS_USERS) $(PYTEST) -n 3 --dist loadfile -m "story and not slow"
 
 test-finetuning: $(DEV) $(FINETUNING)  ## Scripts for Transformers, TRL, Sentence Transformers and Lightning, which it installs
-	$(PYTEST) -n 2 --dist loadfile tests/finetuning
+	$(PYTEST) -n 2 --dist loadfile -m "not slow" tests/finetuning
+
+test-finetuning-slow: $(DEV) $(FINETUNING)  ## Every generated callback, the other trainers, and more changed folders
+	$(PYTEST) -n 2 --dist worksteal -m slow tests/finetuning
 
 test-browser: $(DEV)  ## The explorer in a real Chromium
 	@command -v chromium >/dev/null && command -v chromedriver >/dev/null || { echo "No browser, so nothing was tested: apt-get install chromium chromium-driver"; exit 1; }
