@@ -92,11 +92,18 @@ def test_a_dataset_larger_than_a_machines_memory_is_trained_and_disputed_there(c
     assert allocation.run(read_peak_memory, Path) < 0.7 * LIMIT, "where Dask starts to evict"
 
 
+@pytest.mark.parametrize("restarts_between_surveys", [False, True])
 def test_a_task_that_kills_its_only_machine_again_and_again_is_finished_locally(
-    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts_between_surveys: bool
 ) -> None:
     monkeypatch.setattr(coordinator, "GRACE_SECONDS", 600.0)  # however long a restart takes
-    monkeypatch.setattr(coordinator, "LOOK_SECONDS", 0.1)  # so that none goes unseen
+    if restarts_between_surveys:
+        list_workers = cluster._list_workers
+
+        def list_running_workers() -> dict[str, dict]:
+            return {address: worker for address, worker in list_workers().items() if worker["status"] == "running"}
+
+        monkeypatch.setattr(cluster, "_list_workers", lambda: until(list_running_workers))
     here = os.getpid()
     attempts = tmp_path / "attempts"
 

@@ -218,7 +218,7 @@ class RemoteAllocation(Allocation):
         """Check that some GPU is large enough. Dask sets its memory aside for each computation."""
         if self._cluster.device != CPU:
             self._gpu_memory = measure_reservation(executors)
-            if not self._fits({GPU_MEMORY: self._gpu_memory}):
+            if not self._list_machines({GPU_MEMORY: self._gpu_memory}):
                 raise NoGpuMemory(f"no GPU of the cluster has {self._gpu_memory:,} bytes free", is_lasting=True)
 
     def wrap(self, runner: Runner, checkpoints: Sequence[int]) -> Runner:
@@ -249,10 +249,11 @@ class RemoteAllocation(Allocation):
         return found
 
     def _submit(self, function: Callable[..., object], subject: object, arguments: Message) -> tuple[Message, str]:
-        """Wait for a call's result. It is submitted again if the scheduler forgets it, or no machine fits any more."""
+        """Wait for a call's result. It is submitted again if the scheduler forgets it, or its machines are gone."""
         cluster, name = self._cluster, f"{function.__name__}-{self._task.hex()[:8]}"
         for _ in range(MAX_INTERRUPTIONS):
             dask, resources = self._wait_for_machine()
+            machines = self._list_machines(resources)
             options = {"resources": resources, "priority": int(isinstance(subject, PLAYERS)), "pure": False}
             asked, resident = self._residents.get(subject, (None, None))
             if resident is None or asked != resources or resident.client is not dask or resident.cancelled():
@@ -267,6 +268,13 @@ class RemoteAllocation(Allocation):
                     with suppress(TimeoutError):
                         if done.wait(LOOK_SECONDS):
                             return cast(tuple[Message, str], future.result(SILENCE_SECONDS))
+                    # Dask never schedules a computation that was left without a machine on one that declares its
+                    # resources later. That can happen between two surveys, so that the cluster never looks empty.
+                    earlier_machines = machines
+                    machines = self._list_machines(resources)
+                    if machines.isdisjoint(earlier_machines):
+                        break
+            future.release()  # the callback would keep it, and Dask might still run it
             del self._residents[subject]
             if cluster.is_stopped:
                 raise SolventError("the worker is stopping")
@@ -297,8 +305,12 @@ class RemoteAllocation(Allocation):
         """Return the Dask resources that a computation asks for; None if no machine has them."""
         wanted = {self._cluster.mark: 1.0, MEMORY: float(max(self.memory, 1))}
         on_gpu = [] if self._cluster.device == CPU else [wanted | {GPU: 1, GPU_MEMORY: max(self._gpu_memory, 1)}]
-        return next(filter(self._fits, (*on_gpu, wanted)), None)
+        return next(filter(self._list_machines, (*on_gpu, wanted)), None)
 
-    def _fits(self, wanted: dict[str, float]) -> bool:
-        machines = self._cluster.machines.values()
-        return any(all(one.resources.get(name, 0) >= amount for name, amount in wanted.items()) for one in machines)
+    def _list_machines(self, wanted: dict[str, float]) -> set[str]:
+        """Return the addresses of the machines that have these resources."""
+        return {
+            address
+            for address, machine in self._cluster.machines.items()
+            if all(machine.resources.get(name, 0) >= amount for name, amount in wanted.items())
+        }
