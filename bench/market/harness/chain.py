@@ -21,7 +21,7 @@ from solvent.runtime.codec import Record, encode
 from solvent.runtime.errors import InvalidExtrinsic
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallet import Defect
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import proxy, system
 from solvent.runtime.state import PREFIX_BYTES, State
 
 Act = tuple[str, Record]
@@ -66,6 +66,8 @@ class MemoryChain(Books):
         """Mistakes in the runtime's own code that the executive has contained so far."""
         self.sent: list[Sent] = []
         """The calls of the open block, or else of the last one."""
+        self.proxy_keys: dict[str, str] = {}
+        """Account -> the proxy key that signs all its calls. `Sent` still names the account and its own call."""
         self._ctx: Any = None
         self._queues = {
             pallet.storage[name].prefix: (pallet.storage[name], pallet.storage[name.replace("_counts", "_cursor")])
@@ -106,6 +108,7 @@ class MemoryChain(Books):
         other = copy.copy(self)
         other.backend, other.changed, other.sent, other._ctx = self.backend.copy(), set(), [], None
         other._first_due = dict(self._first_due)
+        other.proxy_keys = dict(self.proxy_keys)
         return other
 
     # --- blocks
@@ -164,8 +167,11 @@ class MemoryChain(Books):
             setattr(ctx, name, value)
 
     def _apply(self, ctx: Any, who: str, args: Record, tip: int) -> Sent:
-        signer = account(who)
-        raw = encode(Extrinsic(build_call(args), signer, system.nonce(ctx.state, signer), IMMORTAL, tip, NO_SIGNATURE))
+        signer = account(self.proxy_keys.get(who, who))
+        call = build_call(args)
+        if who in self.proxy_keys:
+            call = build_call(proxy.Proxied(account(who), call))
+        raw = encode(Extrinsic(call, signer, system.nonce(ctx.state, signer), IMMORTAL, tip, NO_SIGNATURE))
         try:
             receipt = self.rules.executive.apply_extrinsic(ctx, raw, verified=True)
         except InvalidExtrinsic as error:

@@ -21,6 +21,7 @@ from solvent.bench.market.harness.players import CountingJournal, Hosts, Line, P
 from solvent.bench.market.harness.rules import VALIDATORS, Overrides, Rules
 from solvent.bench.market.harness.tasks import PRICE, Order, TaskPlan, build_order, build_task, key_of, trace_start
 from solvent.client import Client
+from solvent.keys import ProxySeed
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.results import find_end
@@ -29,8 +30,9 @@ from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.witnessing import Witness
 from solvent.ml.workers.common.jobs import Jobs
 from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import Record
-from solvent.runtime.pallets import proofs, system
+from solvent.runtime.pallets import caps, proofs, proxy, system
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.tasks.storage import SETTLED
 from solvent.runtime.state import State
@@ -123,6 +125,19 @@ class PalletMarket(Market):
 
     def connection(self, name: str) -> Line:
         return self.players[name].line if name in self.players else Line(name, self.chain, self.hosts)
+
+    def use_proxy(self, *names: str, cap: int) -> None:
+        """Give each account a worker key with this cap, in a block of its own. Its worker then has only that."""
+        keys = {name: f"{name}//key" for name in names}
+        added = self.chain.step((name, proxy.AddProxy(account(key), caps.WORKER, cap)) for name, key in keys.items())
+        for sent in added:
+            assert sent.ok, f"{sent.who} cannot add a proxy: {sent.error}"
+        self.chain.proxy_keys.update(keys)
+
+    def session(self, name: str, *args: Any, **options: Any) -> Session:
+        session = super().session(name, *args, **options)
+        key = self.chain.proxy_keys.get(name)
+        return session if key is None else replace(session, seed=ProxySeed(seed(key), account(name)))
 
     def _journal(self, name: str, role: str) -> Journal:
         return CountingJournal(self.players[name])

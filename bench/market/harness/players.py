@@ -15,12 +15,13 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
+from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import POOL, MemoryChain
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.holder import LYING
 from solvent.bench.market.harness.market import HOLDER, AtOnce
 from solvent.bench.market.harness.storage import Recorder
-from solvent.client import Outcome, SubmissionRefused
+from solvent.client import NO_KEY, Outcome, SubmissionRefused
 from solvent.errors import WouldFail
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.silence import KeptSilent
@@ -42,7 +43,7 @@ from solvent.outcomes import describe_failure
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.state import State
 from solvent.runtime.vm.gas import gas_units
 
@@ -71,6 +72,8 @@ class Conduct:
     whistleblower: WhistleblowerStrategy | None = None
     signs_blindly: bool = False
     """A holder signs receipts without the blobs."""
+    declares: int | None = None
+    """The runtime version that it declares in place of its own; with 0 it declares none."""
 
     def skipped(self, spec: tasks.TaskSpec) -> list[int]:
         """Return the segments of a task that a solver does not train."""
@@ -136,6 +139,8 @@ class Line(Connection):
         self.conduct = Conduct()
         self.has_tried = False
         """Whether a call was made, or held back, since somebody last cleared this."""
+        self._believed: workers.Knowledge | None = None
+        """What the worker thinks that it has declared, where its conduct has declared something else."""
 
     @property
     def state(self) -> State:
@@ -148,9 +153,19 @@ class Line(Connection):
     def head(self) -> Header:
         return self.chain.head
 
+    def read(self, descriptor: Any, key: Any = NO_KEY, at: bytes | None = None) -> Any:
+        if self._believed and descriptor is workers.KNOWLEDGE and key[0] == account(self.name):
+            return self._believed
+        return super().read(descriptor, key, at)
+
     def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
         """Put a call into the open block. One that would fail costs nothing, since workers try their calls first."""
         self.has_tried = True
+        if isinstance(args, workers.Declare) and self.conduct.declares is not None:
+            self._believed = workers.Knowledge(args.rules, self.chain.number)
+            if not self.conduct.declares:
+                return Outcome(self.chain.number + 1, b"", len(self.chain.sent), True, None, 0, [])
+            args = workers.Declare(args.role, self.conduct.declares)
         call = self.conduct.filter(self.name, args) if self.conduct.filter else args
         if call is None:
             raise KeptSilent(f"{self.name} holds back {pallet}.{type(args).__name__}")
@@ -246,7 +261,7 @@ class Player(AtOnce):
         self.line.conduct, self.is_busy = self.conduct, True
         return any(
             getattr(before, name) != fields[name]
-            for name in fields.keys() - {"away", "filter", "shares", "shares_model"}
+            for name in fields.keys() - {"away", "filter", "shares", "shares_model", "declares"}
         )
 
 

@@ -24,7 +24,7 @@ from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import caps, proofs, tasks
 from solvent.runtime.pallets.proofs import lineage
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.pricing import estimate
@@ -67,6 +67,18 @@ TOLERANCE = 300_000_000
 """The usual one for bf16."""
 
 _checked = lru_cache(maxsize=16)(check_program)
+
+
+@cache
+def _widen(count: int) -> tuple[Program, Program]:
+    """Return `TRAINING` and `START` with so many more tensors in the state. Each is one zero that never changes."""
+    names = [f"t{number:04}" for number in range(count)]
+    inputs = tuple(Input("state", name, "f32", (1,)) for name in names)
+    nodes = tuple(Node(node.op, node.attributes, tuple(at + count for at in node.inputs)) for node in TRAINING.nodes)
+    kept = tuple(Named(name, place) for place, name in enumerate(names))
+    training = Program(1, inputs + TRAINING.inputs, nodes, (*kept, Named("w", TRAINING.state[0].value + count)), ())
+    zeros = tuple(Named(name, len(START.inputs) + len(START.nodes)) for name in names)
+    return training, replace(START, nodes=(*START.nodes, Node("fill", (0, 1), ())), state=zeros + START.state)
 
 
 @dataclass(frozen=True)
@@ -119,10 +131,21 @@ class TaskPlan(NamedTuple):
     full_audit: bool = False
     deterred: int = 0
     """These two are as in `tasks.Options`, and earlier runtime versions ignore them, too."""
+    challenge_blocks: int = 0
+    minimum_speed: int = 0
+    tensors: int = 1
+    """In the state. With more than one, the task has the default ``program``, and brings no weights."""
 
     @property
     def options(self) -> tasks.Options:
-        return tasks.Options(self.value, self.full_audit, recompute=self.recompute, deterred=self.deterred)
+        return tasks.Options(
+            value=self.value,
+            full_audit=self.full_audit,
+            challenge_blocks=self.challenge_blocks,
+            minimum_speed=self.minimum_speed,
+            recompute=self.recompute,
+            deterred=self.deterred,
+        )
 
     @property
     def limit(self) -> int:
@@ -139,9 +162,10 @@ def _samples() -> tuple[Tensors, DataSource]:
 
 def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
     """Return the task of a plan. ``start`` is the state in which its base ended, or else the weights that it brings."""
-    init = _checked(RESUME if start else START)
+    training, first = _widen(plan.tensors - 1) if plan.tensors > 1 else (plan.program, START)
+    init = _checked(RESUME if start else first)
     (fields, data), steps = _samples(), plan.segments * plan.interval
-    program, scalars = _checked(plan.program), np.full((steps, 1), RATE, "<f4")
+    program, scalars = _checked(training), np.full((steps, 1), RATE, "<f4")
     is_tolerant, table = plan.mode == tasks.TOLERANT, tensor_root(scalars.tobytes())
     spec = TaskSpec(
         salt=plan.salt.to_bytes(32, "big"),
@@ -225,7 +249,9 @@ def build_order(
         given: tasks.SubmitCounted | tasks.SubmitFor
         given = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
         if readers:
-            boxes = seal_keys((key,), dict.fromkeys(map(account, (submitter, *readers))))
+            accounts = dict.fromkeys(map(account, (submitter, *readers)))
+            proxies = {who: proxy.key for who in accounts if (proxy := caps.find(state, who, caps.WORK))}
+            boxes = seal_keys((key,), accounts, proxies)
             given = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
         calls = [tasks.SubmitWithOptions(given, options) if has_options else given]
     if rules.blobs.is_on(state):
