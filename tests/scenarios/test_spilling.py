@@ -15,7 +15,7 @@ from solvent.ml.exact.backend import allocate
 from solvent.ml.workers.common.limits import Limits, Need, NoRoom, Room
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.verifier import Verifier
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
 
 DUST, REAL = bytes([1]) * 32, bytes([2]) * 32
@@ -60,7 +60,8 @@ def test_a_task_keeps_its_memory_if_it_stakes_as_much_is_at_work_or_has_no_disk(
 def test_a_verifier_that_a_cheap_task_fills_still_catches_a_cheat() -> None:
     people = ("//Submitter", "//Dust", "//Cheat", "//DustSolver", "//Verifier", *HOLDERS)
     settings = {"market": {"forced_rarity": 2**31}}
-    with PalletMarket(Rules.of(4), "mainnet", dict.fromkeys(people, 10**6 * TOKEN), 1, 1, settings) as market:
+    rules = Rules.of(system.RULES_VERSION)
+    with PalletMarket(rules, "mainnet", dict.fromkeys(people, 10**6 * TOKEN), 1, 1, settings) as market:
         for name in HOLDERS:
             market.holder(name)
         with market.fork() as trial:

@@ -85,7 +85,9 @@ def watch(market: PalletMarket, task: bytes, secret: bytes | None = None) -> lis
 
 
 @contextmanager
-def withholding(preset: str, readers: str = "public", version: int = 4, **conduct: Any) -> Iterator[Any]:
+def withholding(
+    preset: str, readers: str = "public", version: int = system.RULES_VERSION, **conduct: Any
+) -> Iterator[Any]:
     """A market whose solver serves every checkpoint but the last, and its task."""
     with playing(preset, version) as market:
         market.set_conduct(SOLVER, shares_model=False, **conduct)
@@ -94,9 +96,11 @@ def withholding(preset: str, readers: str = "public", version: int = 4, **conduc
 
 
 @pytest.mark.parametrize("readers", READERS)
-@pytest.mark.parametrize("preset", PRESETS)
-def test_a_solver_that_withholds_the_model_is_not_paid(preset: str, readers: str) -> None:
-    with withholding(preset, readers, delivers=False) as (market, task):
+@pytest.mark.parametrize(
+    ("preset", "version"), [*((preset, system.RULES_VERSION) for preset in PRESETS), ("mainnet", 4)]
+)
+def test_a_solver_that_withholds_the_model_is_not_paid(preset: str, version: int, readers: str) -> None:
+    with withholding(preset, readers, version, delivers=False) as (market, task):
         said = watch(market, task)
         market.run(lambda: phase(market, task) == "void")
         market.step()

@@ -110,7 +110,7 @@ def test_the_council_its_motions_and_the_treasury_are_shown(hall: Townhall) -> N
     assert (found["owed"], found["payments"][0]["paid"]) == (str(TOKEN), str(20 * TOKEN))
 
 
-@pytest.mark.parametrize("version", [2, 4])
+@pytest.mark.parametrize("version", [2, 4, system.RULES_VERSION])
 def test_ballots_bonds_and_the_budget_are_shown_by_the_chains_version(hall: Townhall, version: int) -> None:
     town, eve = hall.town, account("//Eve")
     town.author(
@@ -129,6 +129,8 @@ def test_ballots_bonds_and_the_budget_are_shown_by_the_chains_version(hall: Town
     assert (voter["ballotAmount"], bonded, int(budget) // TOKEN) == (str(30 * TOKEN), 100 * TOKEN, 20)
     assert voter["ballotTotal"] == voter["held"] == voter["pledged"] == str(60 * TOKEN)
     assert voter["ballotFree"] is None
+    system.RUNTIME_VERSION.put(state, system.RULES_VERSION)  # the town's blocks are made by the draft
+    town.backend.apply(state.changes())
     town.skip(4)
     assert hall.result("voter", to_ss58(eve))["ballotFree"] == hall.result("council")["termEnd"]
 
