@@ -12,13 +12,14 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.chain.rules import rules_of_block
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.workers.common.limits import Limits
 from solvent.runtime.codec import replace
-from solvent.runtime.executive import upgrade
 from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system, tasks
 from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.releases.versions import draft_version
 
 pytestmark = pytest.mark.extended
 
@@ -303,13 +304,15 @@ def test_a_placement_leaves_a_solver_the_time_that_the_slowest_link_needs(preset
 
 
 def upgraded(market: PalletMarket) -> None:
-    """Migrate the chain to the draft; the players go on."""
+    """Migrate the chain to the draft, as a node does; the players go on."""
     state = market.state
-    upgrade(state)
+    rules_of_block(state, market.number + 1, {draft_version(): market.number + 1})
+    assert system.RUNTIME_VERSION.get(state) == draft_version(), "a migration has failed"
     market.chain.commit(state)
     market.chain.rules = market.rules = Rules.of(system.RULES_VERSION)
     for name in VALIDATORS:
-        market.validator(name)
+        if name not in market.workers:
+            market.validator(name)
 
 
 def test_without_holders_an_attempt_from_before_the_upgrade_cannot_be_demanded_of() -> None:
