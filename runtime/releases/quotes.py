@@ -1,12 +1,25 @@
-"""A submission's price as a chain of any runtime version computes it."""
+"""A submission's price and its pool of verifiers, as a chain of any runtime version computes them."""
 
 from __future__ import annotations
 
-from solvent.runtime.pallets import tasks
+from collections.abc import Collection
+
+from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, OPTIONS_SINCE, Estimate, Options, TaskSpec
+from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
+from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
+from solvent.runtime.pallets.tasks.needs import compute_rules, list_programs
+from solvent.runtime.pallets.tasks.pool import estimate_pool
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.reserves import compute_reserves
+from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.releases.versions import as_of
+from solvent.runtime.state import State
 from solvent.runtime.vm.program import MAX_NODES
+
+SORTITION_SINCE = 4
+"""The first runtime version whose draws go by `Eligibility`."""
 
 
 class NoOptions(tasks.InvalidSpec):
@@ -31,3 +44,48 @@ def price_as_of(
             "leave it out, or submit the task after the runtime upgrade"
         )
     return validate(*submission, network.market, rules, 5 * MAX_NODES, carried, options)
+
+
+def pool_as_of(
+    state: State,
+    submission: tuple[bytes, bytes, bytes],
+    options: Options = NO_OPTIONS,
+    submitter: bytes | None = None,
+    allowlist: Collection[bytes] | None = None,
+) -> tasks.PoolEstimate | None:
+    """Return the verifiers that could be drawn now to audit a submission, or None before runtime version 4.
+
+    :param submitter: the account that would submit it, which cannot audit it.
+    :param allowlist: the readers of a private task.
+    :raises DispatchError: as `price_as_of` does.
+    """
+    network = system.parameters(state)
+    rules = system.RUNTIME_VERSION.get(state)
+    if rules < SORTITION_SINCE:
+        return None
+    spec, price = price_as_of(rules, submission, network, options)
+    _, program_bytes, init_bytes = submission
+    program = check_bytes(program_bytes)
+    init = check_bytes(init_bytes) if spec.init_program else None
+    derived = derive_programs(spec, program, network.market.noise_replays)
+    needed = compute_rules(spec, program, init, derived, options)
+    start = [blobs.Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
+    reserves = as_of(rules, compute_reserves)(spec, price, program, network, options)
+    job = Job(
+        role=workers.VERIFIER,
+        submitter=submitter,
+        price_limit=spec.price_limit,
+        stake=price.verifier_lock,
+        least=price.verifier_lock + reserves.verifier,
+        size=price.verifier_lock,
+        rules=needed if allowlist is None else max(needed, CLOSED_SINCE),
+        footprint=tasks.compute_footprint(spec, list_programs(program, init, derived), start, options.recompute),
+        options=options,
+        allowlist=allowlist,
+        leaves_half=allowlist is not None,
+    )
+    barred = [submitter] if submitter else []
+    spare_bond = as_of(rules, workers.spare_bond)
+    eligibility = Eligibility(state, job, system.NUMBER.get(state), barred, spare_bond=spare_bond)
+    wait_blocks = network.market.pool_blocks if rules >= tasks.REQUIREMENTS_SINCE else 0
+    return estimate_pool(eligibility, wait_blocks, has_holders=network.blobs.receipts > 0)

@@ -26,6 +26,7 @@ from solvent.runtime.pallets.proofs.board import (
 from solvent.runtime.pallets.proofs.draw import draw_segments
 from solvent.runtime.pallets.proofs.endings import conclude
 from solvent.runtime.pallets.proofs.events import AuditOpened, SearchEnded, VerifierDrawn, WitnessCalled
+from solvent.runtime.pallets.proofs.pools import Shortage, apply_wait, is_wait_over, note_pool
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot
 from solvent.runtime.pallets.proofs.shares import list_open_shares
 from solvent.runtime.pallets.proofs.storage import (
@@ -167,15 +168,26 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     if randomness is None:
         APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
         return
-    board = _draw_verifiers(ctx, item.task, task, board, randomness)
-    task = refresh_status(ctx, task, board)
+    verifiers = _find_verifiers(ctx, item.task, task, board)
+    drawn_before = [audit.verifier for audit in board.audits]
+    replaced = [audit.verifier for audit in board.audits if audit.status == REPLACED]
+    pool = verifiers.pool(randomness, drawn_before, replaced)
     options = tasks.options_of(ctx.state, item.task)
+    shortage = apply_wait(ctx, item.task, task, pool) if count_missing(task, board, options) else None
+    if shortage is not None:
+        _wait_for_pool(ctx, item, board, shortage, market)
+        return
+    before = board
+    board = _draw_verifiers(ctx, item.task, task, board, verifiers, randomness)
+    # A share that a draw leaves open goes to one of those who were drawn earlier.
+    may_be_taken = options.full_audit and len(replaced) < len(drawn_before) and count_missing(task, board, options)
+    if len(board.audits) > len(drawn_before) or may_be_taken:
+        note_pool(ctx.state, item.task, task, before, pool)
+    task = refresh_status(ctx, task, board)
     missing, waited = count_missing(task, board, options), ctx.clock - board.begun
     has_room = len(board.audits) < MAXIMUM_BOARD or options.full_audit  # to take over a share needs no new audit
     if missing and waited < search_blocks(market, task, board) and has_room:
-        since = tasks.next_draw(ctx, market, waited)
-        AUDITS.put(ctx.state, item.task, replace(board, since=since))
-        SEARCHES.schedule(ctx.state, system.beacon_due(ctx.state, since), replace(item, place=since))
+        _search_again(ctx, item, replace(board, since=tasks.next_draw(ctx, market, waited)))
         return
     if missing:
         passed = sum(audit.status == PASSED for audit in board.audits)
@@ -188,25 +200,45 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     advance(ctx, item.task, task, board)
 
 
+def _wait_for_pool(ctx: Context, item: Appointment, board: Board, shortage: Shortage, market: MarketParameters) -> None:
+    """Look again later. The search begins anew then, so the wait takes none of its time, and no share is offered."""
+    waited = max(market.pool_blocks - (shortage.until - ctx.clock), 0) if shortage.is_waiting else 0
+    since = max(min(tasks.next_draw(ctx, market, waited), shortage.until), ctx.number)
+    _search_again(ctx, item, replace(board, since=since, begun=since))
+
+
+def _search_again(ctx: Context, item: Appointment, board: Board) -> None:
+    """Store a board, and schedule its next draw."""
+    AUDITS.put(ctx.state, item.task, board)
+    SEARCHES.schedule(ctx.state, system.beacon_due(ctx.state, board.since), replace(item, place=board.since))
+
+
 def compute_jackpot(state: State, fee: int) -> int:
     """Return what a forced error of an audit pays whose replay is worth that ``fee``, as full as the pot is now."""
     spare = balances.free(state, treasury.POT) - balances.existential_deposit(state)
     return offered_jackpot(fee, spare, workers.parameters(state))
 
 
-def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomness: bytes) -> Board:
-    """Fill the board with verifiers that have no other role on the task, as far as they can be found.
+def _find_verifiers(ctx: Context, name: bytes, task: Task, board: Board) -> tasks.Candidates:
+    """Return the verifiers that have no other role on the task.
 
-    After half of the time, those with too little stake qualify too, which is better than none. So does the submitter of
-    a proof that nobody else can refute.
+    After half of the time, or after the wait for a pool, those with too little stake qualify too, which is better than
+    none. So does the submitter of a proof that nobody else can refute.
     """
     market, lock = workers.parameters(ctx.state), tasks.reservation_of(ctx.state, task, workers.VERIFIER)
-    is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2
+    is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2 and not is_wait_over(ctx, name)
     barred = [task.solver, *task.excluded, *(audit.verifier for audit in board.audits)]
     if is_early or not is_unaudited(board) or not tasks.may_audit_own(ctx.state, task):
         barred.append(task.submitter)
     least = lock.total if is_early else min(lock.total, market.minimum_bond)
-    verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, least)
+    return tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, least)
+
+
+def _draw_verifiers(
+    ctx: Context, name: bytes, task: Task, board: Board, verifiers: tasks.Candidates, randomness: bytes
+) -> Board:
+    """Fill the board with verifiers, as far as they can be found."""
+    lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     is_full = tasks.options_of(ctx.state, name).full_audit
     shares = list_open_shares(task.spec, board) if is_full else [board.required] * count_missing(task, board)
     wanted = min(len(shares), MAXIMUM_BOARD - len(board.audits))

@@ -22,6 +22,7 @@ from solvent.runtime.pallets.proofs.board import (
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment, required_segments
 from solvent.runtime.pallets.proofs.events import AuditAccepted, ProofRegistered, VerdictGiven, WitnessOpened
+from solvent.runtime.pallets.proofs.pools import forget_draws
 from solvent.runtime.pallets.proofs.rewards import funded_jackpot
 from solvent.runtime.pallets.proofs.shares import list_sampled
 from solvent.runtime.pallets.proofs.storage import (
@@ -128,6 +129,7 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
     where = (args.checkpoints, args.magnitudes, args.manifest)
     proof = Proof(args.task, task.attempt, origin, *where, ctx.number)
     PROOFS.put(ctx.state, args.task, proof)
+    forget_draws(ctx.state, args.task)
     figures = (task.attempt, wanted, args.checkpoints[-1], args.manifest)
     ctx.deposit(ProofRegistered(args.task, origin, *figures))
     tasks.set_status(ctx, task, PROVED)

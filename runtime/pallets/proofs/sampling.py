@@ -96,7 +96,7 @@ def _prolong_search(ctx: Context, name: bytes, board: Board) -> Board:
     beacon, or the verifier could choose another one by the time of its call."""
     if board.phase != SEARCHING:
         return start_search(ctx, name, board)
-    prolonged = replace(board, begun=ctx.number)
+    prolonged = replace(board, begun=max(board.begun, ctx.number))
     AUDITS.put(ctx.state, name, prolonged)
     return prolonged
 

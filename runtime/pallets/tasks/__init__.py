@@ -7,6 +7,7 @@
 lock, `needs` and `footprints` its requirements, and `duties` its deadlines. `programs` checks its programs, `stacking`
 its start state, and `tolerance` derives the programs of tolerant audits. `calls` has the extrinsics, `assignment` the
 hook, `flow` all changes of status, and `money` all payments. From *proved* on, the proofs pallet keeps the deadlines.
+`eligibility` says who can take a job, `candidates` draws among them, and `pool` counts the verifiers among them.
 """
 
 # Every import is a re-export.
@@ -58,4 +59,9 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.pallets.tasks.terms import change_market, terms_of
 from solvent.runtime.pallets.tasks.curves import CURVES, CURVES_SINCE, MAXIMUM_CURVE_STEPS, AttachLosses
-from solvent.runtime.pallets.tasks.options import SubmitWithOptions, weigh_options
+from solvent.runtime.pallets.tasks.options import SubmitWithOptions, SubmitWithRequirements, weigh_options
+from solvent.runtime.pallets.tasks.eligibility import Reason
+from solvent.runtime.pallets.tasks.pool import Exclusion, Pool, PoolEstimate
+from solvent.runtime.pallets.tasks.storage import (
+    NO_REQUIREMENTS, REQUIREMENTS, REQUIREMENTS_SINCE, Requirements, requirements_of,
+)

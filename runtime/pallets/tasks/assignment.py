@@ -14,7 +14,9 @@ from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
 from solvent.runtime.pallets.tasks.flow import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
 from solvent.runtime.pallets.tasks.money import end_silent
+from solvent.runtime.pallets.tasks.pool import count_towards_floor
 from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
+from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     CANCELLED,
@@ -36,6 +38,7 @@ from solvent.runtime.pallets.tasks.storage import (
     Task,
     TrainingMissed,
     Turn,
+    requirements_of,
 )
 from solvent.runtime.pallets.tasks.wages import least_solver_price
 from solvent.runtime.pallets.workers.storage import GAS
@@ -237,12 +240,15 @@ def _solvers(ctx: Context, task: Task, verifiers: tuple[bytes, ...]) -> Candidat
 
 
 def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None:
-    """Return the solvers without which the task would have too few verifiers now, or None if it has too few anyway: no
-    solver should train what nobody will audit."""
+    """Return the solvers without which the task would have too few verifiers now, or None if it has too few anyway,
+    or too small a pool: no solver should train what nobody will audit."""
     lock, count = reservation_of(ctx.state, task, workers.VERIFIER), task.spec.verifiers
     verifiers = Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, (task.submitter, *task.excluded))
     found = verifiers.draw(ctx.parent_hash, count)
     if len(found) < count:
+        return None
+    required = requirements_of(ctx.state, task_id(task.spec)).pool_stake
+    if required and count_towards_floor(verifiers.pool(ctx.parent_hash)) < required:
         return None
     solvers = tuple(who for who in found if workers.WORKERS.contains(ctx.state, (who, workers.SOLVER)))
     return solvers if solvers and len(verifiers.draw(ctx.parent_hash, count + 1)) == count else ()

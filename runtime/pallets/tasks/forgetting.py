@@ -26,6 +26,7 @@ from solvent.runtime.pallets.tasks.storage import (
     OVER,
     PALLET,
     PROGRESS,
+    REQUIREMENTS,
     SETTLED,
     SWEPT,
     TASKS,
@@ -107,7 +108,7 @@ def _forget(state: State, name: bytes, task: Task) -> None:
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
-    for needed in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES):
+    for needed in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS):
         needed.delete(state, name)
     if task.status == SETTLED:
         # Who was slashed, and who was paid for that, stays: by that whistleblowers judge how many lie.

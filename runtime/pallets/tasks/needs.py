@@ -66,15 +66,21 @@ def require_rules(part: Part, version: int) -> None:
         )
 
 
+def compute_rules(
+    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None, options: Options
+) -> int:
+    """Return the runtime version that a new task requires of its workers."""
+    needed = newest_part(spec, program, init, derived, options).since
+    return max(needed, OPTIONS_SINCE) if options.full_audit else needed
+
+
 def note_needs(
     state: State, spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> None:
     """Store the runtime version, the footprint and the time for recomputation that a new task requires."""
     name = task_id(spec)
     options = options_of(state, name)
-    needed = newest_part(spec, program, init, derived, options).since
-    if options.full_audit:
-        needed = max(needed, OPTIONS_SINCE)
+    needed = compute_rules(spec, program, init, derived, options)
     if needed > system.FIRST_RULES:
         NEEDS.put(state, name, needed)
     programs = list_programs(program, init, derived)

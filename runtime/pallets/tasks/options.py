@@ -1,4 +1,4 @@
-"""Submitting a task with `Options`. They are stated with the submission, are priced with it, and never change."""
+"""Submitting a task with `Options`, which are priced with it, and `Requirements`. Neither ever changes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from solvent.runtime.pallets.tasks.calls import Submit, SubmitCounted, enter, we
 from solvent.runtime.pallets.tasks.closed import SubmitFor, enter_private, weigh_private
 from solvent.runtime.pallets.tasks.programs import weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
-from solvent.runtime.pallets.tasks.storage import PALLET
+from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIREMENTS, Requirements
 from solvent.runtime.weights import CALLS
 
 
@@ -19,13 +19,22 @@ class SubmitWithOptions(Record):
     options: Options
 
 
+class SubmitWithRequirements(Record):
+    """Submit a public or private task with ``options``, which may all be left at their defaults, and
+    ``requirements``."""
+
+    submission: SubmitCounted | SubmitFor
+    options: Options
+    requirements: Requirements
+
+
 def weigh_options(submission: Submit, options: Options) -> int:
     """Return the weight that options add to a submission, which is mostly that of computing schedules."""
     programs = (submission.program, submission.init_program) if options.recompute else ()
     return CALLS["tasks.submit_with_options"] + weigh_schedules(programs)
 
 
-def _weigh(args: SubmitWithOptions) -> int:
+def _weigh(args: SubmitWithOptions | SubmitWithRequirements) -> int:
     given = args.submission
     counted = given.counted if isinstance(given, SubmitFor) else given
     weight = weigh_private(given) if isinstance(given, SubmitFor) else weigh_counted(given)
@@ -35,8 +44,18 @@ def _weigh(args: SubmitWithOptions) -> int:
 @PALLET.call(weight=_weigh)
 def submit_with_options(ctx: Context, origin: AccountId, args: SubmitWithOptions) -> None:
     """Submit a task with a value at stake, a full audit, a longer challenge window, or a minimum speed."""
-    given = args.submission
-    if isinstance(given, SubmitFor):
-        enter_private(ctx, origin, given, args.options)
-    else:
-        enter(ctx, origin, given.submission, given.distinct_nodes, args.options)
+    _enter(ctx, origin, args.submission, args.options)
+
+
+@PALLET.call(weight=_weigh)
+def submit_with_requirements(ctx: Context, origin: AccountId, args: SubmitWithRequirements) -> None:
+    """Submit a task that waits for a large enough pool of verifiers, or for a solver that can be slashed."""
+    name = _enter(ctx, origin, args.submission, args.options)
+    if args.requirements != NO_REQUIREMENTS:
+        REQUIREMENTS.put(ctx.state, name, args.requirements)
+
+
+def _enter(ctx: Context, origin: bytes, submission: SubmitCounted | SubmitFor, options: Options) -> bytes:
+    if isinstance(submission, SubmitFor):
+        return enter_private(ctx, origin, submission, options)
+    return enter(ctx, origin, submission.submission, submission.distinct_nodes, options)

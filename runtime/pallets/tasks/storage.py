@@ -143,6 +143,22 @@ class Look(Record):
     deadline: U63
 
 
+class Requirements(Record):
+    """What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`).
+
+    ``pool_stake`` is the least stake of the verifiers that could be drawn for an audit. Below it no solver is drawn,
+    and a proof waits (`proofs.pools`). With ``slashable``, a solver must have declared a runtime version under which
+    it loses its stake for any state that it withholds.
+    """
+
+    pool_stake: U63 = 0
+    slashable: bool = False
+
+
+NO_REQUIREMENTS = Requirements()
+REQUIREMENTS_SINCE = 5
+"""The first runtime version in which a task can have requirements."""
+
 # --- storage
 
 TASKS: Map[bytes, Task] = PALLET.map("tasks", Hash, Task)
@@ -160,6 +176,8 @@ NEEDS: Map[bytes, int] = PALLET.map("needs", Hash, U32)
 """Task -> the runtime version that its workers must know, where that is not the first one."""
 OPTIONS: Map[bytes, Options] = PALLET.map("options", Hash, Options)
 """Task -> its options, if it has any (`options_of`)."""
+REQUIREMENTS: Map[bytes, Requirements] = PALLET.map("requirements", Hash, Requirements)
+"""Task -> its requirements, if it has any (`requirements_of`)."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
 CURVES: Map[bytes, bytes] = PALLET.map("curves", Hash, Hash)
 """Task -> the blob with the loss of every step, if its solver has attached one (`curves`)."""
@@ -187,6 +205,11 @@ SWEPT = 16
 def options_of(state: State, task: bytes) -> Options:
     """Return a task's options."""
     return OPTIONS.get(state, task) or NO_OPTIONS
+
+
+def requirements_of(state: State, task: bytes) -> Requirements:
+    """Return a task's requirements."""
+    return REQUIREMENTS.get(state, task) or NO_REQUIREMENTS
 
 
 def kept_until(ended: int) -> int:

@@ -1,7 +1,7 @@
 """The rule of consent: **nobody is put at a risk that it has not agreed to.**
 
-A draw locks a stake and starts a deadline without asking the worker, so a worker agrees in advance. Every draw asks
-`accepts` about every candidate:
+A draw locks a stake and starts a deadline without asking the worker, so a worker agrees in advance. Every draw checks
+the terms of every candidate (`tasks.eligibility`):
 
 - A worker may state the largest stake that one job can lock. A submitter chooses the fee, and fines follow from it.
 - It states the longest challenge window that a submitter may ask for, since it must stay online that long.

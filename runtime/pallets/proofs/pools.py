@@ -1,0 +1,109 @@
+"""The pools of a proof's draws (`tasks.pool`): their record, and the wait for the pool that a task requires.
+
+While the pool is below the task's ``pool_stake``, nobody is drawn. The wait ends after ``pool_blocks``: the solver has
+done its work, and a submitter whose own verifiers leave must not get it for free. Whoever is there is then drawn, since
+any audit is better than none, and the record says so.
+"""
+
+from __future__ import annotations
+
+from solvent.runtime.codec import U32, U63, Hash, Record, replace
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.proofs.storage import PALLET, Board
+from solvent.runtime.pallets.tasks import Pool, Reason, Task
+from solvent.runtime.pallets.tasks.pool import count_towards_floor
+from solvent.runtime.state import Map, State
+
+
+class DrawnPool(Record):
+    """Of all draws of verifiers for the proof of one ``attempt``, the ``pool`` with the lowest share. ``required`` is
+    the task's ``pool_stake``. If the wait for that was ``waited_out``, a draw went ahead without it."""
+
+    attempt: U32
+    pool: Pool
+    required: U63
+    waited_out: bool
+
+
+class Shortage(Record):
+    """A proof's pool has been too small, and its draws wait at most ``until`` that clock height. At the last look,
+    ``stake`` counted towards the ``wanted`` stake, and ``is_waiting`` says whether the wait went on."""
+
+    attempt: U32
+    until: U63
+    stake: U63
+    wanted: U63
+    is_waiting: bool
+
+
+POOLS: Map[bytes, DrawnPool] = PALLET.map("pools", Hash, DrawnPool)
+"""Task -> the worst pool of its latest proof. A settled task keeps it for ever, for certificates. There is none if
+nobody was drawn, or somebody was drawn before runtime version 5."""
+SHORTAGES: Map[bytes, Shortage] = PALLET.map("shortages", Hash, Shortage)
+"""Task -> the wait of its latest proof, if that has had to wait."""
+
+
+def is_short(state: State, name: bytes, task: Task, pool: Pool, wanted: int) -> bool:
+    """Return whether a pool is too small for a task that wants this stake. A full audit also needs a verifier for each
+    share, or whoever passes first could take over the others."""
+    verifiers = pool.verifiers + pool.excluded_for(Reason.REPLACED).verifiers
+    lacks_verifiers = tasks.options_of(state, name).full_audit and verifiers < task.spec.verifiers
+    return wanted > 0 and (count_towards_floor(pool) < wanted or lacks_verifiers)
+
+
+def is_wait_over(ctx: Context, name: bytes) -> bool:
+    """Return whether a proof has waited for its pool as long as it may."""
+    shortage = SHORTAGES.get(ctx.state, name)
+    return shortage is not None and ctx.clock >= shortage.until
+
+
+def apply_wait(ctx: Context, name: bytes, task: Task, pool: Pool) -> Shortage | None:
+    """Begin, continue or end a proof's wait. Return None if it may draw from this pool now.
+
+    A wait ends at one and a half times the required stake, and only the next beacon draws. Otherwise a small stake
+    could step out of a pool that barely suffices, whenever it dislikes a beacon.
+    """
+    if is_wait_over(ctx, name):
+        return None
+    earlier = SHORTAGES.get(ctx.state, name)
+    was_waiting = earlier is not None and earlier.is_waiting
+    required = tasks.requirements_of(ctx.state, name).pool_stake
+    is_waiting = is_short(ctx.state, name, task, pool, _resuming_stake(required) if was_waiting else required)
+    if not is_waiting and not was_waiting:
+        return None
+    until = earlier.until if earlier else ctx.clock + workers.parameters(ctx.state).pool_blocks
+    shortage = Shortage(task.attempt, until, count_towards_floor(pool), _resuming_stake(required), is_waiting)
+    SHORTAGES.put(ctx.state, name, shortage)
+    return shortage
+
+
+def _resuming_stake(required: int) -> int:
+    return min(required + required // 2, 2**63 - 1)
+
+
+def note_pool(state: State, name: bytes, task: Task, board: Board, pool: Pool) -> None:
+    """Record the pool of a draw, unless an earlier one was worse. ``board`` is as it was before this draw."""
+    earlier = POOLS.get(state, name)
+    if earlier is None and board.audits:
+        return  # an earlier runtime drew these, so the worst pool is unknown
+    required = tasks.requirements_of(state, name).pool_stake
+    record = earlier or DrawnPool(board.attempt, pool, required, False)
+    worst = pool if pool.share < record.pool.share else record.pool
+    waited_out = record.waited_out or is_short(state, name, task, pool, required)
+    POOLS.put(state, name, replace(record, pool=worst, waited_out=waited_out))
+
+
+def forget_draws(state: State, name: bytes) -> None:
+    """Delete what the draws for a task's proof have left."""
+    POOLS.delete(state, name)
+    SHORTAGES.delete(state, name)
+
+
+def _forget(state: State, name: bytes, task: Task) -> None:
+    SHORTAGES.delete(state, name)
+    if task.status != tasks.TaskStatus.SETTLED:
+        POOLS.delete(state, name)
+
+
+tasks.FORGETTERS.append(_forget)

@@ -1,0 +1,144 @@
+"""The pool of an audit: the verifiers that could be drawn for it, and their share of all verifier stake.
+
+A draw is weighted by stake only among those who qualify. Bonds that are too small, a term that few meet, or other jobs
+can leave a small stake alone in it. So an estimate shows the pool, and the chain records it (`proofs.pools`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from solvent.runtime.codec import U32, U63, Record
+from solvent.runtime.market_parameters import PARTS
+from solvent.runtime.pallets import workers
+from solvent.runtime.pallets.tasks.eligibility import Eligibility, Reason
+from solvent.runtime.pallets.workers import consent
+from solvent.runtime.sortition import Stakes
+
+COUNTED = 256
+"""The most verifiers that a block looks at for one pool. With more of them, it takes a sample of this size."""
+
+
+class Exclusion(Record):
+    """The verifiers that one ``reason`` keeps out of a pool, and their ``stake``."""
+
+    reason: str
+    verifiers: U32
+    stake: U63
+
+
+class Pool(Record):
+    """The ``verifiers`` that could be drawn for an audit and their ``stake``, of all that have a bond. ``exclusions``
+    account for the rest.
+
+    On a network with more than 256 verifiers, the chain's record is ``sampled``: it leaves paused verifiers out of the
+    totals, and a public task's figures are extrapolated from 256 verifiers that were drawn by stake.
+    """
+
+    verifiers: U32
+    stake: U63
+    all_verifiers: U32
+    all_stake: U63
+    exclusions: tuple[Exclusion, ...]
+    sampled: bool = False
+
+    @property
+    def share(self) -> int:
+        """The pool's share of all verifier stake, in parts per billion."""
+        return self.stake * PARTS // self.all_stake if self.all_stake else 0
+
+    def excluded_for(self, reason: Reason) -> Exclusion:
+        """Return the verifiers that this reason keeps out, which may be none."""
+        matches = (exclusion for exclusion in self.exclusions if exclusion.reason == reason)
+        return next(matches, Exclusion(str(reason), 0, 0))
+
+
+class PoolEstimate(Record):
+    """The ``pool`` that a task would have now, and its ``bonds``, the largest first.
+
+    ``floor`` is the ``pool_stake`` that a submitter should require, and ``wait_blocks`` how long a proof would wait for
+    it; 0 if the chain takes no requirements. ``undeclared`` is the stake in the pool that cannot demand a withheld
+    checkpoint: that of releases before runtime version 4, on a network without holders.
+    """
+
+    pool: Pool
+    bonds: tuple[U63, ...]
+    floor: U63
+    wait_blocks: U63
+    undeclared: U63 = 0
+
+
+class Portion(NamedTuple):
+    """Some verifier stake, and why it is not in the pool; None if it is. ``verifiers`` is in parts per billion."""
+
+    reason: Reason | None
+    stake: int
+    verifiers: int = PARTS
+
+
+def build_pool(portions: Iterable[Portion], sampled: bool = False) -> Pool:
+    """Add up portions that together make all verifier stake."""
+    stakes: dict[Reason | None, int] = dict.fromkeys((None, *Reason), 0)
+    parts = dict(stakes)
+    for portion in portions:
+        stakes[portion.reason] += portion.stake
+        parts[portion.reason] += portion.verifiers
+    counts = {reason: (amount + PARTS // 2) // PARTS for reason, amount in parts.items()}
+    exclusions = tuple(Exclusion(str(reason), counts[reason], stakes[reason]) for reason in Reason if stakes[reason])
+    return Pool(counts[None], stakes[None], sum(counts.values()), sum(stakes.values()), exclusions, sampled)
+
+
+def sample_stakes(stakes: Stakes, randomness: bytes) -> Iterator[tuple[bytes, int, int]]:
+    """Yield `COUNTED` accounts, each with the stake that it stands for, and its own.
+
+    The k-th account of the sortition's order gives an unbiased estimate of any part of the total: the accounts before
+    it stand for themselves, and it stands for all the rest (Des Raj, 1956). This is the mean of the second half of
+    these estimates. So a few huge bonds are counted exactly, and do not use up the sample.
+    """
+    left, accounts = stakes.total()
+    averaged = COUNTED // 2
+    for index, entry in enumerate(islice(stakes.order(randomness), COUNTED)):
+        if index < averaged or accounts <= COUNTED:
+            represented = entry.stake
+        else:
+            later = COUNTED - 1 - index
+            represented = (left + later * entry.stake) // averaged
+        yield entry.account, represented, entry.stake
+        left -= entry.stake
+
+
+def compute_floor(bonds: Sequence[int]) -> int:
+    """Return half of the stake of a pool with these bonds, the largest first.
+
+    The largest counts for at most twice the next. Otherwise one rich account could join before an estimate and leave
+    after it, and every task would wait.
+    """
+    if len(bonds) < 2:
+        return sum(bonds) // 2
+    return (min(bonds[0], 2 * bonds[1]) + sum(bonds[1:])) // 2
+
+
+def count_towards_floor(pool: Pool) -> int:
+    """Return the stake that counts towards a task's ``pool_stake``.
+
+    Verifiers that the task itself has used up count, such as its solver: the estimate could not know them, and waiting
+    does not bring them back.
+    """
+    return pool.stake + pool.excluded_for(Reason.ROLE).stake + pool.excluded_for(Reason.REPLACED).stake
+
+
+def estimate_pool(eligibility: Eligibility, wait_blocks: int, has_holders: bool) -> PoolEstimate:
+    """Count the pool of a task that is not submitted yet. It looks at every verifier, so it is not for blocks."""
+    state = eligibility.state
+    portions = []
+    undeclared = 0
+    for account in workers.roster(state, workers.VERIFIER):
+        worker = workers.require_worker(state, account, workers.VERIFIER)
+        reason = eligibility.find_reason(worker)
+        portions.append(Portion(reason, worker.bond))
+        if reason is None and not has_holders and not consent.can_resume(state, account, workers.VERIFIER):
+            undeclared += worker.bond
+    bonds = sorted((portion.stake for portion in portions if portion.reason is None), reverse=True)
+    return PoolEstimate(build_pool(portions), tuple(bonds), compute_floor(bonds), wait_blocks, undeclared)
