@@ -77,7 +77,7 @@ class BlockBuilder:
         for inherent in (session.build_note(self._context, announced_version(self._state)), report(self._state)):
             if inherent is not None:
                 self._rules.apply_extrinsic(self._context, inherent)
-        self._candidates: Iterator[PoolEntry] = pool.ready()
+        self._candidates: Iterator[PoolEntry | None] = self._order_candidates()
         self._skipped: set[bytes] = set()
         self._misfits = 0
 
@@ -85,11 +85,51 @@ class BlockBuilder:
         """Return the finalized height to note: this node's, or the chain's if that is higher."""
         return max(ledger.finalized_number, system.FINALIZED.get(self._state))
 
+    def _order_candidates(self) -> Iterator[PoolEntry | None]:
+        """Yield the pool's extrinsics, and None for a step that only postponed one.
+
+        Operational calls that fail by now do not pause the clock, so they must not take room from those that succeed.
+        They come after these, but still ahead of all tips, because their senders' next moves wait for them.
+        """
+        postponed: list[PoolEntry] = []
+        postponed_tags: set[bytes] = set()
+        for entry in self._pool.ready():
+            if not entry.validity.operational:
+                yield from postponed
+                postponed.clear()
+                postponed_tags.clear()
+                yield entry
+            elif not postponed_tags.isdisjoint(entry.validity.requires) or self._has_lost_class(entry):
+                postponed.append(entry)
+                postponed_tags.update(entry.validity.provides)
+                yield None
+            else:
+                yield entry
+        yield from postponed
+
+    def _has_lost_class(self, entry: PoolEntry) -> bool:
+        """Return whether an operational extrinsic is an ordinary one at this point of the block. If so the pool is
+        told, so that it is not tried for free in every block."""
+        if not self._skipped.isdisjoint(entry.validity.requires):
+            return False
+        try:
+            validity = self._rules.validate_extrinsic(self._state, self._parent, entry.raw, verified=True)
+        except InvalidExtrinsic:
+            return True
+        if not validity.operational:
+            self._pool.reclassify(entry, validity)
+        return not validity.operational
+
     def step(self) -> bool:
         """Apply the pool's next extrinsic. Return False once no more can be added."""
-        entry = next(self._candidates, None)
-        if entry is None or self._misfits >= MAX_MISFITS:
+        if self._misfits >= MAX_MISFITS:
             return False
+        try:
+            entry = next(self._candidates)
+        except StopIteration:
+            return False
+        if entry is None:
+            return True
         if not self._skipped.isdisjoint(entry.validity.requires):
             self._skipped.update(entry.validity.provides)
             return True

@@ -13,13 +13,17 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from solvent.runtime.block import Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.errors import InvalidExtrinsic, SolventError
 from solvent.runtime.validity import Validity
 
 Rank = tuple[bool, int, int, int]
+RECHECKS = 16
+"""Operational extrinsics that are validated again after a block has left them out."""
+UNPAYABLE = ("unaffordable", "cap_exceeded")
+"""Codes of `InvalidExtrinsic` for a fee that cannot be paid."""
 
 
 class PoolError(SolventError):
@@ -289,6 +293,10 @@ class Pool:
             del self._banned[next(iter(self._banned))]
         self._banned[hash_] = now + self.limits.ban_seconds
 
+    def reclassify(self, entry: PoolEntry, validity: Validity) -> None:
+        """Rank a waiting extrinsic by the class and priority that it has in a later state."""
+        entry.validity = replace(entry.validity, operational=validity.operational, priority=validity.priority)
+
     def on_invalid(self, hash_: bytes, now: float) -> None:
         """Drop and ban an extrinsic that the author could not include. Its dependents wait again."""
         self.ban(hash_, now)
@@ -313,6 +321,19 @@ class Pool:
         for entry in [entry for entry in self._entries.values() if entry.valid_until <= number]:
             self._remove(entry)
             self._demote(entry)
+        self._drop_unpayable()
+
+    def _drop_unpayable(self) -> None:
+        """Drop free moves that have lost a race and cannot pay the fee of a failure. No author includes such a move,
+        and while it waits here, its sender signs all further moves with nonces that depend on it."""
+        moves = (entry for entry in self._entries.values() if entry.validity.operational and not entry.missing)
+        for entry in heapq.nsmallest(RECHECKS, moves, key=lambda entry: entry.order):
+            try:
+                self._validate(entry.raw)
+            except InvalidExtrinsic as error:
+                if error.code in UNPAYABLE:
+                    self._remove(entry)
+                    self._demote(entry)
 
     def _on_unknown_nonce(self, extrinsic: Extrinsic) -> None:
         """Promote an account's next extrinsic, after one from another node has used this nonce."""

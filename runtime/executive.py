@@ -2,8 +2,9 @@
 it.
 
 ``apply_extrinsic`` has three outcomes. The extrinsic is not includable: `InvalidExtrinsic`, nothing written. The call
-fails: its writes and events are undone, fee and nonce remain, the receipt names the error. Or it succeeds. A block
-may be applied piece by piece (`BlockExecution`), so that a node never stops for a whole block.
+fails: its writes and events are undone, fee and nonce remain, the receipt names the error, and it counts as an ordinary
+call (`solvent.runtime.validity`). Or it succeeds. A block may be applied piece by piece (`BlockExecution`), so that a
+node never stops for a whole block.
 """
 
 from __future__ import annotations
@@ -35,14 +36,16 @@ from solvent.runtime.errors import (
     VmHalt,
 )
 from solvent.runtime.pallet import Context, Defect
-from solvent.runtime.pallets import system, timestamp, transaction_payment
+from solvent.runtime.pallets import system, timestamp
 from solvent.runtime.pallets.session import is_upgrade_due
 from solvent.runtime.state import State
 from solvent.runtime.validity import (
     CheckedExtrinsic,
     Validity,
+    as_ordinary,
     check_extrinsic,
     class_limits,
+    pay,
     signature_of,
     validate_extrinsic,
 )
@@ -140,12 +143,15 @@ def apply_extrinsic(ctx: Context, raw: bytes, verified: bool = False) -> Receipt
             "future_nonce",
             f"nonce {item.nonce} is in the future; the account's next nonce is {system.nonce(ctx.state, item.signer)}",
         )
-    _take_room(ctx, checked)
-    ctx.extrinsic, first_event = len(ctx.body), len(ctx.events)
-    ctx.proxy = checked.proxy
-    transaction_payment.charge(ctx, checked.proxy[0] if checked.proxy else item.signer, checked.fee, item.tip)
-    system.NONCES.put(ctx.state, item.signer, item.nonce + 1)
-    failure = _dispatch(ctx, checked)
+    first_event = len(ctx.events)
+    weight_before = ctx.weight
+    checked, failure = _execute(ctx, checked)
+    ctx.weight += checked.weight
+    ctx.length += checked.length
+    if not checked.operational:
+        # With the extra work that the call has consumed, which would otherwise count towards pausing the clock.
+        ctx.normal_weight += ctx.weight - weight_before
+        ctx.normal_length += checked.length
     if failure is SUCCESS:
         ctx.deposit(system.ExtrinsicSucceeded(checked.weight, checked.fee))
     else:
@@ -227,8 +233,47 @@ def execute_block(state: State, parent: Header, block: Block) -> tuple[Receipt, 
     return execution.receipts
 
 
-def _take_room(ctx: Context, checked: CheckedExtrinsic) -> None:
-    """Count an extrinsic against the block's limits, and a normal one also against the limits of its class."""
+class _PrivilegeLost(Exception):
+    """An operational or free call has failed, after ``extra_weight`` nanoseconds of work beyond its weight."""
+
+    def __init__(self, failure: Failure, extra_weight: int) -> None:
+        self.failure = failure
+        self.extra_weight = extra_weight
+
+
+def _execute(ctx: Context, checked: CheckedExtrinsic) -> tuple[CheckedExtrinsic, Failure]:
+    """Take the fee and run the call. Return the extrinsic with the class and fee that hold for it, and the result.
+
+    Raises `InvalidExtrinsic`, with nothing written, if it has no room in that class or cannot pay that fee.
+    """
+    _require_room(ctx, checked)
+    weight_before = ctx.weight
+    try:
+        with ctx.attempt():
+            _begin(ctx, checked)
+            failure = _dispatch(ctx, checked)
+            if failure is not SUCCESS and checked.is_privileged:
+                raise _PrivilegeLost(failure, ctx.weight - weight_before)
+    except _PrivilegeLost as lost:
+        ctx.extrinsic = -1
+        ordinary = as_ordinary(ctx.state, checked)
+        _require_room(ctx, ordinary)
+        _begin(ctx, ordinary)
+        ctx.consume(lost.extra_weight)
+        return ordinary, lost.failure
+    finally:
+        ctx.proxy = None
+        ctx.waived = 0
+    return checked, failure
+
+
+def _begin(ctx: Context, checked: CheckedExtrinsic) -> None:
+    ctx.extrinsic = len(ctx.body)
+    pay(ctx, checked)
+
+
+def _require_room(ctx: Context, checked: CheckedExtrinsic) -> None:
+    """Require that an extrinsic fits the block's limits, and a normal one also the limits of its class."""
     weight_limit, length_limit = class_limits(ctx.state, operational=True)
     fits = ctx.weight + checked.weight <= weight_limit and ctx.length + checked.length <= length_limit
     if not checked.operational:
@@ -240,11 +285,6 @@ def _take_room(ctx: Context, checked: CheckedExtrinsic) -> None:
             "block_full",
             f"the block is full: the extrinsic needs {checked.weight} ns of weight and {checked.length} bytes",
         )
-    ctx.weight += checked.weight
-    ctx.length += checked.length
-    if not checked.operational:
-        ctx.normal_weight += checked.weight
-        ctx.normal_length += checked.length
 
 
 def _dispatch(ctx: Context, checked: CheckedExtrinsic) -> Failure:
@@ -266,7 +306,7 @@ def _dispatch(ctx: Context, checked: CheckedExtrinsic) -> Failure:
         ctx.defects.append(Defect(checked.definition.pallet, checked.definition.name, ctx.extrinsic, error))
         return _fail("system", "Defect", error)
     finally:
-        ctx.is_weighed, ctx.proxy = False, None
+        ctx.is_weighed = False
     return SUCCESS
 
 

@@ -70,7 +70,8 @@ class Context:
     hooks add to it. ``defects`` are for the node that runs the executive, which should log them. ``lowest_asks`` are
     those of workers, by role, as far as a hook has looked for them in this block. ``unbacked`` are the accounts that
     lost pledged tokens in this block; governance reduces their votes when it ends. ``proxy`` is the account and the
-    budget (`caps`) that pay for the running extrinsic, if a proxy signed it.
+    budget (`caps`) that pay for the running extrinsic, if a proxy signed it. ``waived`` is the fee, without tip, that
+    the running extrinsic was spared as a free call.
     """
 
     state: State
@@ -98,6 +99,7 @@ class Context:
     unbacked: list[bytes] = field(default_factory=list)
     lowest_asks: dict[str, int] = field(default_factory=dict)
     proxy: tuple[bytes, bytes] | None = None
+    waived: int = 0
 
     def deposit(self, event: Record) -> None:
         """Add an event, declared with ``@PALLET.event``, to the block."""
@@ -119,6 +121,26 @@ class Context:
         except BaseException:
             del self.events[event_count:]
             del self.logs[log_count:]
+            raise
+
+    @contextmanager
+    def attempt(self) -> Iterator[None]:
+        """Like `transaction`, but also undo all that the block has counted, for an extrinsic that is left out after it
+        has run. Importers never see that one, so any trace of it would make the author's block invalid."""
+        weight = self.weight
+        fees = self.fees
+        programs = set(self.programs)
+        unbacked = list(self.unbacked)
+        lowest_asks = dict(self.lowest_asks)
+        try:
+            with self.transaction():
+                yield
+        except BaseException:
+            self.weight = weight
+            self.fees = fees
+            self.programs = programs
+            self.unbacked = unbacked
+            self.lowest_asks = lowest_asks
             raise
 
 
@@ -152,6 +174,10 @@ class CallDefinition:
     def is_operational(self, state: State, origin: bytes, args: Record) -> bool:
         """Return whether this use of the call is in the operational class, which may use a block's reserved share."""
         return self.operational(state, origin, args) if callable(self.operational) else self.operational
+
+    def is_free(self, state: State, origin: bytes, args: Record) -> bool:
+        """Return whether this use of the call pays no fee, provided that it succeeds."""
+        return self.free is not None and self.free(state, origin, args)
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +244,10 @@ class Pallet:
         Give ``load`` (state, args) where a call does more the more the state holds, such as checking a program that a
         task names: the caller pays for that, too, whether the call succeeds or not.
 
-        ``free`` (state, origin, args) waives the fee. It may hold only if the call succeeds and cannot be repeated.
+        ``free`` (state, origin, args) waives the fee.
+
+        A call that fails is neither operational nor free, whatever these say. One that succeeds must not be repeatable
+        at will, nor accept bytes that it does not need: operational calls can pause the clock (`system.pace_clock`).
         """
 
         def register(handler: Callable[..., None]) -> Callable[..., None]:

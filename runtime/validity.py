@@ -1,24 +1,32 @@
 """Transaction validity: the checks of an extrinsic that the block author, the importer and the pool share.
 
-Cheap checks come first and the signature last, so that junk costs a node little. Nothing here writes.
+Cheap checks come first and the signature last, so that junk costs a node little. Only `pay` writes.
+
+**A call is operational or free only if it succeeds.** One that fails is an ordinary call (`as_ordinary`): it pays the
+fee, takes the ordinary share of a block, and does not pause the clock. It stays valid, so that a move that loses a race
+does not hold up its sender's later ones. The pool learns which it is from a dry run.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from solvent.runtime import crypto, registry
 from solvent.runtime.block import Era, Extrinsic, Header, Inherent, decode_extrinsic, header_hash, signing_message
-from solvent.runtime.codec import Record, decode, encode
+from solvent.runtime.codec import Record, encode
 from solvent.runtime.errors import DEFECTS, CodecError, InvalidExtrinsic
-from solvent.runtime.pallet import CallDefinition
-from solvent.runtime.pallets import caps, proxy, system, transaction_payment
-from solvent.runtime.parameters import PARTS
+from solvent.runtime.pallet import CallDefinition, Context
+from solvent.runtime.pallets import caps, proxy, system, transaction_payment, utility
+from solvent.runtime.parameters import PARTS, BlockParameters
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS, PER_BYTE, compute_extrinsic_weight
 
 FOREVER = 2**63 - 1
 """Longevity of an immortal extrinsic."""
+HIGHEST_PRIORITY = 2**63 - 1
+"""The priority of a free call in the ordinary class. It was paid for in advance, and its signer may have no tip."""
+QUEUE_PLACES = 256
+"""How many of a signer's waiting extrinsics the priority of an operational one tells apart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,8 +41,14 @@ class CheckedExtrinsic:
     weight: int
     fee: int
     operational: bool
+    is_free: bool
     longevity: int
     proxy: tuple[bytes, bytes] | None = None
+
+    @property
+    def is_privileged(self) -> bool:
+        """Whether its class or its fee holds only if the call succeeds."""
+        return self.operational or self.is_free
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,11 +84,11 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
     if isinstance(item, Inherent):
         raise InvalidExtrinsic("inherent", "an inherent cannot be submitted: only a block's author creates it")
     checked = check_extrinsic(state, parent.number + 1, header_hash(parent), raw, item, verified)
-    weight, length = _ranked_size(checked)
-    room = min(limits.weight_limit // weight, limits.length_limit // length)
+    if checked.is_privileged and not _would_succeed(state, parent, checked):
+        checked = as_ordinary(state, checked)
     before = system.nonce(state, item.signer)
     return Validity(
-        priority=room if checked.operational else room * (item.tip + 1),
+        priority=_compute_priority(limits, checked, item.nonce - before),
         requires=(nonce_tag(item.signer, item.nonce - 1),) if item.nonce > before else (),
         provides=(nonce_tag(item.signer, item.nonce),),
         longevity=checked.longevity,
@@ -83,6 +97,48 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
         weight=checked.weight,
         fee=checked.fee,
     )
+
+
+def _would_succeed(state: State, parent: Header, checked: CheckedExtrinsic) -> bool:
+    """Run the call on an overlay of the state, as if it came first in the block after ``parent``."""
+    clock = system.next_clock(state, system.finalized(state, parent.number))
+    ctx = Context(State(state), parent.number + 1, clock, bytes(32), header_hash(parent))
+    try:
+        pay(ctx, checked)
+        checked.definition.handler(ctx, checked.extrinsic.signer, checked.arguments)
+    except DEFECTS:
+        return False
+    return True
+
+
+def pay(ctx: Context, checked: CheckedExtrinsic) -> None:
+    """Take an extrinsic's fee, and use up its nonce."""
+    item = checked.extrinsic
+    ctx.proxy = checked.proxy
+    ctx.waived = transaction_payment.compute_fee(ctx.state, checked.length, checked.weight, 0) if checked.is_free else 0
+    transaction_payment.charge(ctx, checked.proxy[0] if checked.proxy else item.signer, checked.fee, item.tip)
+    system.NONCES.put(ctx.state, item.signer, item.nonce + 1)
+
+
+def as_ordinary(state: State, checked: CheckedExtrinsic) -> CheckedExtrinsic:
+    """Return an extrinsic whose call fails, in the ordinary class and with the full fee. Raises `InvalidExtrinsic`."""
+    _require_limits(state, checked.weight, checked.length, operational=False)
+    fee = transaction_payment.compute_fee(state, checked.length, checked.weight, checked.extrinsic.tip)
+    _check_payer(state, checked.extrinsic.signer, checked.arguments, fee)
+    return replace(checked, fee=fee, operational=False, is_free=False)
+
+
+def _compute_priority(limits: BlockParameters, checked: CheckedExtrinsic, ahead: int) -> int:
+    """Return the priority of an extrinsic that comes after ``ahead`` others of its signer.
+
+    Signers take turns in the operational class. Each copy of one good move passes its dry run, so a few accounts could
+    otherwise fill the pool with copies that outrank everybody's next move.
+    """
+    weight, length = _ranked_size(checked)
+    room = min(limits.weight_limit // weight, limits.length_limit // length)
+    if checked.operational:
+        return max(QUEUE_PLACES - ahead, 0) * limits.length_limit + room
+    return HIGHEST_PRIORITY if checked.is_free else room * (checked.extrinsic.tip + 1)
 
 
 def _ranked_size(checked: CheckedExtrinsic) -> tuple[int, int]:
@@ -144,18 +200,24 @@ def check_extrinsic(
     public, signature, message = signature_of(state, number, parent_hash, item)
     weight, operational, is_free = _classify(state, item.signer, definition, arguments, len(raw))
     fee = item.tip if is_free else transaction_payment.compute_fee(state, len(raw), weight, item.tip)
-    payer = _check_proxy(state, item.signer, arguments, fee) if isinstance(arguments, proxy.Proxied) else None
-    try:
-        transaction_payment.require_means(state, payer[0] if payer else item.signer, fee)
-    except transaction_payment.Unaffordable as error:
-        raise InvalidExtrinsic("unaffordable", str(error)) from None
+    payer = _check_payer(state, item.signer, arguments, fee)
     if not verified and not crypto.verify(public, signature, message):
         raise InvalidExtrinsic(
             "bad_signature", "the signature does not match the call, nonce, era, tip, chain and version"
         )
     death = item.era.death(number)
     longevity = FOREVER if death is None else death - number
-    return CheckedExtrinsic(item, definition, arguments, len(raw), weight, fee, operational, longevity, payer)
+    return CheckedExtrinsic(item, definition, arguments, len(raw), weight, fee, operational, is_free, longevity, payer)
+
+
+def _check_payer(state: State, signer: bytes, arguments: Record, fee: int) -> tuple[bytes, bytes] | None:
+    """Require that the fee can be paid. Return the account and the budget that pay it, if the signer is a proxy."""
+    payer = _check_proxy(state, signer, arguments, fee) if isinstance(arguments, proxy.Proxied) else None
+    try:
+        transaction_payment.require_means(state, payer[0] if payer else signer, fee)
+    except transaction_payment.Unaffordable as error:
+        raise InvalidExtrinsic("unaffordable", str(error)) from None
+    return payer
 
 
 def _check_proxy(state: State, key: bytes, arguments: proxy.Proxied, fee: int) -> tuple[bytes, bytes]:
@@ -173,7 +235,7 @@ def _resolve(item: Extrinsic) -> tuple[CallDefinition, Record]:
     if definition is None:
         raise InvalidExtrinsic("unknown_call", f"there is no call {item.call.pallet}.{item.call.name}"[:200])
     try:
-        arguments: Record = decode(item.call.arguments, definition.arguments)
+        arguments = utility.decode_arguments(definition, item.call.arguments)
     except CodecError as error:
         raise InvalidExtrinsic("malformed", f"arguments of {definition.pallet}.{definition.name}: {error}") from None
     return definition, arguments
@@ -187,9 +249,14 @@ def _classify(
     try:
         weight = compute_extrinsic_weight(length, definition.compute_weight(state, arguments))
         operational = definition.is_operational(state, signer, arguments)
-        is_free = definition.free is not None and definition.free(state, signer, arguments)
+        is_free = definition.is_free(state, signer, arguments)
     except DEFECTS as error:
         raise InvalidExtrinsic("malformed", f"arguments of {definition.pallet}.{definition.name}: {error}") from None
+    _require_limits(state, weight, length, operational)
+    return weight, operational, is_free
+
+
+def _require_limits(state: State, weight: int, length: int, operational: bool) -> None:
     weight_limit, length_limit = class_limits(state, operational)
     if weight > weight_limit:
         raise InvalidExtrinsic(
@@ -199,7 +266,6 @@ def _classify(
         raise InvalidExtrinsic(
             "too_long", f"the extrinsic has {length} bytes; the limit for its dispatch class is {length_limit}"
         )
-    return weight, operational, is_free
 
 
 def class_limits(state: State, operational: bool) -> tuple[int, int]:

@@ -7,11 +7,43 @@ signed extrinsic costs before its call runs.
 
 from __future__ import annotations
 
+from solvent.runtime.codec import MAX_BYTES
+
 EXTRINSIC = 380_000
 """Decoding, the signature, nonce, era, fee and receipt of one extrinsic."""
 
 PER_BYTE = 6
-"""Hashing and decoding one byte of an extrinsic."""
+"""Hashing and decoding one byte of an extrinsic, where it is part of a hash or of a byte string."""
+
+PER_ITEM = 500
+"""Decoding and looking at one short item of a list, such as a small integer."""
+
+SHORT_ARGUMENTS = 32 * 1024
+"""The most bytes that a call's arguments have. Text, small integers and short records take many times `PER_BYTE` to
+decode, and the weight of any call covers this many bytes of them."""
+
+LONGEST_ARGUMENTS = {
+    "disputes.place_sealed": MAX_BYTES,
+    "disputes.place_state": MAX_BYTES,
+    "groups.change_keys": MAX_BYTES,
+    "jackpot.expose": MAX_BYTES,
+    "magnitudes.reveal": MAX_BYTES,
+    "offences.report_equivocation": 512 * 1024,
+    "profiles.submit": 256 * 1024,
+    "proofs.open_sample": MAX_BYTES,
+    "proofs.register": 1024 * 1024,
+    "proofs.trace_start": MAX_BYTES,
+    "proxy.proxy": MAX_BYTES,
+    "reports.submit": 256 * 1024,
+    "system.remark": MAX_BYTES,
+    "tasks.submit": MAX_BYTES,
+    "tasks.submit_counted": MAX_BYTES,
+    "tasks.submit_for": MAX_BYTES,
+    "tasks.submit_with_options": MAX_BYTES,
+    "tasks.submit_with_requirements": MAX_BYTES,
+    "utility.batch_all": MAX_BYTES,
+}
+"""The calls whose arguments may be longer. Their weights count every list of short items."""
 
 CALLS = {
     "balances.transfer": 210_000,

@@ -21,7 +21,7 @@ from solvent.runtime.pallet import Context, InvariantBroken, Pallet
 from solvent.runtime.pallets import session, staking, system
 from solvent.runtime.state import Map, State
 from solvent.runtime.votes import SignedVote, verify_vote
-from solvent.runtime.weights import CALLS
+from solvent.runtime.weights import CALLS, PER_ITEM
 
 PALLET = Pallet("offences")
 
@@ -120,7 +120,10 @@ class ReportEquivocation(Record):
 def report_weight(args: ReportEquivocation) -> int:
     """Return a report's weight: two signatures, a path, and at most one offender per leaf of the session's tree."""
     members = 1 << min(len(args.ownership.path), MAXIMUM_DEPTH)
-    return CALLS["offences.report_equivocation"] + members * CALLS["offences.report_equivocation.offender"]
+    weight = CALLS["offences.report_equivocation"] + members * CALLS["offences.report_equivocation.offender"]
+    if isinstance(args.evidence, HeaderEquivocation):
+        weight += PER_ITEM * (len(args.evidence.first.digest) + len(args.evidence.second.digest))
+    return weight
 
 
 @PALLET.call(weight=report_weight)

@@ -7,7 +7,7 @@ error of the call that it carries. An account has one worker key, since all of i
 from __future__ import annotations
 
 from collections import Counter
-from functools import partial
+from functools import cached_property, partial
 
 from solvent.runtime.block import Call
 from solvent.runtime.codec import U63, AccountId, Record, replace
@@ -16,7 +16,7 @@ from solvent.runtime.pallet import CallDefinition, Context, InvariantBroken
 from solvent.runtime.pallets import balances, caps, disputes, nonces, tasks, utility, workers
 from solvent.runtime.pallets.caps import KEYS, KINDS, PROXIES, SUBMITTER, WORKER, CapExceeded, Proxy
 from solvent.runtime.pallets.caps import PALLET as PALLET
-from solvent.runtime.pallets.workers.bonds import fee_reserve, put_worker
+from solvent.runtime.pallets.workers.bonds import put_worker
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
@@ -109,11 +109,16 @@ class RemoveProxy(Record):
     key: AccountId
 
 
-class Proxied(Record):
+class Proxied(Record, dict=True):
     """Make ``call`` as the account ``real``, whose proxy the signer is."""
 
     real: AccountId
     call: Call
+
+    @cached_property
+    def resolved(self) -> utility.Resolved:
+        """The decoded call. It is kept, because the weight of a byte covers decoding it only once."""
+        return utility.resolve(self.call)
 
 
 @PALLET.call(weight=CALLS["proxy.add_proxy"] + CALLS["proxy.remove_proxy"])
@@ -147,9 +152,10 @@ def _is_known(state: State, origin: bytes, args: RemoveProxy) -> bool:
     return find_key(state, origin, args.key) is not None
 
 
-@PALLET.call(weight=CALLS["proxy.remove_proxy"], operational=_is_known, free=_is_known)
+@PALLET.call(weight=CALLS["proxy.remove_proxy"], free=_is_known)
 def remove_proxy(ctx: Context, origin: AccountId, args: RemoveProxy) -> None:
-    """Revoke a proxy, and release its deposit. It is free and operational, so that a thief cannot prevent it.
+    """Revoke a proxy, and release its deposit. It is free, and so goes ahead of any tip that a thief could pay. It is
+    not operational: anybody can add and revoke keys at will, and could pause the clock with that.
 
     Running jobs and tasks continue. Revoking a worker key pauses the account's asks, which the key may have set and
     which no cap would limit any more.
@@ -175,37 +181,32 @@ def remove_proxy(ctx: Context, origin: AccountId, args: RemoveProxy) -> None:
 
 
 def _weigh_carried(state: State, args: Proxied) -> int:
-    definition, carried = utility.resolve(args.call)
+    definition, carried = args.resolved
     return definition.compute_weight(state, carried)
 
 
 def _is_operational(state: State, origin: bytes, args: Proxied) -> bool:
-    definition, carried = utility.resolve(args.call)
+    definition, carried = args.resolved
     return definition.is_operational(state, args.real, carried)
 
 
-@PALLET.call(weight=CALLS["proxy.proxy"], operational=_is_operational, load=_weigh_carried)
+def _is_free(state: State, origin: bytes, args: Proxied) -> bool:
+    definition, carried = args.resolved
+    return definition.is_free(state, args.real, carried)
+
+
+@PALLET.call(weight=CALLS["proxy.proxy"], operational=_is_operational, load=_weigh_carried, free=_is_free)
 def proxy(ctx: Context, origin: AccountId, args: Proxied) -> None:
     """Make a call as another account, which pays the fee. The extrinsic fails if that call fails. One that the signer
-    may not make is invalid, and costs nothing.
-
-    Only the fees of operational calls and of changes to the offer may use what a cap keeps for running jobs.
-    """
+    may not make is invalid, and costs nothing."""
     signing = require_key(ctx.state, args.real, origin)
-    before = caps.headroom(ctx.state, args.real, signing)
-    definition, carried = utility.resolve(args.call)
-    is_optional = definition.pallet != workers.PALLET.name and not definition.is_operational(
-        ctx.state, args.real, carried
-    )
+    definition, carried = args.resolved
     run = partial(_dispatch, ctx, args.real, signing)
     if isinstance(carried, utility.BatchAll):
         utility.execute_batch(ctx, carried, run)
     else:
         run(definition, carried)
-    after = caps.headroom(ctx.state, args.real, require_key(ctx.state, args.real, origin))
-    reserve = fee_reserve(ctx.state, args.real) if signing.kind == WORKER and (is_optional or after < before) else 0
-    if after < reserve:
-        raise CapExceeded(f"{after} units of the cap would be left, and running jobs need {reserve} units for fees")
+    caps.require_headroom(ctx.state, args.real, require_key(ctx.state, args.real, origin), 0)
 
 
 def _dispatch(ctx: Context, real: bytes, signing: Proxy, definition: CallDefinition, args: Record) -> None:
@@ -252,7 +253,8 @@ def is_permitted(kind: str, pallet: str, name: str) -> bool:
 
 def validate_proxied(state: State, key: bytes, args: Proxied, fee: int) -> Proxy:
     """Return the proxy that may sign this call and pay its fee. Raises `NotProxy`, `NotPermitted` or `CapExceeded`."""
-    signing, carried = require_key(state, args.real, key), utility.resolve(args.call)[1]
+    signing = require_key(state, args.real, key)
+    _, carried = args.resolved
     for call in carried.calls if isinstance(carried, utility.BatchAll) else (args.call,):
         if not is_permitted(signing.kind, call.pallet, call.name):
             raise NotPermitted(f"a {signing.kind} proxy may not sign {call.pallet}.{call.name}; use the account's key")

@@ -6,13 +6,14 @@ Nesting is bounded by kind, not by a counter: a proxy's call may be a batch, and
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
 
 from solvent.runtime.block import Call
-from solvent.runtime.codec import U32, AccountId, Record, decode
-from solvent.runtime.errors import DispatchError
+from solvent.runtime.codec import U32, AccountId, Record, decode, encode
+from solvent.runtime.errors import CodecError, DispatchError
 from solvent.runtime.pallet import CallDefinition, Context, Pallet
 from solvent.runtime.state import State
-from solvent.runtime.weights import CALLS
+from solvent.runtime.weights import CALLS, LONGEST_ARGUMENTS, SHORT_ARGUMENTS
 
 PALLET = Pallet("utility")
 MAXIMUM_CALLS = 64
@@ -42,10 +43,28 @@ class Overweight(DispatchError):
     """Earlier calls of the batch made a later one heavier than was paid for. Send that one separately."""
 
 
-class BatchAll(Record):
+class BatchAll(Record, dict=True):
     """Make up to 64 ``calls`` in order. If one fails, all are reverted."""
 
     calls: tuple[Call, ...]
+
+    @cached_property
+    def resolved(self) -> list[Resolved]:
+        """The decoded calls. They are kept, because the weight of a byte covers decoding it only once."""
+        return resolve_batch(self)
+
+
+_VAST_BATCH = encode(BatchAll(()))[:-1] + b"\xdd"
+"""How a batch of 65,536 calls or more begins: with MessagePack's header of such an array."""
+
+
+def decode_arguments(definition: CallDefinition, data: bytes) -> Record:
+    """Decode a call's arguments. Raises `CodecError`, without reading them if they are too long for that call."""
+    if data.startswith(_VAST_BATCH):
+        raise CodecError(f"a batch has at most {MAXIMUM_CALLS} calls")
+    longest = LONGEST_ARGUMENTS.get(f"{definition.pallet}.{definition.name}", SHORT_ARGUMENTS)
+    arguments: Record = decode(data, definition.arguments, longest)
+    return arguments
 
 
 def resolve(call: Call) -> Resolved:
@@ -54,7 +73,7 @@ def resolve(call: Call) -> Resolved:
         raise BadCall("proxy.proxy must be an extrinsic's outermost call; put the batch inside it")
     for find in FINDERS:
         if (definition := find(call.pallet, call.name)) is not None:
-            return definition, decode(call.arguments, definition.arguments)
+            return definition, decode_arguments(definition, call.arguments)
     raise BadCall(f"there is no call {call.pallet}.{call.name}"[:200])
 
 
@@ -74,7 +93,7 @@ def dispatch(ctx: Context, origin: bytes, definition: CallDefinition, args: Reco
 
 
 def _weigh_calls(state: State, args: BatchAll) -> int:
-    return GROWTH + sum(definition.compute_weight(state, one) for definition, one in resolve_batch(args))
+    return GROWTH + sum(definition.compute_weight(state, one) for definition, one in args.resolved)
 
 
 def _weigh(args: BatchAll) -> int:
@@ -91,7 +110,7 @@ def batch_all(ctx: Context, origin: AccountId, args: BatchAll) -> None:
 def execute_batch(ctx: Context, args: BatchAll, run: Callable[[CallDefinition, Record], None]) -> None:
     """``run`` each call of a batch, within the weight that was paid for."""
     left = _weigh_calls(ctx.state, args)
-    for index, (definition, one) in enumerate(resolve_batch(args)):
+    for index, (definition, one) in enumerate(args.resolved):
         left -= definition.compute_weight(ctx.state, one)
         if left < 0:
             raise Overweight(f"{definition.pallet}.{definition.name} has become {-left} ns too heavy for its batch")

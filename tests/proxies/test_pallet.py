@@ -12,6 +12,7 @@ from solvent.runtime.dispute.moves import Select
 from solvent.runtime.executive import validate_extrinsic
 from solvent.runtime.pallet import EventRecord
 from solvent.runtime.pallets import balances, caps, disputes, nonces, proofs, proxy, system, tasks, utility, workers
+from solvent.runtime.validity import HIGHEST_PRIORITY
 from solvent.runtime.weights import CALLS
 from tests.market.market import SOLVERS, SUBMITTER, TOKEN, Market, submission, with_salt
 from tests.support.chain import account, build_call
@@ -130,21 +131,10 @@ def test_a_proxy_bonds_at_most_its_cap(market: Market) -> None:
     assert [one.error.code for one in receipts] == ["CapExceeded", "", "CapExceeded"]
 
 
-def test_a_heartbeat_leaves_the_fees_that_running_jobs_need(market: Market) -> None:
-    market.to_training()
-    add(market, cap=market.worker(SOLVER).locked + TOKEN // 10)
-    calls = (tasks.Heartbeat(market.task, 1, 0), ASK, market.registration())
-    assert [one.error.code for one in market.author(*((KEY, carried(call)) for call in calls))] == [
-        "CapExceeded",
-        "",
-        "",
-    ]
-
-
 def test_revoking_is_free_pauses_the_ask_and_leaves_running_jobs_to_the_next_key(market: Market) -> None:
     market.to_training()
     removal = proxy.RemoveProxy(account(KEY))
-    assert validate_extrinsic(market.state, market.head, market.sign(SOLVER, removal)).operational
+    assert validate_extrinsic(market.state, market.head, market.sign(SOLVER, removal)).priority == HIGHEST_PRIORITY
     assert market.submit(SOLVER, removal).fee == 0
     assert (market.worker(SOLVER).capacity, market.worker(SOLVER).jobs) == (0, (market.task,))
     market.refuse(market.sign(KEY, carried(market.registration())), "not_proxy")

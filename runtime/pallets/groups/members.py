@@ -80,7 +80,7 @@ def require_group(state: State, name: str) -> Group:
     """Return the group of that name. Raises `UnknownGroup`."""
     found = GROUPS.get(state, name)
     if found is None:
-        raise UnknownGroup(f"group {name!r} does not exist")
+        raise UnknownGroup(f"group {name[:40]!r} does not exist")
     return found
 
 

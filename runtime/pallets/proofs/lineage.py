@@ -32,10 +32,12 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.state import Map, State
 from solvent.runtime.trees import verify_path
-from solvent.runtime.weights import CALLS
+from solvent.runtime.weights import CALLS, PER_ITEM
 
 MOST_ORIGINS = 64
 """Bases of a task."""
+ITEM_LETTERS = 8
+"""Characters of a tensor's name that take as long to hash and quote as a short item takes to decode."""
 
 
 class Origin(Record):
@@ -102,7 +104,8 @@ class TraceStart(Record):
 
 
 def _weigh(args: TraceStart) -> int:
-    return CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(args.tensors)
+    items = sum(len(tensor.shape) + (len(tensor.name) + len(tensor.dtype)) // ITEM_LETTERS for tensor in args.tensors)
+    return CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(args.tensors) + PER_ITEM * items
 
 
 @PALLET.call(weight=_weigh)
