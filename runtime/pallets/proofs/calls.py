@@ -109,7 +109,8 @@ class OpenWitness(Record):
 
 
 def _registration_weight(args: RegisterProof) -> int:
-    return CALLS["proofs.register"] + CALLS["proofs.register.checkpoint"] * len(args.checkpoints)
+    items = max(len(args.checkpoints), len(args.magnitudes))
+    return CALLS["proofs.register"] + CALLS["proofs.register.checkpoint"] * items
 
 
 @PALLET.call(weight=_registration_weight, operational=tasks.awaits_solver(TRAINING))
