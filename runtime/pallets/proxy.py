@@ -39,7 +39,8 @@ PERMITTED = {
     },
     SUBMITTER: {
         "tasks": (
-            "submit", "submit_counted", "submit_for", "submit_with_options", "place_data", "locate", "name", "cancel",
+            "submit", "submit_counted", "submit_for", "submit_with_options", "submit_with_requirements",
+            "place_data", "locate", "name", "cancel",
         ),
         "proofs": ("trace_start",),
         "groups": ("change_keys",),
