@@ -8,6 +8,7 @@ from solvent.bench.weights import fat_task as fat
 from solvent.bench.weights.weighing import Case, World, call
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import state_leaf
+from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.lineage import note_footing
 from solvent.runtime.state import State
@@ -52,4 +53,9 @@ def lineages(world: World) -> Iterator[Case]:
 
     world.write(depend)
     yield Case("proofs.lineage", lambda ctx: note_footing(ctx, found[1]), parts=BASES)
-    yield Case("tasks.submit_with_options", lambda ctx: tasks.OPTIONS.put(ctx.state, found[0], tasks.Options(1)))
+
+    def store_options(ctx: Context) -> None:
+        tasks.OPTIONS.put(ctx.state, found[0], tasks.Options(1))
+        tasks.REQUIREMENTS.put(ctx.state, found[0], tasks.Requirements(1, True))
+
+    yield Case("tasks.submit_with_options", store_options)

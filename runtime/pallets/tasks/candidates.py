@@ -10,11 +10,11 @@ from solvent.runtime.pallets import groups, workers
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job, Reason
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.money import predates_upgrade
-from solvent.runtime.pallets.tasks.needs import needed_rules
+from solvent.runtime.pallets.tasks.needs import needed_rules, needs_slashable_solver
 from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, sample_stakes
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import task_id
-from solvent.runtime.pallets.tasks.storage import OPTIONS, Task, options_of, requirements_of
+from solvent.runtime.pallets.tasks.storage import Task, options_of
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.pallets.workers.bonds import roster_size
@@ -108,8 +108,7 @@ def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> J
     state = ctx.state
     name = task_id(task.spec)
     rules = needed_rules(state, name)
-    # Solvers of earlier releases cannot limit their stake, and are not slashed for every state that they withhold.
-    if role == workers.SOLVER and (OPTIONS.contains(state, name) or requirements_of(state, name).slashable):
+    if role == workers.SOLVER and needs_slashable_solver(state, name):
         rules = max(rules, consent.CONSENT_SINCE)
     allowlist = groups.allowlist(ctx, name)
     return Job(

@@ -15,7 +15,7 @@ from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, compute_footprint
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, task_id
-from solvent.runtime.pallets.tasks.storage import NEEDS, RECOMPUTATION, STARTS, options_of
+from solvent.runtime.pallets.tasks.storage import NEEDS, OPTIONS, RECOMPUTATION, STARTS, options_of, requirements_of
 from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
@@ -92,3 +92,9 @@ def note_needs(
 def needed_rules(state: State, task: bytes) -> int:
     """Return the runtime version that a worker must know to be drawn for a task."""
     return NEEDS.get(state, task) or system.FIRST_RULES
+
+
+def needs_slashable_solver(state: State, task: bytes) -> bool:
+    """Return whether a task's solver must have declared runtime version 4 or later. Earlier releases are not slashed
+    for every state that they withhold. Nor can they limit their stake, which options may raise."""
+    return requirements_of(state, task).slashable or OPTIONS.contains(state, task)
