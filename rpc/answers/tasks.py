@@ -19,21 +19,27 @@ from solvent.rpc.answers.words import (
 )
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.profiles import ProfileStatus
-from solvent.runtime.pallets.proofs import AuditStatus, BoardPhase, Footing
-from solvent.runtime.pallets.tasks import Assurance, Mode, Payment, TaskSpec, TaskStatus
+from solvent.runtime.pallets.proofs import AuditStatus, BoardPhase, DrawnPool, Footing, Shortage
+from solvent.runtime.pallets.tasks import Assurance, Mode, Payment, PoolEstimate, Requirements, TaskSpec, TaskStatus
 
 TaskSpecJson = Annotated[ObjectJson, Rendered(TaskSpec)]
 AssuranceJson = Annotated[ObjectJson, Rendered(Assurance)]
 
 
 class Estimate(tasks.Estimate):
-    __doc__ = f"{tasks.Estimate.__doc__}\n    ``assurance`` is what the price buys."
+    __doc__ = f"""{tasks.Estimate.__doc__}
+    ``assurance`` is what the price buys. ``audit`` is who could be drawn now to audit the task; null once it is
+    submitted, and before runtime version 4."""
 
     assurance: Assurance
+    audit: PoolEstimate | None
 
 
 EstimateJson = Annotated[ObjectJson, Rendered(Estimate)]
 PaymentJson = Annotated[ObjectJson, Rendered(Payment)]
+DrawnPoolJson = Annotated[ObjectJson, Rendered(DrawnPool)]
+RequirementsJson = Annotated[ObjectJson, Rendered(Requirements)]
+ShortageJson = Annotated[ObjectJson, Rendered(Shortage)]
 
 
 class TaskSummaryJson(TypedDict):
@@ -228,8 +234,12 @@ class StoredTaskJson(TaskSummaryJson):
     workers are drawn from that allowlist. ``losses`` is the blob with the loss of every step, as little-endian f32,
     once the solver has attached it; all bits are set where a loss is unknown.
 
-    A week after settlement, the chain prunes the program, profile and proof, which become null. A node with an index
-    still returns the payments.
+    ``assurance`` assumes honest verifiers and a solver that can be slashed. ``pool`` is who could have been drawn to
+    audit the latest proof; null before a draw, or if one was made before runtime version 5. ``shortage`` is set while
+    the proof waits for the pool in its ``requirements``.
+
+    A week after settlement, the chain prunes the program, profile, requirements and proof, which become null. A node
+    with an index still returns the payments.
     """
 
     lineage: list[AncestorJson]
@@ -237,6 +247,9 @@ class StoredTaskJson(TaskSummaryJson):
     spec: TaskSpecJson
     estimate: EstimateJson
     assurance: AssuranceJson
+    requirements: RequirementsJson | None
+    pool: DrawnPoolJson | None
+    shortage: ShortageJson | None
     price: AmountJson
     excluded: list[AccountJson]
     reviewers: list[AccountJson]

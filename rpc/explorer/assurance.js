@@ -7,7 +7,44 @@ const PARTS = 1e9;
 /** A probability of detection, rounded down: 99.96 % is not certainty. */
 const chance = (parts) => f.percent(Math.floor((1000 * Number(parts)) / PARTS), 1000);
 
-export function assurancePanel({ assurance }) {
+const REASONS = {
+  submitter: "the submitter",
+  role: "another role in the task",
+  replaced: "drawn and replaced",
+  allowlist: "not on the allowlist",
+  price: "above the price limit",
+  paused: "paused",
+  version: "an older runtime version",
+  footprint: "too little memory or disk",
+  window: "a shorter challenge window",
+  speed: "a lower speed",
+  private: "no private tasks",
+  bond: "too small a bond",
+  stake_limit: "a lower stake limit",
+  changed: "a changed offer",
+  busy: "busy",
+};
+
+/** A part of all verifier stake, rounded down. */
+const shareOf = (stake, pool) => chance((BigInt(stake) * BigInt(PARTS)) / (BigInt(pool.all_stake) || 1n));
+
+/** What narrowed the pool, whether the task waits for it, and whether its solver can be slashed. */
+function poolNotes({ pool: drawn, shortage, requirements }) {
+  const exclusions = drawn?.pool.exclusions ?? [];
+  const outside = exclusions.map(({ reason, stake }) => `${REASONS[reason] ?? reason} (${shareOf(stake, drawn.pool)})`);
+  return [
+    outside.length ? `Verifier stake that could not be drawn: ${outside.join(", ")}.` : null,
+    shortage ? "The audit is waiting for the pool of verifiers that the submitter requires." : null,
+    drawn?.waited_out ? "The pool that the submitter required did not return in time." : null,
+    requirements?.slashable === false
+      ? "The task takes solvers of releases before 0.4.0, which may keep their stake if they withhold a checkpoint."
+      : null,
+  ].filter(Boolean);
+}
+
+export function assurancePanel(task) {
+  const { assurance } = task;
+  const pool = task.pool?.pool;
   if (!assurance) return null;
   const isFull = assurance.level === "full";
   return p.section(
@@ -17,10 +54,12 @@ export function assurancePanel({ assurance }) {
       [
         ["detection", h("span", { class: "num" }, chance(assurance.detection))],
         ["solver's stake", p.amount(assurance.loss)],
+        ["stake in the draw", pool ? h("span", { class: "num" }, shareOf(pool.stake, pool)) : "not recorded"],
       ],
       "columns",
     ),
     h("p", { class: "dim" }, f.clean(assurance.text, 600)),
+    poolNotes(task).map((note) => h("p", { class: "dim" }, f.clean(note, 600))),
   );
 }
 

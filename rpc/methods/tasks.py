@@ -19,11 +19,12 @@ from solvent.rpc.answers.tasks import (
 from solvent.rpc.answers.words import PageJson
 from solvent.rpc.errors import Forgotten, InvalidParameter
 from solvent.rpc.index.rows import Heartbeat, status_prefix
-from solvent.rpc.kinds import ACCOUNT, HASH, HEX, one_of, optional
+from solvent.rpc.kinds import ACCOUNT, HASH, HEX, list_of, one_of, optional
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import past
 from solvent.rpc.views import tasks as task_views
+from solvent.rpc.views.assurance import render_assurance
 from solvent.rpc.views.disputes.descent import disputes_of_task
 from solvent.rpc.views.origins import origins_of
 from solvent.rpc.views.pages import CURSOR, LIMIT, require_index, rows_page
@@ -33,9 +34,10 @@ from solvent.rpc.views.timeline import timeline_page
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError, DispatchError
 from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets.groups.storage import MAXIMUM_MEMBERS
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import compute_reserves, require_paying
-from solvent.runtime.releases.quotes import price_as_of
+from solvent.runtime.releases.quotes import pool_as_of, price_as_of
 
 TABLE = MethodTable()
 MAX_POINTS = 2_000
@@ -43,10 +45,27 @@ MAX_HEARTBEATS = 50_000
 """Heartbeats of one task that are looked at for its curve."""
 
 
-@TABLE.method("tasks_estimate", spec=HEX, program=HEX, initProgram=HEX, options=optional(HEX))
-def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes, options: bytes | None) -> EstimateJson:
-    """Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
-    encoded spec and programs, and the encoded `Options` of `tasks.submit_with_options`."""
+@TABLE.method(
+    "tasks_estimate",
+    spec=HEX,
+    program=HEX,
+    initProgram=HEX,
+    options=optional(HEX),
+    submitter=optional(ACCOUNT),
+    allowlist=optional(list_of(ACCOUNT, MAXIMUM_MEMBERS + 1)),
+)
+def estimate(
+    node: NodeView,
+    spec: bytes,
+    program: bytes,
+    initProgram: bytes,
+    options: bytes | None,
+    submitter: bytes | None = None,
+    allowlist: list[bytes] | None = None,
+) -> EstimateJson:
+    """Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow, and the
+    verifiers that could be drawn now to audit it. Takes the encoded spec and programs, the encoded `Options` of
+    `tasks.submit_with_options`, the submitter, and a private task's readers."""
     state = node.ledger.state()
     network, rules = system.parameters(state), system.RUNTIME_VERSION.get(state)
     try:
@@ -64,8 +83,12 @@ def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes, op
     except DispatchError as error:
         parameter = "program or initProgram" if error.code == "InvalidProgram" else "spec"
         raise InvalidParameter(parameter, mark_padded_amounts(f"{error.code}: {error}")) from None
+    audit = pool_as_of(state, (spec, program, initProgram), asked, submitter, allowlist)
     assurance = tasks.assurance_of(found, price, network.market, asked)
-    return render_record(price) | {"assurance": task_views.render_assurance(assurance)}
+    return render_record(price) | {
+        "assurance": render_assurance(assurance, audit.pool if audit else None),
+        "audit": render_record(audit) if audit else None,
+    }
 
 
 @TABLE.method(

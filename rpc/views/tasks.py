@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import lru_cache
 from itertools import islice
 
-from solvent.amounts import restate_amounts
 from solvent.rpc.answers.tasks import (
     AncestorJson,
     AuditJson,
@@ -26,14 +25,16 @@ from solvent.rpc.answers.words import HashJson, ObjectJson
 from solvent.rpc.index.rows import TaskRow
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks, past
+from solvent.rpc.views.assurance import render_assurance
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number, shape_of
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import groups, profiles, proofs, reports, tasks, workers
+from solvent.runtime.pallets import groups, profiles, proofs, reports, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.draw import find_largest, find_standstill
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count, segment_steps
+from solvent.runtime.pallets.tasks.needs import needs_slashable_solver
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
 from solvent.runtime.state import State
@@ -77,15 +78,20 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
     """Render everything that the chain keeps about a task, without its history."""
     lineage = lineage_of(state, task)
     market, options = tasks.terms_of(state, name), tasks.options_of(state, name)
-    assurance = render_assurance(tasks.assurance_of(task.spec, task.estimate, market, options))
+    drawn = proofs.POOLS.get(state, name)
+    promised = tasks.assurance_of(task.spec, task.estimate, market, options)
+    assurance = render_assurance(promised, drawn.pool if drawn else None)
     payments, slashes = past.money_of(node, state, name, task)
     return {
         **summarize(node, state, name, task),
         "lineage": lineage,
         "brought": brought_by(state, bytes.fromhex(lineage[-1]["task"][2:]) if lineage else name),
         "spec": render_record(task.spec),
-        "estimate": render_record(task.estimate) | {"assurance": assurance},
+        "estimate": render_record(task.estimate) | {"assurance": assurance, "audit": None},
         "assurance": assurance,
+        "requirements": None if past.is_forgotten(state, name) else _requirements(state, name),
+        "pool": render_record(drawn) if drawn else None,
+        "shortage": _shortage(state, name, task),
         "price": str(task.price),
         "excluded": [to_ss58(account) for account in task.excluded],
         "reviewers": [to_ss58(account) for account in task.reviewers],
@@ -102,10 +108,16 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
     }
 
 
-def render_assurance(assurance: tasks.Assurance) -> ObjectJson:
-    """Render an assurance. Its sentence gets the true whole amounts, which the runtime pads with zeros."""
-    text = restate_amounts(assurance.text, (assurance.loss, assurance.deterred), "down")
-    return render_record(assurance) | {"text": text}
+def _requirements(state: State, name: bytes) -> ObjectJson:
+    """Render a task's requirements. Any option asks for a slashable solver too."""
+    return render_record(tasks.requirements_of(state, name)) | {"slashable": needs_slashable_solver(state, name)}
+
+
+def _shortage(state: State, name: bytes, task: Task) -> ObjectJson | None:
+    shortage = proofs.SHORTAGES.get(state, name)
+    if shortage is None or not shortage.is_waiting or task.status not in proofs.LIVE_STATUSES:
+        return None
+    return render_record(shortage) if system.CLOCK.get(state) < shortage.until else None
 
 
 def readers_of(state: State, name: bytes) -> ReadersJson | None:

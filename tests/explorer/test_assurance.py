@@ -42,6 +42,16 @@ def test_assurance_and_certificate_fit_the_screen(
     assert window.errors(NO_SOCKET) == []
 
 
+def test_the_pool_is_shown_with_what_narrowed_it(recorded: RecordedNode, window: Browser) -> None:
+    exclusions = [{"reason": "bond", "verifiers": "20", "stake": "20000"}]
+    pool = {"verifiers": "1", "stake": "1200", "all_verifiers": "21", "all_stake": "21200", "exclusions": exclusions}
+    drawn = {"attempt": "1", "pool": pool, "required": "10000", "waited_out": True}
+    recorded.answers["tasks_get"].update(assurance=ASSURANCE, pool=drawn, requirements={"slashable": False})
+    window.open("task/0x00")
+    window.wait_for("5.6", "too small a bond (94.3", "did not return in time", "may keep their stake")
+    assert window.errors(NO_SOCKET) == []
+
+
 def test_a_task_that_has_not_settled_offers_no_certificate(recorded: RecordedNode, window: Browser) -> None:
     recorded.answers["tasks_get"].update(status="training", assurance={**ASSURANCE, "level": "full"})
     window.open("task/0x00")

@@ -59,7 +59,9 @@ def test_a_task_names_its_forebears_and_a_settled_one_its_successors(market: Mar
     assert "continued" in kinds
 
     spec, program = "0x" + encode(tiny.spec).hex(), "0x" + program_bytes(tiny.program).hex()
-    assert result("tasks_estimate", spec, program, "0x") == shown["estimate"]
+    estimate = result("tasks_estimate", spec, program, "0x")
+    assert estimate["audit"]["pool"]["stake"] == shown["pool"]["pool"]["stake"]
+    assert estimate | {"audit": None} == shown["estimate"]
 
 
 @pytest.mark.extended
