@@ -1,10 +1,11 @@
 """The transaction pool: signed extrinsics that wait for a block, ordered as Substrate orders them.
 
 *Validity* (from `solvent.runtime.executive.validate_extrinsic`) says which *tags* an extrinsic requires and provides; a
-tag is an account's nonce. An extrinsic is *ready* when every tag it requires is provided by the state or by ready
-extrinsics, else it is *future*. Ready ones go into blocks by priority, never before what they depend on. One that
-provides a tag that another provides too replaces it when its priority is higher. What proves invalid is *banned* for a
-while, so that it is not checked again each time somebody sends it. All sets are bounded by `PoolLimits`.
+tag is an account's nonce, or the duty that a free call fulfils. An extrinsic is *ready* when every tag it requires is
+provided by the state or by ready extrinsics, else it is *future*. Ready ones go into blocks by priority, never before
+what they depend on. One that provides a tag that another provides too replaces it when its priority is higher. What
+proves invalid is *banned* for a while, so that it is not checked again each time somebody sends it. All sets are
+bounded by `PoolLimits`.
 
 A signature is verified once, when an extrinsic enters; the author of a block then reuses that result.
 """
@@ -143,6 +144,8 @@ class Pool:
         # What made room may be what this one depends on.
         entry.missing = self._missing_tags(entry)
         self._insert(entry)
+        for other in replaced:  # one with another nonce, for the same duty, leaves a gap
+            self._demote(other)
 
     def _refuse_known(self, hash_: bytes, now: float) -> None:
         until = self._banned.get(hash_)
@@ -162,6 +165,8 @@ class Pool:
                 other.validity.operational,
                 other.validity.priority,
             ):
+                if (other.sender, other.nonce) != (entry.sender, entry.nonce):
+                    raise TooLowPriority(f"the pending extrinsic with nonce {other.nonce} fulfils the same duty")
                 raise TooLowPriority(
                     f"priority {entry.validity.priority} does not exceed priority {other.validity.priority} of the "
                     f"pending extrinsic with the same nonce {other.nonce}; offer a higher tip"

@@ -11,12 +11,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from solvent.runtime import crypto, registry
+from solvent.runtime import crypto, duties, registry
 from solvent.runtime.block import Era, Extrinsic, Header, Inherent, decode_extrinsic, header_hash, signing_message
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.errors import DEFECTS, CodecError, InvalidExtrinsic
 from solvent.runtime.pallet import CallDefinition, Context
 from solvent.runtime.pallets import caps, proxy, system, transaction_payment, utility
+from solvent.runtime.pallets.workers.bonds import owe
 from solvent.runtime.parameters import PARTS, BlockParameters
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS, PER_BYTE, compute_extrinsic_weight
@@ -44,6 +45,8 @@ class CheckedExtrinsic:
     is_free: bool
     longevity: int
     proxy: tuple[bytes, bytes] | None = None
+    tab: tuple[bytes, bytes] | None = None
+    """The account and the job that owe the fee, if the call `is_free` only for now."""
 
     @property
     def is_privileged(self) -> bool:
@@ -87,10 +90,13 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
     if checked.is_privileged and not _would_succeed(state, parent, checked):
         checked = as_ordinary(state, checked)
     before = system.nonce(state, item.signer)
+    provides = [nonce_tag(item.signer, item.nonce)]
+    if checked.is_free:  # or copies of one duty with later nonces could fill the pool at no cost
+        provides.append(duties.duty_tag(item.signer, checked.arguments))
     return Validity(
         priority=_compute_priority(limits, checked, item.nonce - before),
         requires=(nonce_tag(item.signer, item.nonce - 1),) if item.nonce > before else (),
-        provides=(nonce_tag(item.signer, item.nonce),),
+        provides=tuple(provides),
         longevity=checked.longevity,
         operational=checked.operational,
         length=checked.length,
@@ -116,6 +122,9 @@ def pay(ctx: Context, checked: CheckedExtrinsic) -> None:
     item = checked.extrinsic
     ctx.proxy = checked.proxy
     ctx.waived = transaction_payment.compute_fee(ctx.state, checked.length, checked.weight, 0) if checked.is_free else 0
+    if checked.tab is not None:
+        owe(ctx.state, *checked.tab, ctx.waived)
+        ctx.waived = 0
     transaction_payment.charge(ctx, checked.proxy[0] if checked.proxy else item.signer, checked.fee, item.tip)
     system.NONCES.put(ctx.state, item.signer, item.nonce + 1)
 
@@ -125,7 +134,7 @@ def as_ordinary(state: State, checked: CheckedExtrinsic) -> CheckedExtrinsic:
     _require_limits(state, checked.weight, checked.length, operational=False)
     fee = transaction_payment.compute_fee(state, checked.length, checked.weight, checked.extrinsic.tip)
     _check_payer(state, checked.extrinsic.signer, checked.arguments, fee)
-    return replace(checked, fee=fee, operational=False, is_free=False)
+    return replace(checked, fee=fee, operational=False, is_free=False, tab=None)
 
 
 def _compute_priority(limits: BlockParameters, checked: CheckedExtrinsic, ahead: int) -> int:
@@ -199,7 +208,10 @@ def check_extrinsic(
         )
     public, signature, message = signature_of(state, number, parent_hash, item)
     weight, operational, is_free = _classify(state, item.signer, definition, arguments, len(raw))
-    fee = item.tip if is_free else transaction_payment.compute_fee(state, len(raw), weight, item.tip)
+    full_fee = transaction_payment.compute_fee(state, len(raw), weight, item.tip)
+    tab = duties.find_tab(state, item.signer, arguments, full_fee) if operational and not is_free else None
+    is_free = is_free or tab is not None
+    fee = item.tip if is_free else full_fee
     payer = _check_payer(state, item.signer, arguments, fee)
     if not verified and not crypto.verify(public, signature, message):
         raise InvalidExtrinsic(
@@ -207,7 +219,9 @@ def check_extrinsic(
         )
     death = item.era.death(number)
     longevity = FOREVER if death is None else death - number
-    return CheckedExtrinsic(item, definition, arguments, len(raw), weight, fee, operational, is_free, longevity, payer)
+    return CheckedExtrinsic(
+        item, definition, arguments, len(raw), weight, fee, operational, is_free, longevity, payer, tab
+    )
 
 
 def _check_payer(state: State, signer: bytes, arguments: Record, fee: int) -> tuple[bytes, bytes] | None:

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from solvent.amounts import format_amount, show_amount
 from solvent.runtime.pallets import balances, caps, groups, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
+from solvent.runtime.pallets.tasks.needs import needs_slashable_solver
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
-from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts, takes_private
+from solvent.runtime.pallets.workers.consent import ANY_STAKE, CONSENT_SINCE, accepts, takes_private
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import State
@@ -91,6 +92,8 @@ class Standing:
         """Return what currently excludes this worker from a task's draws."""
         worker, limit = self.worker, task.spec.price_limit
         needed, readers = tasks.needed_rules(state, name), groups.READERS.get(state, name)
+        if worker.role == workers.SOLVER and needs_slashable_solver(state, name):
+            needed = max(needed, CONSENT_SINCE)
         if readers is not None and all(one.account != worker.account for one in readers.keys):
             return "the task is private, and this worker is not on its allowlist"
         reservation = tasks.reservation_of(state, task, worker.role)
@@ -111,7 +114,7 @@ class Standing:
             return f"the task needs {show_amount(lock, 'up')} of free bond, but this worker has {free}"
         is_capped = caps.find(state, worker.account, caps.WORK) is not None
         if is_capped and lock > workers.spare_bond(state, worker.account, worker.role):
-            needs = f"the task needs {show_amount(lock, 'up')} and a reserve for fees"
+            needs = f"the task needs {show_amount(lock, 'up')}"
             return f"{needs}, more than is left of the proxy's cap; see `solvent proxy list`"
         return self._lack_of_room(state, name)
 

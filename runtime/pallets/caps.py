@@ -26,7 +26,7 @@ KINDS = WORKER, SUBMITTER = "worker", "submitter"
 WORK = b"work"
 """The budget of an account's worker key. It passes from one such key to the next, as the running jobs do."""
 WORKER_BONDS = (b"bond:solver", b"bond:verifier")
-CONTESTED = (b"commit:", b"dispute:", b"demand:", b"witness:")
+CONTESTED = (b"commit:", b"dispute:", b"demand:", b"witness:", b"tab:")
 """Prefixes of the holds that a worker key can lose by a bad move, also if it did not make them."""
 LOCKED: list[Callable[[State, bytes], int]] = []
 """Functions that return how much of an account's `WORKER_BONDS` its jobs lock."""

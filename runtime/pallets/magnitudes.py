@@ -49,7 +49,7 @@ def _reveal_weight(args: Reveal) -> int:
 
 
 # The load counts the comparison of an audit's states; the program that is checked here is smaller.
-@PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=weigh_hidden)
+@PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=weigh_hidden, free=disputes.may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a segment's magnitude during the hearing, and open the dispute."""
     found = disputes.require_commitment(ctx, args.number, origin)

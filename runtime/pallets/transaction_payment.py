@@ -14,8 +14,11 @@ from solvent.runtime.pallet import Context, InvariantBroken, Pallet
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import PARTS, BlockParameters, FeeParameters
 from solvent.runtime.state import State
+from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 PALLET = Pallet("transaction_payment")
+ENVELOPE_BYTES = 320
+"""The most that a duty's extrinsic takes besides its data: signature, proxy, and the names of call and task."""
 
 # --- storage
 
@@ -72,6 +75,17 @@ def compute_fee(state: State, length: int, weight: int, tip: int) -> int:
 def fee_at(prices: FeeParameters, multiplier: int, length: int, weight: int) -> int:
     """Return the fee in units at the given prices and multiplier, without a tip."""
     return prices.base + length * prices.per_byte + weight * prices.weight_price * multiplier // (PARTS * PARTS)
+
+
+def compute_duty_fee(state: State, data_bytes: int, call_weight: int) -> int:
+    """Return the most that a call with so much data and weight costs now, also through a proxy, in units."""
+    length = ENVELOPE_BYTES + data_bytes
+    return compute_fee(state, length, compute_extrinsic_weight(length, call_weight + CALLS["proxy.proxy"]), 0)
+
+
+def prepay(ctx: Context, who: bytes, fee: int) -> None:
+    """Pay the treasury for the block space of a free call that ``who`` forces another account to make."""
+    balances.transfer(ctx, who, balances.TREASURY, fee, keep_alive=True)
 
 
 def require_means(state: State, who: bytes, fee: int) -> None:

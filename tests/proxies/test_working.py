@@ -9,7 +9,6 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.ml.privacy.keys import seal_keys
 from solvent.runtime.pallets import caps, disputes, proxy, workers
-from solvent.runtime.pallets.workers.bonds import fee_reserve
 from solvent.runtime.parameters import TOKEN
 from tests.market.market import SHORT
 from tests.proxies.stolen import KEY, OWNER, SOLVER, SUBMITTER, VERIFIER, ProxiedMarket
@@ -46,7 +45,7 @@ def test_at_its_cap_a_worker_takes_no_job_and_still_wins_the_dispute_at_hand(rol
         task = market.submit(SUBMITTER, PLAN)
         market.run(lambda: workers.locked(market.state, account(OWNER), task) > 0)
         used = market.proxy.cap - caps.headroom(market.state, account(OWNER), market.proxy)
-        market.own(proxy.AddProxy(account(KEY), caps.WORKER, used + fee_reserve(market.state, account(OWNER))))
+        market.own(proxy.AddProxy(account(KEY), caps.WORKER, used))
         second = market.submit(SUBMITTER, PLAN._replace(salt=1))
 
         def is_decided() -> bool:

@@ -10,9 +10,8 @@ from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode
 from solvent.runtime.commitments import chunk_count, chunk_leaf
-from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, system
+from solvent.runtime.pallets import balances, system, transaction_payment
 from solvent.runtime.pallets.blobs.holders import draw_weight, slash_seat
 from solvent.runtime.pallets.blobs.placements import drop_seat, status
 from solvent.runtime.pallets.blobs.storage import (
@@ -50,12 +49,14 @@ from solvent.runtime.pallets.blobs.storage import (
     parameters,
     pot_reason,
 )
-from solvent.runtime.pallets.blobs.validators import asked_validators, is_session_key, seat_owner
+from solvent.runtime.pallets.blobs.validators import asked_validators, seat_owner
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged, verify_path
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_CHUNK_BYTES = 4096
+PATH_BYTES = 1024
+"""More than the Merkle path of any chunk takes."""
 
 
 class ChallengeChunk(Record):
@@ -84,7 +85,7 @@ def challenge_reason(key: ChallengeKey) -> bytes:
 
 @PALLET.call(weight=CALLS["blobs.challenge_chunk"])
 def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> None:
-    """Ask for a chunk, with a bond."""
+    """Ask for a chunk, with a bond, and pay the fee of the answer."""
     figures = parameters(ctx.state)
     placement = PLACEMENTS.get(ctx.state, args.placement)
     if placement is None or placement.status not in OPEN:
@@ -96,6 +97,8 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
     count = CHALLENGED.get(ctx.state, args.placement) or 0
     if CHALLENGES.contains(ctx.state, key) or count >= figures.maximum_challenges:
         raise TooManyChallenges(f"{count} chunks are challenged; at most {figures.maximum_challenges}, each once")
+    fee = transaction_payment.compute_duty_fee(ctx.state, MAXIMUM_CHUNK_BYTES + PATH_BYTES, CALLS["blobs.post_chunk"])
+    transaction_payment.prepay(ctx, origin, fee)
     balances.hold(ctx, origin, challenge_reason(key), figures.challenge_bond)
     deadline = ctx.clock + figures.challenge_blocks
     CHALLENGES.put(ctx.state, key, Challenge(origin, figures.challenge_bond, deadline))
@@ -117,19 +120,8 @@ def _key_of(state: State, origin: bytes, args: PostChunk) -> ChallengeKey:
 
 
 def _is_challenged(state: State, origin: bytes, args: PostChunk) -> bool:
-    """Return whether the signer is challenged for the chunk, and so may use a block's reserved share."""
+    """Return whether the signer is challenged for the chunk, so that its answer is free and operational."""
     return CHALLENGES.contains(state, _key_of(state, origin, args))
-
-
-def _is_free(state: State, origin: bytes, args: PostChunk) -> bool:
-    """Return whether this is the correct answer, signed with a validator's session key."""
-    if not is_session_key(state, args.placement, origin):
-        return False
-    try:
-        _require_answer(state, _key_of(state, origin, args), args, system.CLOCK.get(state))
-    except DispatchError:
-        return False
-    return True
 
 
 def _require_answer(state: State, key: ChallengeKey, args: PostChunk, clock: int) -> Challenge:
@@ -146,14 +138,9 @@ def _require_answer(state: State, key: ChallengeKey, args: PostChunk, clock: int
     return challenge
 
 
-def _weigh_answer(state: State, args: PostChunk) -> int:
-    """Return an answer's weight. A validator's answer is checked twice."""
-    return CALLS["blobs.post_chunk"] if asked_validators(state, args.placement) else 0
-
-
-@PALLET.call(weight=CALLS["blobs.post_chunk"], operational=_is_challenged, load=_weigh_answer, free=_is_free)
+@PALLET.call(weight=CALLS["blobs.post_chunk"], operational=_is_challenged, free=_is_challenged)
 def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
-    """Answer a challenge; the challenger's bond pays for it."""
+    """Answer a challenge, and earn the challenger's bond."""
     key = _key_of(ctx.state, origin, args)
     challenge = _require_answer(ctx.state, key, args, ctx.clock)
     balances.move_held(ctx, challenge.challenger, challenge_reason(key), key.holder, challenge.bond)

@@ -9,6 +9,7 @@ from solvent.runtime.dispute.records import Cursor, Game, Verdict
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.disputes.clocks import put_waiting, start_clock, stop_clock
+from solvent.runtime.pallets.disputes.fees import bill_challenger, replenish_bond
 from solvent.runtime.pallets.disputes.outcome import require_open, resolve
 from solvent.runtime.pallets.disputes.storage import (
     DISPUTES,
@@ -35,7 +36,7 @@ class Play(Record):
 
 
 def may_play(state: State, origin: bytes, args: Play) -> bool:
-    """Return whether a move may use a block's reserved share, which only the party whose turn it is may."""
+    """Return whether a move is due from the signer, so that it is free and may use a block's reserved share."""
     dispute = DISPUTES.get(state, args.dispute)
     return dispute is not None and is_turn_of(dispute, origin)
 
@@ -52,9 +53,10 @@ def weigh_game(state: State, args: Play) -> int:
     return 0 if game is None else tasks.weigh_program(state, game.claim.job.program)
 
 
-@PALLET.call(weight=weigh_play, operational=may_play, load=weigh_game)
+@PALLET.call(weight=weigh_play, operational=may_play, load=weigh_game, free=may_play)
 def play(ctx: Context, origin: AccountId, args: Play) -> None:
-    """Play a move. An illegal one fails and changes nothing; a legal one moves the game on or ends it."""
+    """Play a move. An illegal one fails and changes nothing; a legal one moves the game on or ends it. The dispute's
+    challenger pays the fee of a legal one."""
     dispute, game = require_open(ctx.state, args.dispute)
     mover = party_of(dispute, origin)
     if args.number != dispute.moves:
@@ -63,6 +65,9 @@ def play(ctx: Context, origin: AccountId, args: Play) -> None:
         raise ClockEmpty(f"the {mover}'s clock was empty at clock height {dispute.deadline}")
     checked = tasks.checked_program(ctx, game.claim.job.program)
     after = apply_move(game, checked, args.move, mover)
+    if mover is Party.CHALLENGER:
+        replenish_bond(ctx, args.dispute, dispute, weigh_game(ctx.state, args))
+    bill_challenger(ctx, args.dispute, dispute)
     dispute = replace(stop_clock(ctx, dispute, mover), moves=dispute.moves + 1)
     if isinstance(after, Verdict):
         _note(ctx, args, dispute, mover, None, game.cursor)

@@ -12,7 +12,7 @@ to the validators.
 A solver pays the holders once for each state that a verifier drew. A third party gets the states of passed audits for
 free: validators hold them unpaid, and it earns no reward if the demand fails. For any other state it pays the holders
 itself, and a part of a dispute's bond (`TROUBLE`) on delivery. So nobody can make a solver pay beyond what its price
-covers, or profit from free demands.
+covers, or profit from free demands. Every demander pays the transaction fee of the answer in advance (`fees`).
 
 **No model, no pay.** The final state can be demanded too. Its submitter posts no dispute bond for that, so that a small
 task is protected as well. It pays the holders and `compute_delivery_price`, and earns nothing if the demand fails. Once
@@ -26,6 +26,7 @@ In a private task only its readers can demand, and holders get encrypted states
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from solvent.runtime.blob_parameters import NO_AVAILABILITY
 from solvent.runtime.codec import U32, AccountId, Hash, Record, encode, replace
@@ -43,6 +44,7 @@ from solvent.runtime.pallets import (
     treasury,
     workers,
 )
+from solvent.runtime.pallets.disputes.fees import ROOT_BYTES, compute_receipt_fees
 from solvent.runtime.pallets.disputes.forgetting import forget_demand, forget_later
 from solvent.runtime.pallets.disputes.opening import compute_bond, is_at_stake, weigh_segment
 from solvent.runtime.pallets.disputes.storage import (
@@ -70,22 +72,25 @@ from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
 from solvent.runtime.pallets.tasks.pricing import carried_bytes
 from solvent.runtime.pallets.tasks.reserves import reserves_of
+from solvent.runtime.pallets.workers.bonds import can_owe, owe, spendable_at_work
 from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.weights import CALLS, compute_extrinsic_weight
+from solvent.runtime.weights import CALLS
 
 BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
 TROUBLE = 50_000_000
 """Parts of its bond that a demander pays for an unaudited state. The solver gets its costs, up to half, and the
 treasury the rest: so its friends pay, too, and it gains nothing by making others demand."""
-ANSWER_BYTES, ANSWER_BYTES_EACH = 256, 68
-"""The most that an answer's extrinsic takes, and each of its tensors."""
 DEMANDING_RULES = 4
 """The runtime version from which states can be demanded on networks without holders."""
+DEMANDS_CREDIT = PARTS // 2
+"""The part of a verifier's credit that its demands may use. The rest is kept for its verdict and its defence."""
+SECRET_BYTES = 32
+"""A demand with a longer secret is padded, and is an ordinary call."""
 LOOK_BLOCKS = 4
 """Between two looks at a placement that is under way."""
 
@@ -119,7 +124,7 @@ def demand_reason(placement: bytes) -> bytes:
 
 def may_demand(state: State, origin: bytes, args: DemandState) -> bool:
     """Return whether a demand may use a block's reserved share (`is_at_stake`)."""
-    return is_at_stake(state, args.task, origin)
+    return len(args.secret) <= SECRET_BYTES and is_at_stake(state, args.task, origin)
 
 
 def weigh_state(state: State, args: DemandState | PlaceState) -> int:
@@ -205,7 +210,10 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         SEALED.delete(ctx.state, before.placement)
     name = placement_name(key, task.attempt, number)
     _, _, board = proofs.require_board(ctx.state, args.task)
-    if not is_audit and args.segment not in proofs.list_audited_states(task.spec, board):
+    is_free = not is_audit and args.segment in proofs.list_audited_states(task.spec, board)
+    asks_validators = is_free or is_appeal or not blobs.is_on(ctx.state)
+    _pay_for_answer(ctx, origin, args, sizes, asks_validators)
+    if not is_audit and not is_free:
         _hold_costs(ctx, task, args.segment, origin, name, blobs.compute_pot(ctx.state, sizes))
     if is_appeal:
         APPEALS.put(ctx.state, name, True)
@@ -217,6 +225,21 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     DEMANDS.put(ctx.state, key, Demand(task.attempt, number, origin, is_audit, name, deadline, False, True))
     DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key, name))
     ctx.deposit(StateDemanded(args.task, args.segment, origin, is_audit, deadline))
+
+
+def _pay_for_answer(
+    ctx: Context, who: bytes, args: DemandState, items: Sequence[blobs.Item], asks_validators: bool
+) -> None:
+    """Make a demander pay for the solver's answer and the validators' receipts. A verifier can put that on its tab."""
+    roots = len(items) * (2 if groups.is_closed(ctx.state, args.task) else 1)
+    weight = weigh_answer([item.root for item in items]) + weigh_state(ctx.state, args)
+    fee = transaction_payment.compute_duty_fee(ctx.state, ROOT_BYTES * roots, weight)
+    if asks_validators:
+        fee += compute_receipt_fees(ctx.state)
+    if spendable_at_work(ctx.state, who) < fee and can_owe(ctx.state, who, args.task, fee, DEMANDS_CREDIT):
+        owe(ctx.state, who, args.task, fee)
+    else:
+        transaction_payment.prepay(ctx, who, fee)
 
 
 def _hold_costs(ctx: Context, task: Task, segment: int, who: bytes, name: bytes, pot: int) -> None:
@@ -257,13 +280,13 @@ def _weigh_place(args: PlaceState) -> int:
     return weigh_answer(args.tensors)
 
 
-def _may_place(state: State, origin: bytes, args: PlaceState) -> bool:
-    """Return whether an answer may use a block's reserved share: it must be the solver's, to an open demand."""
+def may_place(state: State, origin: bytes, args: Any) -> bool:
+    """Return whether an answer is the solver's, to an open demand. It is then free and operational."""
     task, demand = tasks.TASKS.get(state, args.task), DEMANDS.get(state, DemandKey(args.task, args.segment))
     return task is not None and origin == task.solver and demand is not None and demand.open and not demand.answered
 
 
-@PALLET.call(weight=_weigh_place, operational=_may_place, load=weigh_state)
+@PALLET.call(weight=_weigh_place, operational=may_place, load=weigh_state, free=may_place)
 def place_state(ctx: Context, origin: AccountId, args: PlaceState) -> None:
     """Answer a demand: the state goes to a committee."""
     groups.require_form(ctx.state, args.task, sealed=False)
@@ -405,13 +428,10 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
         proofs.on_demand_failed(ctx, key.task, key.segment, demand.demander, is_fault)
 
 
-def _cost_of_answer(state: State, key: DemandKey, demand: Demand) -> int:
-    """Return a delivery's cost to its solver: the fee of the answer, plus one seat's pay for the upload."""
-    placement, items = blobs.PLACEMENTS.get(state, demand.placement), blobs.ITEMS.get(state, demand.placement) or ()
-    length = ANSWER_BYTES + ANSWER_BYTES_EACH * len(items)
-    weight = weigh_answer([item.root for item in items]) + weigh_state(state, DemandState(key.task, key.segment, b""))
-    fee = transaction_payment.compute_fee(state, length, compute_extrinsic_weight(length, weight), 0)
-    return fee + (placement.pay if placement else 0)
+def _pay_for_upload(state: State, demand: Demand) -> int:
+    """Return a delivery's cost to its solver: one seat's pay, for the upload."""
+    placement = blobs.PLACEMENTS.get(state, demand.placement)
+    return placement.pay if placement else 0
 
 
 def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: int = 0) -> None:
@@ -423,7 +443,7 @@ def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: i
     who, reason = demand.demander, demand_reason(demand.placement)
     bond = balances.held(ctx.state, who, reason)
     taken = parts_of(bond, trouble)
-    repaid = min(taken // 2, _cost_of_answer(ctx.state, key, demand)) if taken else 0
+    repaid = min(taken // 2, _pay_for_upload(ctx.state, demand)) if taken else 0
     balances.move_held(ctx, who, reason, tasks.require_task(ctx.state, key.task).solver, repaid)
     balances.move_held(ctx, who, reason, treasury.ACCOUNT, taken - repaid)
     balances.release(ctx, who, reason, bond - taken)

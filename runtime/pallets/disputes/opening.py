@@ -16,6 +16,7 @@ from solvent.runtime.dispute.game import open_game
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, groups, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes.clocks import due_gas, put_waiting, start_clock
+from solvent.runtime.pallets.disputes.fees import bill_challenger, replenish_bond
 from solvent.runtime.pallets.disputes.lines import join
 from solvent.runtime.pallets.disputes.outcome import STALE_AT_ONCE
 from solvent.runtime.pallets.disputes.storage import (
@@ -100,7 +101,7 @@ def may_open(state: State, origin: bytes, args: Open) -> bool:
 
 
 def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
-    """Return whether a reveal may use a block's reserved share: the sender's bond must already be held."""
+    """Return whether a reveal is due: its bond is held. It is then operational, and that bond pays its fee."""
     found = COMMITMENTS.get(state, args.number)
     return found is not None and found.challenger == origin
 
@@ -152,7 +153,7 @@ def hold_commitment(
     ctx.deposit(CommitmentMade(number, name, who, bond))
 
 
-@PALLET.call(weight=CALLS["disputes.reveal"], operational=may_reveal, load=weigh_reveal)
+@PALLET.call(weight=CALLS["disputes.reveal"], operational=may_reveal, load=weigh_reveal, free=may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Open the dispute that was committed to, in the hearing."""
     found = require_commitment(ctx, args.number, origin)
@@ -236,6 +237,8 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
         deadline=0,
         ended=0,
     )
+    replenish_bond(ctx, number, dispute, tasks.weigh_program(ctx.state, claim.job.program))
+    bill_challenger(ctx, number, dispute)
     dispute = start_clock(ctx, dispute, game)
     NEXT.put(ctx.state, number + 1)
     join(ctx.state, name, number)

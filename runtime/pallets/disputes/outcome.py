@@ -97,7 +97,7 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     bond = balances.held(ctx.state, dispute.challenger, reason)
     if not won and not bond:
         bond = hold_of_bond(ctx, tasks.require_task(ctx.state, dispute.task), dispute.challenger, reason, dispute.bond)
-    # What a worker's bond lacks, the treasury goes without before the defender does.
+    # What the bond lacks, or has paid in fees, the treasury goes without before the defender does.
     to_treasury = 0 if won else max(min(parameters(ctx.state).bond // 2, dispute.bond) - (dispute.bond - bond), 0)
     if won:
         balances.release(ctx, dispute.challenger, reason, bond)
@@ -166,7 +166,7 @@ def check(state: State) -> None:
         if is_open != GAMES.contains(state, number) or is_open != (number in listed):
             raise InvariantBroken(f"dispute {number} is {dispute.status}, but its game or its place says otherwise")
         held = balances.held(state, dispute.challenger, bond_reason(number))
-        if held != (dispute.bond if is_open else 0) and (held or not _is_of_worker(state, dispute)):
+        if (held > 0) != is_open and (held or not _is_of_worker(state, dispute)):
             raise InvariantBroken(f"dispute {number} is {dispute.status} and holds {held} of a bond of {dispute.bond}")
         if is_open and (number, dispute.moves) not in running:
             raise InvariantBroken(f"the clock of dispute {number} has no deadline")

@@ -12,7 +12,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record
 from solvent.runtime.commitments import chunk_count, chunk_leaf, tensor_bytes
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, proofs, tasks
-from solvent.runtime.pallets.disputes.demands import answer, weigh_answer, weigh_state
+from solvent.runtime.pallets.disputes.demands import answer, may_place, weigh_answer, weigh_state
 from solvent.runtime.pallets.disputes.opening import is_at_stake
 from solvent.runtime.pallets.disputes.storage import (
     DEMANDS,
@@ -68,12 +68,7 @@ def _weigh_place(args: PlaceSealed) -> int:
     return weigh_answer(args.tensors)
 
 
-def _may_place(state: State, origin: bytes, args: PlaceSealed) -> bool:
-    task, demand = tasks.TASKS.get(state, args.task), DEMANDS.get(state, DemandKey(args.task, args.segment))
-    return task is not None and origin == task.solver and demand is not None and demand.open and not demand.answered
-
-
-@PALLET.call(weight=_weigh_place, operational=_may_place, load=weigh_state)
+@PALLET.call(weight=_weigh_place, operational=may_place, load=weigh_state, free=may_place)
 def place_sealed(ctx: Context, origin: AccountId, args: PlaceSealed) -> None:
     """Answer a demand for a state of a private task."""
     groups.require_form(ctx.state, args.task, sealed=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from solvent.runtime.codec import U32, AccountId, Hash, Record, replace
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, disputes, groups, proofs, system, tasks, workers
+from solvent.runtime.pallets import balances, disputes, groups, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.jackpot.storage import (
     EMPTY,
     MAXIMUM_COMMITMENTS,
@@ -196,7 +196,7 @@ BETTORS.append(list_bettors)
 
 
 def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
-    """Return whether a reveal may use a block's reserved share: its bond is held, and is lost after the deadline."""
+    """Return whether a reveal is due: its bond is held. It is then operational, and that bond pays its fee."""
     board = proofs.AUDITS.get(state, args.task)
     place = None if board is None else proofs.find_audit(board, args.verifier)
     if board is None or place is None:
@@ -211,7 +211,7 @@ def weigh_reveal(state: State, args: Reveal) -> int:
     return 0 if task is None else tasks.weigh_program(state, task.spec.program)
 
 
-@PALLET.call(weight=CALLS["jackpot.reveal"], operational=may_reveal, load=weigh_reveal)
+@PALLET.call(weight=CALLS["jackpot.reveal"], operational=may_reveal, load=weigh_reveal, free=may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Open a commitment: a forced error was found, or the verifier's claim is disputed at the leaf that differs."""
     task, proof, board = proofs.require_board(ctx.state, args.task)
@@ -227,10 +227,13 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
         raise WrongOpening("witness and salt are not what this account committed to")
     agrees = args.witness == found.claim
     wins = agrees and found.forced and mine[0].block < found.exposed
+    fee = min(ctx.waived, mine[0].bond) if agrees else 0  # otherwise the bond of its dispute pays
+    balances.move_held(ctx, origin, bond_reason(key), treasury.ACCOUNT, fee)
+    bet = replace(mine[0], bond=mine[0].bond - fee)
     if agrees and not wins:
-        forfeit_bet(ctx, key, mine[0], audit, task.spec.price_limit)
+        forfeit_bet(ctx, key, bet, audit, task.spec.price_limit)
     else:
-        balances.release(ctx, origin, bond_reason(key), mine[0].bond)
+        balances.release(ctx, origin, bond_reason(key), bet.bond)
     found = replace(found, sealed=tuple(one for one in found.sealed if one != mine[0]))
     ctx.deposit(WitnessRevealed(args.task, args.verifier, origin, agrees))
     if not agrees:

@@ -192,7 +192,9 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     PROFILES.put(ctx.state, ProfileKey(args.task, verifier), replace(profile, commitments=profile.commitments + 1))
 
 
-@PALLET.call(weight=CALLS["profiles.reveal"], operational=disputes.may_reveal, load=weigh_hidden)
+@PALLET.call(
+    weight=CALLS["profiles.reveal"], operational=disputes.may_reveal, load=weigh_hidden, free=disputes.may_reveal
+)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a profile after its challenge window has closed, and open the dispute."""
     found = disputes.require_commitment(ctx, args.number, origin)

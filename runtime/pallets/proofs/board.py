@@ -327,12 +327,12 @@ def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
 def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
     """Settle a proof that nothing stands against, and pay everyone."""
     note_settlement(ctx, proof, board)
-    close(ctx, name, board, DONE, completed=True)
     passed = [audit for audit in board.audits if audit.status == PASSED]
     checked = (checked_segments(task.spec, tasks.options_of(ctx.state, name), audit) for audit in passed)
     witnessed = sum(witnessed_gas(task.spec, task.estimate, segments) for segments in checked)
     paid = [(audit.verifier, audit.gas) for audit in passed]
     tasks.settle(ctx, task, paid, proof.checkpoints[-1], witnessed, pot_due(ctx.state, task, board.audits))
+    close(ctx, name, board, DONE, completed=True)  # after the pay, so that a verifier's tab spares its bond
     note_footing(ctx, name)
 
 

@@ -167,7 +167,9 @@ def weigh_hidden(state: State, args: Any) -> int:
     return 0 if found is None else weigh_audit(state, found.task)
 
 
-@PALLET.call(weight=CALLS["reports.reveal"], operational=disputes.may_reveal, load=weigh_hidden)
+@PALLET.call(
+    weight=CALLS["reports.reveal"], operational=disputes.may_reveal, load=weigh_hidden, free=disputes.may_reveal
+)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a report during the hearing, and open the dispute."""
     found = disputes.require_commitment(ctx, args.number, origin)

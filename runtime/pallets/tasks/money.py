@@ -8,7 +8,7 @@ Only two things take stake, and both are the worker's own:
 - Its own claim was refuted, or it did not defend that claim (`end_refuted`). It loses the job's stake. Another party's
   lost dispute says nothing about this worker, since anybody can lose one on purpose.
 
-No duty takes more free money than the fees of its calls: a worker that `is_short` pays from the job's reserve.
+No duty takes free money: a worker that `is_short` pays from the job's reserve, and its fees go on the job's tab.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.workers import consent
-from solvent.runtime.pallets.workers.bonds import change_weight, payable_bond, put_worker, spendable_at_work
+from solvent.runtime.pallets.workers.bonds import change_weight, put_worker, spendable_at_work
 from solvent.runtime.state import State
 
 UPGRADED = PALLET.value("upgraded", U63, 0)
@@ -117,7 +117,7 @@ def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: in
     spare bond."""
     workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
     role = _role_of(task, who)
-    found = workers.free_spare(ctx, who, role, min(amount, payable_bond(ctx.state, who, role)))
+    found = workers.free_spare(ctx, who, role, min(amount, workers.spare_bond(ctx.state, who, role)))
     balances.hold(ctx, who, reason, found)
     return found
 

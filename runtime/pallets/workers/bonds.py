@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from solvent.runtime.codec import replace
+from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, caps, system, transaction_payment, treasury
+from solvent.runtime.pallets import balances, caps, system, treasury
 from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
     GAS,
@@ -17,6 +18,7 @@ from solvent.runtime.pallets.workers.storage import (
     ROLES,
     ROSTER,
     STAKES,
+    TABS,
     UNBONDING,
     WORKERS,
     BondInUse,
@@ -39,8 +41,8 @@ MAXIMUM_PRICE = 2**63 - 1
 """Where nobody asks."""
 ROSTER_ENTRY_BYTES = 34
 """The encoded size of an account."""
-RESERVED_CALLS, CALL_BYTES, CALL_WEIGHT = 256, 2_048, 4_000_000
-"""A proxy's cap keeps the fees of so many calls of this size for each job: its duties, and several disputes."""
+CREDIT_DIVISOR = 10
+"""A job's credit is its reserve and one part in so many of its stake, which even a slash gives to no accomplice."""
 
 
 def roster(state: State, role: str) -> tuple[bytes, ...]:
@@ -95,33 +97,51 @@ def lowest_ask(ctx: Context, role: str) -> int:
 
 
 def spare_bond(state: State, who: bytes, role: str) -> int:
-    """Return the part of a worker's bond that a new job can lock. It backs neither a job nor a vote, and it leaves
-    enough of a proxy's cap for the fees of all jobs, the new one included."""
+    """Return the part of a worker's bond that can back a new job or pay for a duty. It backs neither a job nor a vote,
+    and is within a proxy's cap."""
     return _lockable(state, require_worker(state, who, role))
 
 
 def _lockable(state: State, worker: Worker) -> int:
-    who = worker.account
-    spare, proxy = balances.unpledged(state, who, worker.bond - worker.locked), caps.find(state, who, caps.WORK)
-    return spare if proxy is None else min(spare, caps.headroom(state, who, proxy) - fee_reserve(state, who, more=1))
-
-
-def payable_bond(state: State, who: bytes, role: str) -> int:
-    """Return the part of a worker's bond that can pay for a duty of a job at hand."""
-    worker = require_worker(state, who, role)
-    return caps.limit(state, who, balances.unpledged(state, who, worker.bond - worker.locked))
-
-
-def fee_reserve(state: State, who: bytes, more: int = 0) -> int:
-    """Return the units of a worker key's cap that are kept for the fees of the account's jobs, and of ``more``."""
-    jobs = sum(len(worker.jobs) for role in ROLES if (worker := WORKERS.get(state, (who, role))) is not None)
-    return (jobs + more) * RESERVED_CALLS * transaction_payment.compute_fee(state, CALL_BYTES, CALL_WEIGHT, 0)
+    spare = balances.unpledged(state, worker.account, worker.bond - worker.locked)
+    return caps.limit(state, worker.account, spare)
 
 
 def spendable_at_work(state: State, who: bytes) -> int:
-    """Return the free units that a worker can put at risk, within a proxy's cap and leaving its `fee_reserve`."""
-    spendable, proxy = balances.spendable(state, who), caps.find(state, who, caps.WORK)
-    return spendable if proxy is None else min(spendable, caps.headroom(state, who, proxy) - fee_reserve(state, who))
+    """Return the free units that a worker can put at risk, within a proxy's cap."""
+    return caps.limit(state, who, balances.spendable(state, who))
+
+
+def can_owe(state: State, who: bytes, job: bytes, fee: int, parts: int = PARTS) -> bool:
+    """Return whether the account has this job, and ``parts`` of its credit cover its tab with ``fee`` more on it."""
+    job_lock = LOCKS.get(state, (who, job))
+    if job_lock is None:
+        return False
+    credit = job_lock.amount // CREDIT_DIVISOR + (RESERVED.get(state, (who, job)) or 0)
+    return (TABS.get(state, (who, job)) or 0) + fee <= parts_of(credit, parts)
+
+
+def owe(state: State, who: bytes, job: bytes, fee: int) -> None:
+    """Put a fee on the tab of a job, if the account has that job. So a duty needs no free balance, yet is paid."""
+    if fee and LOCKS.contains(state, (who, job)):
+        TABS.put(state, (who, job), (TABS.get(state, (who, job)) or 0) + fee)
+
+
+def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes) -> None:
+    """Pay the treasury the tab of a job that has ended: from the free balance, then from the bond, within a proxy's
+    cap."""
+    owed = TABS.get(ctx.state, (who, job))
+    if owed is None:
+        return
+    TABS.delete(ctx.state, (who, job))
+    ctx.consume(2 * CALLS["balances.transfer"])
+    owed = caps.limit(ctx.state, who, owed)
+    missing = max(owed - balances.spendable(ctx.state, who), 0)
+    free_spare(ctx, who, role, min(missing, spare_bond(ctx.state, who, role)))
+    paid = min(owed, balances.spendable(ctx.state, who))
+    reason = b"tab:" + job  # through a hold, which counts against the cap in hooks too
+    balances.hold(ctx, who, reason, paid)
+    balances.move_held(ctx, who, reason, treasury.ACCOUNT, paid)
 
 
 def _count_locked(state: State, who: bytes) -> int:
@@ -194,7 +214,7 @@ def locked(state: State, who: bytes, job: bytes) -> int:
 
 
 def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> None:
-    """End a worker's job, and unlock what is left of its stake and reserve."""
+    """End a worker's job, unlock what is left of its stake and reserve, and collect its tab."""
     found = LOCKS.get(ctx.state, (who, job))
     if found is None:
         return
@@ -207,6 +227,7 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
     done = worker.completed + int(completed)
     put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=left, completed=done))
     ctx.deposit(BondUnlocked(who, found.role, job, total))
+    _pay_tab(ctx, who, found.role, job)
 
 
 def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequence[tuple[bytes, int]] = ()) -> int:
@@ -272,6 +293,8 @@ def check(state: State) -> None:
         raise InvariantBroken(f"{len(reserves)} reserves of jobs that lock nothing")
     if any(not LOCKS.contains(state, job) for job in GAS.keys(state)):
         raise InvariantBroken("the gas of a job is kept that locks nothing")
+    if any(not LOCKS.contains(state, job) for job in TABS.keys(state)):
+        raise InvariantBroken("a job that locks nothing has a tab")
     everybody, rosters = dict(WORKERS.items(state)), {role: frozenset(roster(state, role)) for role in ROLES}
     for role in ROLES:
         STAKES[role].check(

@@ -94,6 +94,8 @@ LOCKS: Map[tuple[bytes, bytes], Lock] = PALLET.map("locks", tuple[AccountId, Has
 """(account, job) -> lock. A key never has two roles on the same job."""
 RESERVED: Map[tuple[bytes, bytes], int] = PALLET.map("reserved", tuple[AccountId, Hash], U63)
 """(account, job) -> what the job locks besides its `Lock`, for what its duties can cost; it is never slashed."""
+TABS: Map[tuple[bytes, bytes], int] = PALLET.map("tabs", tuple[AccountId, Hash], U63)
+"""(account, job) -> the transaction fees that the worker owes for the job's duties. It pays them when the job ends."""
 GAS: Map[tuple[bytes, bytes], int] = PALLET.map("gas", tuple[AccountId, Hash], U63)
 """(solver, job) -> the gas of its training. Jobs from before runtime version 4 have no entry."""
 UNBONDING: Map[tuple[bytes, str], tuple[Chunk, ...]] = PALLET.map("unbonding", tuple[AccountId, str], tuple[Chunk, ...])

@@ -1,0 +1,54 @@
+"""Who pays for the block space of answers and moves: whoever caused them. They are free for the party that sends them.
+
+A demander pays for the answer in advance. A challenger pays for the moves of both sides, out of its dispute's bond or,
+as a worker of the task, on its job's tab (`workers.owe`). These fees go to the treasury, so that a block's author gains
+nothing by causing duties.
+"""
+
+from __future__ import annotations
+
+from solvent.runtime.dispute.moves import MAX_MOVE_BYTES
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import balances, blobs, treasury, workers
+from solvent.runtime.pallets.blobs.validators import list_validators
+from solvent.runtime.pallets.disputes.storage import Dispute, bond_reason
+from solvent.runtime.pallets.transaction_payment import compute_duty_fee
+from solvent.runtime.pallets.workers.bonds import owe
+from solvent.runtime.state import State
+from solvent.runtime.weights import CALLS
+
+ROOT_BYTES = 34
+"""The encoded size of a tensor's root."""
+MOVES_PER_ROUND = 3
+"""A challenger's move, and the most moves with which the defender follows it."""
+
+
+def compute_receipt_fees(state: State) -> int:
+    """Return the fees of the receipts with which all validators sign for a state, in units."""
+    weight = CALLS["blobs.sign_receipt"] + blobs.weigh_validators(state)
+    return len(list_validators(state)) * compute_duty_fee(state, 0, weight)
+
+
+def bill_challenger(ctx: Context, number: int, dispute: Dispute) -> None:
+    """Take the fee that the running call was spared from the bond of dispute ``number``, and the rest on the tab of the
+    challenger's job. One unit of the bond stays, since an empty hold means that none was posted."""
+    reason = bond_reason(number)
+    available = max(balances.held(ctx.state, dispute.challenger, reason) - 1, 0)
+    paid = min(ctx.waived, available)
+    balances.move_held(ctx, dispute.challenger, reason, treasury.ACCOUNT, paid)
+    owe(ctx.state, dispute.challenger, dispute.task, ctx.waived - paid)
+
+
+def replenish_bond(ctx: Context, number: int, dispute: Dispute, program_weight: int) -> None:
+    """Make a challenger without a job add to its bond, if fees have left less than the next round of moves can cost.
+
+    Raises `balances.InsufficientBalance`.
+    """
+    if workers.LOCKS.contains(ctx.state, (dispute.challenger, dispute.task)):
+        return
+    weight = CALLS["disputes.play"] + CALLS["disputes.play.group"] + program_weight
+    needed = MOVES_PER_ROUND * compute_duty_fee(ctx.state, MAX_MOVE_BYTES, weight)
+    reason = bond_reason(number)
+    missing = needed - balances.held(ctx.state, dispute.challenger, reason)
+    if missing > 0:
+        balances.hold(ctx, dispute.challenger, reason, missing)
