@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
-from solvent.errors import TooPoor
+from solvent.errors import SubmissionRefused, TooPoor
 from solvent.means import require_means
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.common.compute import Supply
@@ -232,7 +232,7 @@ def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
     """Ensure the registration, and return the current tasks. Their reservations stay, and ended tasks are logged with
     their earnings."""
     _watch_cap(session)
-    record = ensure_registered(session, role, offer)
+    record = _register_or_continue(session, role, offer)
     session.figures.record = record
     session.prefetch(tasks.TASKS, record.jobs)
     session.prefetch(workers.LOCKS, ((session.account, name) for name in record.jobs))
@@ -240,6 +240,24 @@ def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
     for name in session.figures.note_jobs(record.jobs):
         report_end(session, name)
     return record.jobs
+
+
+def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
+    """Ensure the registration. A worker with jobs that cannot pay for that goes on, since its duties need no money."""
+    try:
+        record = ensure_registered(session, role, offer)
+    except SubmissionRefused as error:
+        known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+        if error.reason not in ("unaffordable", "cap_exceeded") or known is None or not known.jobs:
+            raise
+        if not session.figures.is_offer_unpaid:
+            session.journal.warn("offer_not_updated", reason=str(error))
+        session.figures.is_offer_unpaid = True
+        if not known.capacity and session.figures.paused is None:  # or it would take the pause for its owner's wish
+            session.figures.paused = known.bond + known.slashed
+        return known
+    session.figures.is_offer_unpaid = False
+    return record
 
 
 def _watch_cap(session: Session) -> None:

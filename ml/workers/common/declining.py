@@ -2,7 +2,8 @@
 
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
-terms. It is drawn for such a job only if it has changed them since, or the chain does not know them.
+terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
+declines at once what it could not afford (`affording`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from contextlib import AbstractContextManager
 from solvent.amounts import format_amount
 from solvent.blobs import limit_downloads
 from solvent.client import NodeUnreachable
+from solvent.ml.workers.common.affording import Unaffordable, require_affordable
 from solvent.ml.workers.common.compute import NoGpuMemory
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session, read_options
@@ -65,13 +67,15 @@ def prepare_or_decline(
     """
     try:
         _require_terms(session, decline.task)
+        require_affordable(session)
         with downloading_before(session, deadline):
             prepare()
     except NodeUnreachable:
         raise
     except (SolventError, OSError, MemoryError) as error:
         half = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
-        is_lasting = isinstance(error, NotAgreed) or (isinstance(error, NoRoom | NoGpuMemory) and error.is_lasting)
+        is_too_large = isinstance(error, NoRoom | NoGpuMemory) and error.is_lasting
+        is_lasting = is_too_large or isinstance(error, NotAgreed | Unaffordable)
         may_pass = not is_lasting and session.clock() < deadline - half
         can_decline = session.chain.read(system.RUNTIME_VERSION) >= DECLINED_SINCE
         if isinstance(error, NoGpuMemory) and not can_decline:

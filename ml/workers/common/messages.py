@@ -22,6 +22,7 @@ SENTENCES = {
     "Promised speed: {gflops} GFLOP/s.",
     "rules_declared": "Declared support for runtime version {version}.",
     "runtime_outdated": "The network's {reason}.",
+    "offer_not_updated": "Finishing the jobs at hand, but the offer on chain is out of date: {reason}",
     "ask_paused": "Taking no new jobs: {reason}",
     "overcommitted": "Lower an option: {reason}.",
     "gpu_failed": "Task {task} continues on the CPU, with the same bits: {error}",

@@ -104,6 +104,8 @@ class Session:
     """Without them the worker looks for new blocks."""
     cluster: Compute | None = None
     """The machines that compute for it, if its own process does not."""
+    checks_fees: bool = True
+    """Whether it declines jobs whose answers it could not pay for under runtime version 4. Release 0.4.0 does not."""
 
     def __post_init__(self, silent_at: str, garble: object) -> None:
         if silent_at:

@@ -1,0 +1,87 @@
+"""Whether a solver can pay for its answers under runtime version 4.
+
+There anybody can demand the audited states for free, and the solver pays a fee for each answer. One that runs out of
+money, or of its proxy's cap, loses its stake. Later versions make the demander pay.
+"""
+
+from __future__ import annotations
+
+from solvent.amounts import show_amount
+from solvent.ml.workers.common.session import Session, read_options
+from solvent.proxies import find_proxy
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import balances, caps, groups, system, tasks, transaction_payment, workers
+from solvent.runtime.pallets import session as validators
+from solvent.runtime.pallets.disputes.demands import weigh_answer
+from solvent.runtime.pallets.disputes.fees import ROOT_BYTES
+from solvent.runtime.pallets.tasks import programs
+from solvent.runtime.pallets.tasks.pricing import count_audited
+from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, RESERVES
+from solvent.runtime.pallets.tasks.storage import DISTINCT
+from solvent.runtime.releases.versions import as_of, import_runtime
+from solvent.runtime.vm.check import bound_distinct
+
+UNPAID_ANSWERS_VERSION = 4
+SPARE_CALLS = 4
+"""Besides the answers to free demands: the acceptance, the proof, the losses, and one demand that is paid for later."""
+
+
+class Unaffordable(SolventError):
+    """The worker could not pay the fees of all the answers that its jobs can be made to give."""
+
+
+def require_affordable(session: Session) -> None:
+    """Raise `Unaffordable` unless the account can pay for the worst case of all its jobs as a solver."""
+    if not session.checks_fees or session.chain.read(system.RUNTIME_VERSION) != UNPAID_ANSWERS_VERSION:
+        return
+    solver: workers.Worker | None = session.chain.read(workers.WORKERS, (session.account, workers.SOLVER))
+    needed = sum(compute_worst_cost(session, name) for name in solver.jobs) if solver else 0
+    if not needed:
+        return
+    risk = f"demands could cost this solver {show_amount(needed, 'up')} in fees, and its stake if it cannot pay them"
+    account = session.chain.read(balances.ACCOUNTS, session.account) or balances.EMPTY
+    spendable = max(account.free - session.chain.read(system.PARAMETERS).fees.existential_deposit, 0)
+    if spendable < needed:
+        raise Unaffordable(f"{risk}; it can spend {show_amount(spendable, 'down')}: send tokens to {session.address}")
+    proxy = find_proxy(session.chain, session.seed)
+    if proxy is not None and (headroom := _read_headroom(session, proxy)) < needed:
+        left = show_amount(headroom, "down")
+        raise Unaffordable(f"{risk}; {left} of its proxy's cap is left: raise the cap with `solvent proxy add`")
+
+
+def compute_worst_cost(session: Session, name: bytes) -> int:
+    """Return the units that a task's solver pays if every state is demanded that can be for free."""
+    task: tasks.Task = session.chain.read(tasks.TASKS, name)
+    network = session.chain.read(system.PARAMETERS)
+    segments = task.spec.verifiers * count_audited(task.spec, network.market, read_options(session, name))
+    states_per_segment = 2 if task.spec.mode == tasks.TOLERANT else 1
+    states = min(segments * states_per_segment, tasks.segment_count(task.spec))
+    answers_per_state = 2 if network.blobs.receipts else 1  # a state that holders have can be appealed to validators
+    holders_pay = (session.chain.read(RESERVES, name) or NO_RESERVES).demands
+    return (states * answers_per_state + SPARE_CALLS) * _compute_answer_fee(session, name, task) + holders_pay
+
+
+def _compute_answer_fee(session: Session, name: bytes, task: tasks.Task) -> int:
+    """Return the fee of one answer at the current multiplier, in units, with the weights of that runtime version."""
+    read = session.chain.read
+    weights = import_runtime(UNPAID_ANSWERS_VERSION, "weights")
+    program = read(tasks.PROGRAMS, task.spec.program)
+    tensors = len(programs.check_bytes(program).state)
+    distinct = read(DISTINCT, task.spec.program) or bound_distinct(program)
+    call_weight = as_of(UNPAID_ANSWERS_VERSION, weigh_answer)([b""] * tensors)
+    call_weight += as_of(UNPAID_ANSWERS_VERSION, programs.check_weight)(len(program), distinct)
+    call_weight += weights.CALLS["blobs.holder"] * max(len(read(validators.MEMBERS)), 1)
+    call_weight += weights.CALLS["proxy.proxy"]
+    roots = tensors if read(groups.READERS, name) is None else 2 * tensors
+    length = transaction_payment.ENVELOPE_BYTES + ROOT_BYTES * roots
+    weight = weights.compute_extrinsic_weight(length, call_weight)
+    prices = read(system.PARAMETERS).fees
+    return transaction_payment.fee_at(prices, read(transaction_payment.MULTIPLIER), length, weight)
+
+
+def _read_headroom(session: Session, proxy: caps.Proxy) -> int:
+    """Return the units of a worker key's cap that are neither spent nor at risk."""
+    records = (session.chain.read(workers.WORKERS, (session.account, role)) for role in workers.ROLES)
+    locked: int = sum(record.locked for record in records if record is not None)
+    in_holds: int = session.chain.read(caps.HELD, (session.account, caps.WORK)) or 0
+    return proxy.cap - proxy.lost - locked - in_holds

@@ -1,0 +1,374 @@
+"""No duty needs a free balance, and whoever causes one pays for it. The shipped workers play, with mainnet's money."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import NO_SIGNATURE, Sent
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import Rules, build_call
+from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.chain.pool import Pool, TooLowPriority
+from solvent.ml.workers.common.affording import compute_worst_cost
+from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
+from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.errors import InvalidExtrinsic
+from solvent.runtime.pallets import balances, caps, disputes, proofs, proxy, system, tasks, treasury, utility, workers
+from solvent.runtime.pallets.transaction_payment import compute_fee
+from solvent.runtime.pallets.workers.bonds import can_owe
+from solvent.runtime.pallets.workers.storage import TABS
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.validity import validate_extrinsic
+
+pytestmark = pytest.mark.extended
+SOLVER, VERIFIER, SUBMITTER, BANK = "//Solver", "//Verifier", "//Submitter", "//Bank"
+STRANGERS = [f"//Stranger{number}" for number in range(4)]
+BOND = 1_000 * TOKEN
+SEGMENTS = 6
+PLAN = TaskPlan(segments=SEGMENTS, interval=2, audits=1, fee=7 * TOKEN, training_blocks=500, full_audit=True)
+WIDE = PLAN._replace(tensors=100)
+
+
+class Market(PalletMarket):
+    """A solver and a verifier. Mutable: it keeps every call that was sent."""
+
+    price, patience = 1, 20_000
+
+    def __init__(self, version: int = system.RULES_VERSION, preset: str = "mainnet", **parameters: Any) -> None:
+        people = dict.fromkeys((SOLVER, VERIFIER, SUBMITTER, BANK, *STRANGERS), 10 * BOND)
+        no_holders = {"blobs": {"receipts": 0}}
+        super().__init__(Rules.of(version), preset, people, faster=10, parameters=no_holders | parameters)
+        self.calls: list[Sent] = []
+
+    def step(self, *args: Any, **options: Any) -> list[Sent]:
+        sent = super().step(*args, **options)
+        self.calls += sent
+        return sent
+
+    def start(self, solver: str = "honest", verifier: str = "honest") -> None:
+        self.solver(SOLVER, solver, bond=BOND)
+        self.verifier(VERIFIER, verifier, bond=BOND)
+        for _ in range(3):
+            self.step()
+
+    def as_owner(self, name: str, call: Record) -> None:
+        """Sign a call with the account's own key."""
+        keys, self.chain.proxy_keys = self.chain.proxy_keys, {}
+        (sent,) = self.chain.step([(name, call)])
+        self.chain.proxy_keys = keys
+        assert sent.ok, sent.error
+
+    def empty(self, name: str) -> None:
+        self.as_owner(name, balances.TransferAll(account(BANK), keep_alive=True))
+        assert balances.spendable(self.state, account(name)) == 0
+
+    def use_up_cap(self, name: str) -> None:
+        key = caps.find(self.state, account(name), caps.WORK)
+        assert key is not None
+        used = key.cap - caps.headroom(self.state, account(name), key)
+        self.as_owner(name, proxy.AddProxy(key.key, caps.WORKER, used))
+
+    def to_window(self, task: bytes) -> None:
+        self.run(lambda: (board := proofs.AUDITS.get(self.state, task)) is not None and board.phase == "window")
+
+    def demand_all(self, task: bytes, segments: int = SEGMENTS) -> None:
+        for segment in range(1, segments + 1):
+            assert self.step([(SUBMITTER, disputes.DemandState(task, segment, b""))])[0].ok
+
+    def to_end_of_proof(self, task: bytes) -> None:
+        self.run(lambda: not proofs.is_live(proofs.AUDITS.get(self.state, task)))
+        self.check()
+
+    def sent(self, kind: type[Record]) -> list[Sent]:
+        return [call for call in self.calls if isinstance(call.call, kind) and call.ok]
+
+    def list_outcomes(self) -> list[str]:
+        return [dispute.status for _, dispute in disputes.DISPUTES.items(self.state)]
+
+
+def without_means(market: Market, name: str, has_proxy: bool, plan: TaskPlan, **strategies: str) -> bytes:
+    """Submit a task whose worker ``name`` has no free balance, or a proxy whose cap is used up once it is drawn."""
+    if has_proxy:
+        market.use_proxy(name, cap=BOND)
+    market.start(**strategies)
+    if not has_proxy:
+        market.empty(name)
+    task = market.submit(SUBMITTER, plan)
+    market.step()
+    if has_proxy:
+        market.set_conduct(name, away=True)
+        market.run(lambda: workers.locked(market.state, account(name), task) > 0)
+        market.use_up_cap(name)
+        market.set_conduct(name, away=False)
+    return task
+
+
+with_and_without_proxy = pytest.mark.parametrize("has_proxy", [False, True], ids=["no balance", "cap used up"])
+
+
+@with_and_without_proxy
+def test_a_solver_without_means_answers_every_free_demand_at_no_cost(has_proxy: bool) -> None:
+    with Market() as market:
+        task = without_means(market, SOLVER, has_proxy, WIDE)
+        market.to_window(task)
+        before = market.wealth(SOLVER)
+        own_calls = TABS.get(market.state, (account(SOLVER), task)) or 0
+        market.demand_all(task)
+        market.run_until(task, "settled")
+        assert [answer.fee for answer in market.sent(disputes.PlaceState)] == [0] * SEGMENTS
+        assert 0 < own_calls < TOKEN // 100
+        assert market.wealth(SOLVER) == before + market.payments(task)[account(SOLVER), "solver"] - own_calls
+        assert market.bond(SOLVER, "solver") == BOND
+        market.check()
+
+
+@with_and_without_proxy
+def test_a_solver_without_means_wins_many_disputes_at_once(has_proxy: bool) -> None:
+    with Market() as market:
+        for name in STRANGERS:
+            market.join(name, "whistleblower", "accuse")
+        task = without_means(market, SOLVER, has_proxy, PLAN)
+        market.run(lambda: market.list_outcomes().count("open") >= len(STRANGERS))
+        market.run_until(task, "settled")
+        assert set(market.list_outcomes()) == {disputes.DEFENDER_WON}
+        assert {move.fee for move in market.sent(disputes.Play)} == {0}
+        assert not market.slashes(task)
+        market.check()
+
+
+@with_and_without_proxy
+@pytest.mark.parametrize("solver", ["corrupt", "withhold"])
+def test_a_verifier_without_means_demands_states_and_refutes_a_false_proof(has_proxy: bool, solver: str) -> None:
+    with Market() as market:
+        task = without_means(market, VERIFIER, has_proxy, PLAN, solver=solver)
+        market.run(lambda: account(SOLVER) in market.slashes(task))
+        assert market.list_outcomes() == ([disputes.CHALLENGER_WON] if solver == "corrupt" else [])
+        assert account(VERIFIER) not in market.slashes(task)
+        market.check()
+
+
+@with_and_without_proxy
+def test_a_verifier_without_means_audits_and_pays_its_tab_from_its_pay(has_proxy: bool) -> None:
+    with Market() as market:
+        task = without_means(market, VERIFIER, has_proxy, PLAN)
+        market.to_window(task)
+        before = market.wealth(VERIFIER)
+        owed = TABS.get(market.state, (account(VERIFIER), task)) or 0
+        market.run_until(task, "settled")
+        assert owed > 0
+        assert market.wealth(VERIFIER) == before + market.payments(task)[account(VERIFIER), "verifier"] - owed
+        assert market.bond(VERIFIER, "verifier") == BOND
+        market.check()
+
+
+def test_a_whistleblower_that_has_only_its_bond_reveals_and_wins() -> None:
+    with Market() as market:
+        market.start(solver="corrupt", verifier="acquit")
+        market.join(STRANGERS[0], "whistleblower")
+        task = market.submit(SUBMITTER, PLAN)
+        market.run(lambda: bool(market.sent(disputes.Commit)))
+        market.empty(STRANGERS[0])
+        market.run(lambda: account(SOLVER) in market.slashes(task))
+        assert market.list_outcomes()[0] == disputes.CHALLENGER_WON
+        market.check()
+
+
+def test_a_restarted_worker_that_cannot_pay_for_its_new_offer_does_its_duties() -> None:
+    with Market() as market:
+        task = without_means(market, SOLVER, False, PLAN)
+        market.to_window(task)
+        market.solver(SOLVER, price=2, bond=BOND)
+        market.demand_all(task, segments=1)
+        market.run_until(task, "settled")
+        assert len(market.sent(disputes.PlaceState)) == 1
+        assert market.log().count("offer not updated") == 1
+
+
+# --- no free block space
+
+
+def count_unpaid(market: Market, play: Callable[[], None]) -> int:
+    """Return the ordinary fees of the calls in ``play``, less the fees paid and all else that reached the treasury."""
+    unpaid = 0
+    apply_extrinsic = market.rules.executive.apply_extrinsic
+
+    def apply_and_count(ctx: Any, raw: bytes, verified: bool = False) -> Any:
+        nonlocal unpaid
+        before = balances.free(ctx.state, treasury.ACCOUNT)
+        receipt = apply_extrinsic(ctx, raw, verified)
+        if receipt.ok and isinstance(decode_extrinsic(raw), Extrinsic):
+            unpaid += compute_fee(ctx.state, len(raw), receipt.weight, 0) - receipt.fee
+            unpaid -= balances.free(ctx.state, treasury.ACCOUNT) - before
+        return receipt
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(market.rules.executive, "apply_extrinsic", apply_and_count)
+        play()
+    return unpaid
+
+
+def test_a_demander_pays_for_the_answer_and_the_receipts_and_little_more() -> None:
+    with Market() as market:
+        market.start()
+        task = market.submit(SUBMITTER, WIDE)
+        market.to_window(task)
+
+        def demand() -> None:
+            market.demand_all(task)
+            market.run(lambda: not any(demand.open for _, demand in disputes.DEMANDS.items(market.state)))
+
+        assert -SEGMENTS * TOKEN // 100 < count_unpaid(market, demand) <= 0
+
+
+@pytest.mark.parametrize("bond", [100 * TOKEN, TOKEN // 100], ids=["usual bond", "bond below the fees"])
+def test_a_challenger_that_wins_has_paid_for_all_moves(bond: int) -> None:
+    with Market(disputes={"bond": bond, "replay_share": 0}) as market:
+        market.start(solver="corrupt", verifier="acquit")
+        market.join(STRANGERS[0], "whistleblower")
+        market.submit(SUBMITTER, PLAN)
+        market.run(lambda: bool(market.sent(disputes.Commit)))
+        unpaid = count_unpaid(market, lambda: market.run(lambda: market.list_outcomes()[:1] == ["challenger_won"]))
+        assert len(market.sent(disputes.Play)) >= 9
+        assert unpaid <= 0
+
+
+@pytest.fixture(scope="module")
+def demanded() -> Iterator[tuple[Market, disputes.PlaceState]]:
+    """A solver without a free balance, and the answer that it owes."""
+    with Market() as market:
+        task = without_means(market, SOLVER, False, PLAN)
+        market.to_window(task)
+        market.chain.step([(SUBMITTER, disputes.DemandState(task, 1, b""))])
+        with market.chain.block():
+            (answer,) = market.due(SOLVER)
+        assert isinstance(answer, disputes.PlaceState)
+        yield market, answer
+
+
+def test_only_the_first_correct_answer_gets_into_a_block_for_free(demanded: tuple[Market, disputes.PlaceState]) -> None:
+    market, answer = demanded
+    wrong = replace(answer, tensors=(bytes(32),))
+    padded = replace(answer, tensors=answer.tensors * 2)
+    batch = utility.BatchAll((build_call(answer),))
+    chain = market.chain.fork()
+    nonce = system.nonce(chain.state, account(SOLVER))
+    sent = chain.step((SOLVER, call) for call in (wrong, padded, batch, answer, answer))
+    assert [call.code for call in sent] == ["unaffordable", "unaffordable", "unaffordable", "", "unaffordable"]
+    assert system.nonce(chain.state, account(SOLVER)) == nonce + 1
+
+
+def test_a_wrong_answer_costs_a_solver_with_money_the_fee(demanded: tuple[Market, disputes.PlaceState]) -> None:
+    market, answer = demanded
+    gift = (BANK, balances.Transfer(account(SOLVER), TOKEN))
+    _, wrong = market.chain.fork().step([gift, (SOLVER, replace(answer, tensors=(bytes(32),)))])
+    assert wrong.code == "WrongState"
+    assert wrong.fee > 0
+
+
+def test_the_pool_keeps_one_correct_answer_and_no_other(demanded: tuple[Market, disputes.PlaceState]) -> None:
+    market, answer = demanded
+    pool = Pool(lambda raw: validate_extrinsic(market.state, market.chain.head, raw, verified=True))
+
+    def submit(call: Record, ahead: int, tip: int = 0) -> None:
+        nonce = system.nonce(market.state, account(SOLVER)) + ahead
+        raw = encode(Extrinsic(build_call(call), account(SOLVER), nonce, IMMORTAL, tip, NO_SIGNATURE))
+        pool.submit(raw, market.number, 0.0)
+
+    with pytest.raises(InvalidExtrinsic, match="can spend only 0"):
+        submit(replace(answer, tensors=(bytes(32),)), ahead=0)
+    with pytest.raises(InvalidExtrinsic, match="can spend only 0"):
+        submit(answer, ahead=0, tip=1)
+    submit(answer, ahead=5)
+    submit(answer, ahead=0)  # a copy that waits for other nonces does not shut out the real one
+    with pytest.raises(TooLowPriority, match="the same duty"):
+        submit(answer, ahead=1)
+    assert len(pool) == len(list(pool.ready())) == 1
+
+
+def test_a_tab_is_limited_and_is_paid_from_the_bond_by_a_worker_that_earns_nothing() -> None:
+    with Market() as market:
+        market.start()
+        market.empty(SOLVER)
+        market.set_conduct(SOLVER, away=True)
+        task = market.submit(SUBMITTER, PLAN)
+        market.run_until(task, "assigned")
+        stake = workers.locked(market.state, account(SOLVER), task)
+        assert can_owe(market.state, account(SOLVER), task, stake // 10)
+        assert not can_owe(market.state, account(SOLVER), task, stake // 10 + 1)
+        assert count_unpaid(market, lambda: market.as_owner(SOLVER, tasks.Decline(task))) == 0
+        assert BOND - TOKEN // 100 < market.bond(SOLVER, "solver") < BOND
+        market.check()
+
+
+# --- runtime version 4, where a solver pays for its answers
+
+
+def short_of_fees(market: Market, has_proxy: bool, plan: TaskPlan, means: int) -> bytes:
+    """Submit a task whose solver has ``means`` for fees: as its free balance, or what the stake leaves of its cap."""
+    if has_proxy:
+        market.use_proxy(SOLVER, cap=BOND)
+    market.start()
+    market.set_conduct(SOLVER, away=True)
+    task = market.submit(SUBMITTER, plan)
+    market.run_until(task, "assigned")
+    if has_proxy:
+        key = caps.find(market.state, account(SOLVER), caps.WORK)
+        assert key is not None
+        used = key.cap - caps.headroom(market.state, account(SOLVER), key)
+        market.as_owner(SOLVER, proxy.AddProxy(key.key, caps.WORKER, used + means))
+    else:
+        market.empty(SOLVER)
+        market.as_owner(BANK, balances.Transfer(account(SOLVER), means))
+    market.set_conduct(SOLVER, away=False)
+    market.run(lambda: market.task(task).status != "assigned")
+    return task
+
+
+@pytest.mark.parametrize(("has_proxy", "advice"), [(False, "send tokens to"), (True, "raise the cap")])
+def test_on_version_4_a_solver_declines_a_task_whose_answers_it_could_not_pay(has_proxy: bool, advice: str) -> None:
+    with Market(4) as market:
+        task = short_of_fees(market, has_proxy, PLAN._replace(segments=48, tensors=800), means=2 * TOKEN)
+        assert market.sent(tasks.Decline)
+        assert advice in market.log()
+        assert not market.slashes(task)
+
+
+@pytest.mark.parametrize("has_proxy", [False, True])
+def test_on_version_4_it_takes_an_ordinary_task_with_as_many_tensors(has_proxy: bool) -> None:
+    with Market(4) as market:
+        plan = PLAN._replace(segments=48, tensors=800, audits=3, full_audit=False)
+        short_of_fees(market, has_proxy, plan, means=2 * TOKEN)
+        assert market.sent(tasks.Accept)
+
+
+def test_on_version_4_the_least_that_a_solver_accepts_pays_for_all_answers() -> None:
+    with Market(4) as market:
+        task = short_of_fees(market, False, WIDE, means=TOKEN)
+        needed = compute_worst_cost(market.workers[SOLVER].session, task)
+    with Market(4) as market:
+        task = short_of_fees(market, False, WIDE, means=needed * 101 // 100)  # the multiplier has moved since
+        market.to_window(task)
+        market.demand_all(task)
+        market.run_until(task, "settled")
+        assert len(market.sent(disputes.PlaceState)) == SEGMENTS
+
+
+@pytest.mark.slow
+@with_and_without_proxy
+def test_demands_for_48_states_of_800_tensors_cost_their_solver_nothing(has_proxy: bool) -> None:
+    with Market() as market:
+        task = without_means(market, SOLVER, has_proxy, PLAN._replace(segments=48, tensors=800))
+        market.to_window(task)
+        coalition = (SUBMITTER, STRANGERS[0])
+        before = {name: market.wealth(name) for name in (SOLVER, *coalition)}
+        market.demand_all(task, segments=48)
+        assert market.step([(STRANGERS[0], disputes.DemandState(task, 49, b""))])[0].ok
+        market.run_until(task, "settled")
+        assert len(market.sent(disputes.PlaceState)) == 49
+        assert market.wealth(SOLVER) > before[SOLVER]
+        assert all(market.wealth(name) < before[name] for name in coalition)
+        market.check()
