@@ -37,7 +37,7 @@ class BlobParameters(Record):
     challenge_blocks: U63
     """Time for a holder to post a chunk."""
     challenge_bond: U63
-    """Paid to the holder that posts the chunk: more than what posting costs."""
+    """What a challenger loses if the chunk is posted, half to the holder and half to the treasury."""
     maximum_challenges: U32
     """Most open challenges of one placement. It is high so that a holder's accomplices cannot fill every slot with
     answerable challenges and shut out honest ones."""

@@ -19,13 +19,13 @@ def keeping() -> Keeping:
     return Keeping(solvers=0).to_placed()
 
 
-def test_a_holder_that_has_the_chunk_posts_it_and_receives_the_bond(keeping: Keeping) -> None:
+def test_a_holder_that_has_the_chunk_posts_it_and_receives_half_of_the_bond(keeping: Keeping) -> None:
     holder = keeping.signed[0]
     keeping.challenge(CHALLENGER, holder)
     before = keeping.owned(holder)
     receipt = keeping.submit(holder, keeping.answer())
-    assert keeping.events(ChunkPosted)[0].bond == keeping.figures["challenge_bond"]
-    assert keeping.owned(holder) - before == keeping.figures["challenge_bond"] - receipt.fee > 0
+    assert keeping.events(ChunkPosted)[0].bond == keeping.figures["challenge_bond"] // 2
+    assert keeping.owned(holder) - before == keeping.figures["challenge_bond"] // 2 - receipt.fee > 0
     keeping.skip(5)
     assert keeping.holder(holder).bond == BOND
 

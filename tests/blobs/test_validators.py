@@ -98,7 +98,7 @@ def test_a_validator_answers_a_challenge_for_free_or_loses_its_seat_and_no_stake
     assert market.submit(key(ALICE), answer).fee == 0
     market.submit(OUTSIDER, challenge)
     market.until_event(PlacementLost)
-    assert market.owned(ALICE) >= before + market.figures["challenge_bond"]
+    assert market.owned(ALICE) >= before + market.figures["challenge_bond"] // 2
     market.submit(market.verifier, market.demand(market.verifier))
 
 

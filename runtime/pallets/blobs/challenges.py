@@ -1,9 +1,11 @@
 """Chunk challenges: a holder must post any chunk that it signed for on chain, or be slashed.
 
-The challenger's bond goes to the holder that posts the chunk, so asking for nothing costs more than answering; the
-chunk is then on chain, for everybody to read. A holder that does not answer loses what its seat locked: half of it to
-the challenger, so that challenging one's own holder loses the other half. If the blobs are lost by that, the other half
-first pays for placing them again. A validator loses only its seat. Open challenges of one placement are bounded.
+A holder that posts the chunk gets half of the challenger's bond, and the chunk is on chain for everybody to read. The
+treasury gets the other half: answers can pause the clock, so challenging one's own holder must cost more than fees.
+
+A holder that does not answer loses what its seat locked: half of it to the challenger, so that challenging one's own
+holder loses the other half. If the blobs are lost by that, the other half first pays for placing them again. A
+validator loses only its seat. Open challenges of one placement are bounded.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from __future__ import annotations
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode
 from solvent.runtime.commitments import chunk_count, chunk_leaf
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, system, transaction_payment
+from solvent.runtime.pallets import balances, system, transaction_payment, treasury
 from solvent.runtime.pallets.blobs.holders import draw_weight, slash_seat
 from solvent.runtime.pallets.blobs.placements import drop_seat, status
 from solvent.runtime.pallets.blobs.storage import (
@@ -140,12 +142,14 @@ def _require_answer(state: State, key: ChallengeKey, args: PostChunk, clock: int
 
 @PALLET.call(weight=CALLS["blobs.post_chunk"], operational=_is_challenged, free=_is_challenged)
 def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
-    """Answer a challenge, and earn the challenger's bond."""
+    """Answer a challenge, and earn half of the challenger's bond."""
     key = _key_of(ctx.state, origin, args)
     challenge = _require_answer(ctx.state, key, args, ctx.clock)
-    balances.move_held(ctx, challenge.challenger, challenge_reason(key), key.holder, challenge.bond)
+    reward = challenge.bond // 2
+    balances.move_held(ctx, challenge.challenger, challenge_reason(key), treasury.ACCOUNT, challenge.bond - reward)
+    balances.move_held(ctx, challenge.challenger, challenge_reason(key), key.holder, reward)
     _forget(ctx, key)
-    ctx.deposit(ChunkPosted(*_fields(key), challenge.bond))
+    ctx.deposit(ChunkPosted(*_fields(key), reward))
 
 
 @PALLET.on_initialize

@@ -241,7 +241,7 @@ class ChunkChallenged(Record):
 
 @PALLET.event
 class ChunkPosted(Record):
-    """The holder answered, and received the challenger's ``bond``."""
+    """The holder answered, and received so much of the challenger's ``bond``."""
 
     placement: Hash
     holder: AccountId
