@@ -2,7 +2,8 @@
 
 A weight is twice the 99th percentile, in integer nanoseconds. All nodes must agree on it, so nothing is measured while
 a chain runs: ``--write`` puts this machine's results into ``runtime/weights.py``, and they apply from the next release.
-Every entry needs a case (`solvent.bench.weights.cases`).
+Every entry needs a case (`solvent.bench.weights.cases`). Whole extrinsics of the dearest bytes are compared with their
+weights too (`solvent.bench.weights.shapes`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from pathlib import Path
 
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.weights.cases import LONG_REMARK, all_cases
+from solvent.bench.weights.shapes import Timing, time_shapes
 from solvent.bench.weights.weighing import Case, open_world, weigh
 from solvent.node.config import development_genesis
 from solvent.runtime import weights
@@ -21,6 +23,9 @@ from solvent.runtime import weights
 MARGIN = 2
 """Weights are so many times the measured percentile."""
 ACCOUNTS = 20_000
+MOST_OVERRUN = 3
+"""No extrinsic may take more than so many times its weight."""
+SHAPES_SHOWN = 10
 Cost = tuple[Case, int]
 """A case and what it took, in nanoseconds."""
 
@@ -80,6 +85,7 @@ def run(
         for case in all_cases(world, only):
             progress(case.name)
             costs.append((case, weigh(world, case, samples, seconds)))
+        timings = sorted(time_shapes(world, only), key=lambda timing: timing.cost / timing.weight, reverse=True)
         share = world.tree_share
     entries = compute_entries(costs)
     proposed = {name: round_up(MARGIN * cost) for name, cost in entries.items()}
@@ -88,6 +94,7 @@ def run(
         target.write_text(rewrite(target.read_text(encoding="utf-8"), proposed), encoding="utf-8")
     below = sorted(name for name in entries if committed[name] < entries[name])
     lacking = [] if only else sorted(committed.keys() - entries.keys())
+    overrun = [timing.name for timing in timings if timing.cost > MOST_OVERRUN * timing.weight]
     figures = {
         "samples": samples,
         "tree_share_ns": share,
@@ -98,13 +105,17 @@ def run(
         },
         "committed_below_measurement": below,
         "without_case": lacking,
+        "shapes": [timing._asdict() for timing in timings],
+        "shapes_over_weight": overrun,
     }
     remarks = (
         f"Committed below the measurement itself: {', '.join(below) or 'none'}.",
         *([f"Without a case, and so set by hand: {', '.join(lacking)}."] if lacking else []),
+        *([f"Shapes over {MOST_OVERRUN} times their weight: {'; '.join(overrun) or 'none'}."] if timings else []),
         *([f"Wrote {target.name}."] if target is not None else []),
     )
-    return Report("weights", figures, (_table(entries, proposed, committed),), remarks)
+    tables = (_table(entries, proposed, committed), *([_shapes_table(timings)] if timings else []))
+    return Report("weights", figures, tables, remarks)
 
 
 def rewrite(text: str, proposed: Mapping[str, int]) -> str:
@@ -124,6 +135,14 @@ def _table(entries: Mapping[str, int], proposed: Mapping[str, int], committed: M
         for name in sorted(entries)
     )
     return Table("Nanoseconds", ("entry", ">99th percentile", ">doubled", ">committed", ""), rows)
+
+
+def _shapes_table(timings: Sequence[Timing]) -> Table:
+    rows = tuple(
+        (name, f"{cost:,}", f"{weight:,}", f"{cost / weight:.2f}", "refused" if is_refused else "")
+        for name, cost, weight, is_refused in timings[:SHAPES_SHOWN]
+    )
+    return Table("The dearest shapes, in nanoseconds", ("shape", ">takes", ">weighs", ">ratio", ""), rows)
 
 
 def _judge(entries: Mapping[str, int], committed: Mapping[str, int], name: str) -> str:
