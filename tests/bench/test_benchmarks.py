@@ -103,6 +103,9 @@ def test_every_call_has_a_case_that_measures_its_weight(tmp_path: Path, monkeypa
     monkeypatch.setattr("solvent.bench.weights.weighing.TREE_SAMPLES", 2)
     monkeypatch.setattr("solvent.bench.weights.weighing.MANY_RUNS", 1)
     monkeypatch.setattr("solvent.bench.weights.weighing.FEW_RUNS", 1)
+    monkeypatch.setattr("solvent.bench.weights.shapes.LENGTH", 2048)
+    monkeypatch.setattr("solvent.bench.weights.shapes.RUNS", 1)
+    monkeypatch.setattr("solvent.bench.weights.weighing.SPINS", 50)
     target = tmp_path / "weights.py"
     source = Path(weights.__file__).read_text(encoding="utf-8")
     target.write_text(source, encoding="utf-8")
@@ -111,6 +114,7 @@ def test_every_call_has_a_case_that_measures_its_weight(tmp_path: Path, monkeypa
     assert isinstance(entries, dict)
     assert not lacking, f"{lacking}: CONTRIBUTING.md says how to give a call its case"
     assert entries.keys() == weights.CALLS.keys() | {"EXTRINSIC", "PER_BYTE"}
+    assert figures["shapes"]
     written = dict[str, object]()
     exec(compile(target.read_text(encoding="utf-8"), "weights.py", "exec"), written)
     calls = written["CALLS"]
