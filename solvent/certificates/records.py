@@ -17,7 +17,7 @@ from solvent.runtime.trees import hash_tagged
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
     tasks.TASKS, proofs.PROOFS, proofs.AUDITS, proofs.RESULTS, proofs.ORIGINS, groups.READERS, SETTLEMENTS,
-    SETTLEMENT_HASHES, tasks.OPTIONS,
+    SETTLEMENT_HASHES, tasks.OPTIONS, proofs.POOLS,
 )  # fmt: skip
 """The maps whose entry for each task a certificate proves, or proves absent."""
 
@@ -46,6 +46,8 @@ class SettledTask:
     :ivar stake: What its solver had locked, in units.
     :ivar origins: The tasks whose final tensors it starts from, besides the one that it continues.
     :ivar base_url: The published weights that its submitter named as its base model; empty for none.
+    :ivar drawn: The narrowest pool that a verifier of it was drawn from. It is None for a draw before runtime version
+        5, and if the certificate leaves it out.
     """
 
     id: bytes
@@ -58,6 +60,7 @@ class SettledTask:
     replays: tuple[Replayed, ...] | None
     stake: int | None
     base_url: str = ""
+    drawn: proofs.DrawnPool | None = None
 
     @property
     def spec(self) -> tasks.TaskSpec:
@@ -172,4 +175,16 @@ def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:
         replays=replays,
         stake=settlement.stake if settlement else None,
         base_url=tasks.options_of(state, name).base_url,
+        drawn=_read_pool(state, name),
     )
+
+
+def _read_pool(state: State, name: bytes) -> proofs.DrawnPool | None:
+    """Return a task's pool, if the certificate proves one. Those of release 0.4.0 do not have the key at all.
+
+    Leaving it out gains a forger nothing, since an unknown pool gets a warning too.
+    """
+    try:
+        return proofs.POOLS.get(state, name)
+    except InvalidCertificate:
+        return None

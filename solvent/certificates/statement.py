@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object, validate_packed_size
+from solvent.certificates.pools import render_drawn
 from solvent.certificates.records import Certified, SettledTask
 from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODULE_WEIGHTS
 from solvent.model_format import MODEL_FILE as MODEL_FILE
@@ -27,6 +28,8 @@ CERTIFICATE_FILE, CARD_FILE, SCALARS_FILE = "certificate.json", "README.md", "sc
 OTHER_SUBJECTS = (CARD_FILE, SCALARS_FILE, *CONFIG_FILES)
 """The files that a certificate may cover besides the weights."""
 STATEMENT_TYPE, PREDICATE_TYPE = "https://in-toto.io/Statement/v1", "urn:solvent:training-certificate:v1"
+POOL_PREDICATE_TYPE = "urn:solvent:training-certificate:v2"
+"""The same layout, with a ``pool`` for each task that has one. Other certificates keep the type that 0.4.0 reads."""
 MAX_BYTES = 24 * 2**20
 """The largest certificate that is read."""
 WIDE_FIELDS = ("seed", "price_limit")
@@ -44,10 +47,11 @@ class Statement(NamedTuple):
 
 def encode_statement(digests: Mapping[str, str], certified: Certified, evidence: Evidence) -> bytes:
     """Return the text of a certificate. Raises `InvalidCertificate` if it exceeds the limits of its readers."""
+    has_pool = any(task.drawn for task in certified.lineage.values())
     document = {
         "_type": STATEMENT_TYPE,
         "subject": _build_subjects(digests),
-        "predicateType": PREDICATE_TYPE,
+        "predicateType": POOL_PREDICATE_TYPE if has_pool else PREDICATE_TYPE,
         "predicate": {**build_claims(certified), "evidence": b64encode(encode(evidence)).decode()},
     }
     text = json.dumps(document, indent=1).encode() + b"\n"
@@ -62,8 +66,8 @@ def parse_statement(text: bytes) -> Statement:
     document = parse_object(plain, CERTIFICATE_FILE)
     require(document.get("_type") == STATEMENT_TYPE, f"{CERTIFICATE_FILE} is not an in-toto Statement of version 1")
     require(
-        document.get("predicateType") == PREDICATE_TYPE,
-        f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE}; a later release of Solvent may read it",
+        document.get("predicateType") in (PREDICATE_TYPE, POOL_PREDICATE_TYPE),
+        f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE} or v2; a later release of Solvent may read it",
     )
     require(
         document.keys() == STATEMENT_KEYS,
@@ -134,7 +138,7 @@ def _describe_task(one: SettledTask) -> dict[str, Any]:
         {"verifier": to_ss58(verifier), "segments": list(segments), "stake": _show_amount(stake)}
         for verifier, segments, stake in one.replays or ()
     ]
-    return {
+    claims = {
         "id": show_hash(one.id),
         "root": show_hash(one.task.final_root),
         "submitter": to_ss58(one.task.submitter),
@@ -149,6 +153,9 @@ def _describe_task(one: SettledTask) -> dict[str, Any]:
         "checkpoints": _render(one.checkpoints),
         "replays": None if one.replays is None else replays,
     }
+    if one.drawn is not None:
+        claims["pool"] = render_drawn(one.drawn)
+    return claims
 
 
 def _show_amount(units: int | None) -> str | None:
