@@ -137,7 +137,8 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
     if as_json:
         noise = found and {"distance": relative(found.worst.distance), "threshold": found.worst.threshold / PARTS}
         profile = {"fit": found.fit, **noise} if found and noise else None
-        print_json({**task_document(name, task), "step": snapshot.step, "loss": snapshot.loss, "profile": profile})
+        progress = {"step": snapshot.step, "loss": snapshot.loss, "waits_for": snapshot.shortage or None}
+        print_json({**task_document(name, task), **progress, "profile": profile})
     else:
         print_payments(task)
     if not snapshot.over:

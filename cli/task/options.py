@@ -241,7 +241,11 @@ task_options = combine(
         "minimum stake needs to deter cheating. With fewer, the solver must stake more. With --assurance full: "
         "those on which each verifier is checked.",
     ),
-    option("--verifiers", default=1, show_default=True, type=COUNT, help="Number of verifiers that audit the task."),
+    option(
+        "--verifiers", default=1, show_default=True, type=COUNT,
+        help="Number of verifiers that audit the task. If their stake would keep ordinary bonds out, the same "
+        "audits are divided among more.",
+    ),
     option(
         "--assurance", type=click.Choice((SAMPLED, FULL)),
         help="sampled: a few segments are replayed. full: all are, divided among --verifiers, for a little over "

@@ -8,7 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from solvent.amounts import restate_amounts
 from solvent.cli.output import print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.local import describe_seconds
@@ -18,12 +17,12 @@ from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
 from solvent.ml.submitter.plan import Parts, Rule, Single
 from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
+from solvent.ml.submitter.promise import describe_promises
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.terms import Offer, most_of
+from solvent.ml.submitter.terms import most_of
 from solvent.ml.training.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets.tasks import describe_assurance
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
@@ -56,7 +55,8 @@ def show_quote(run: Run) -> None:
         first = last + 1
     print_table("", ["stage", ">tasks per stage", ">maximum fee per task"], rows)
     say(describe_price(quote.rounds[0][0].offer))
-    _show_assurance([one.offer for prices in quote.rounds for one in prices])
+    for line in describe_promises(quote.promises):
+        say(line)
     chosen = show_readers(run)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
         with suppress(SolventError):  # they may be too many steps for one task
@@ -66,15 +66,6 @@ def show_quote(run: Run) -> None:
     tasks, fees, deposits = (show_amount(one, "up") for one in (quote.tasks, quote.fees, quote.deposits))
     say(f"The tasks cost up to {tasks}; submitting them costs up to {fees} in fees.")
     say(f"Listing fees of up to {deposits} are held meanwhile, and refunded as tasks settle.")
-
-
-def _show_assurance(offers: list[Offer]) -> None:
-    """Print the least assurance of a run's tasks, figure by figure: a false segment in any of them plants weights."""
-    figures = [(one.assurance.detection, one.assurance.loss, one.assurance.deterred) for one in offers]
-    detection, loss, deterred = map(min, zip(*figures, strict=True))
-    sentence = describe_assurance(offers[0].spec.mode, detection, loss, deterred)
-    sentence = restate_amounts(sentence, (loss, deterred), "down")
-    say(sentence + " These are the lowest figures of the run's tasks." * (len(set(figures)) > 1))
 
 
 def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from solvent.certificates.pools import render_pool
 from solvent.cli.dispute_report import Names, payment_documents
 from solvent.cli.output import STDOUT, Line, Printer, Styled, print_table, say, show_amount
 from solvent.ml import training
 from solvent.ml.submitter.continuing import drawn_anew
 from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
+from solvent.ml.submitter.promise import Promise, describe_promises
 from solvent.ml.submitter.terms import Offer, paid_for
 from solvent.ml.training.int8_programs import uses_int8
 from solvent.runtime.crypto import to_ss58
@@ -153,7 +155,8 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     escrow = show_amount(estimate.escrow, "up")
     rows.append([Styled("escrow; the unused part is refunded", "bold"), "", Styled(escrow, "bold")])
     print_table("", ["", ">gas", ">fee"], rows)
-    say(offer.assurance.text)
+    for line in describe_promises([offer.promise]):
+        say(line)
     say(describe_readers(chosen, stays_at_home(bundle)))
     if not bundle.is_whole:
         say("Part of the model stayed local. Give `task result --bundle` the folder in which the task was compiled.")
@@ -162,6 +165,17 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
 def show_maximum(most: int) -> None:
     """Print the most that leaves the account, given in nano-SOLV."""
     say(f"In all it costs at most {show_amount(most, 'up')}, transaction fees included.")
+
+
+def _render_promise(promise: Promise) -> dict[str, Any]:
+    pool = promise.pool
+    return {
+        "honest_detection": promise.honest_detection / PARTS,
+        "pool": None if pool is None else render_pool(pool) | {"share": pool.share / PARTS},
+        "required_stake": str(promise.requirements.pool_stake),
+        "slashable": promise.requirements.slashable,
+        "warnings": promise.warnings,
+    }
 
 
 def estimate_document(offer: Offer, chosen: Chosen | None, most: int) -> dict[str, Any]:
@@ -195,6 +209,7 @@ def estimate_document(offer: Offer, chosen: Chosen | None, most: int) -> dict[st
             "loss": str(offer.assurance.loss),
             "deterred": str(offer.assurance.deterred),
             "text": offer.assurance.text,
+            **_render_promise(offer.promise),
         },
         "min_speed": needs.min_speed,
         "int8_saving": needs.int8_saving,

@@ -8,6 +8,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.limits import Cap, describe_excess, quote_maximum
 from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
+from solvent.ml.submitter.promise import describe_promises
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.submitter import limit_of
 from solvent.ml.submitter.terms import Offer
@@ -52,7 +53,7 @@ def agree(run: Run, cap: Cap, public_name: str, chosen: Chosen | None) -> tuple[
         describe_excess(most, limit, covers_fees, "`budget`"),
         offer.needs.base_model,
         offer.needs.int8_advice,
-        offer.assurance.text,
+        *describe_promises(run.quote.promises),
         describe_readers(chosen, stays_at_home(offer.bundle)),
         _describe_obstacle(offer),
     )

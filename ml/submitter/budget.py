@@ -142,7 +142,7 @@ def estimate_fees(
     start = [kind.bytes for _, _, kind in check_bytes(init or train).start_state]
     submission = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * len(start))
     weight = tasks.weigh_submission(submission, sum(check_bytes(one).distinct_nodes for one in (train, init) if one))
-    if options != tasks.NO_OPTIONS:
+    if client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE:  # nearly every task then has requirements
         weight += tasks.weigh_options(submission, options)
     length = len(encode(submission)) + len(options.base_url) + READER_BYTES * readers
     calls = [*more, (length, weight + CALLS["groups.key"] * readers)]

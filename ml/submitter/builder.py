@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
 from solvent.ml.submitter.budget import estimate_fees
+from solvent.ml.submitter.census import Census, read_census, take_census
 from solvent.ml.submitter.continuing import Part, Start, choose_part, with_init
 from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.plan import UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
+from solvent.ml.submitter.promise import Promise
 from solvent.ml.submitter.results import Base, End, fetch_end, find_end
 from solvent.ml.submitter.submission import Submission, prepare
 from solvent.ml.submitter.terms import Offer, Request, make_offer, most_of, offer_for, spec_of
@@ -62,6 +64,11 @@ class Quote:
         """The budget that the run needs."""
         return self.tasks + self.deposits + self.fees
 
+    @property
+    def promises(self) -> list[Promise]:
+        """What each task guarantees."""
+        return [price.offer.promise for prices in self.rounds for price in prices]
+
 
 @dataclass
 class Builder:
@@ -88,6 +95,16 @@ class Builder:
         parts = {name: choose_part(self.client, one, self.request.start) for name, one in self.bundles.items()}
         return {name: range(part.first_step, part.first_step + part.steps) for name, part in parts.items()}
 
+    @cached_property
+    def census(self) -> Census:
+        """The workers for whom the run was priced."""
+        return read_census(self.folder) or take_census(self.client, may_split=False)
+
+    def reprice(self, census: Census) -> None:
+        """Price the tasks that are still to come for other workers."""
+        self.census = census
+        self._offers.clear()
+
     def name(self, job: Job, number: int) -> str:
         """Return the suffix that a job's task adds to the run's name."""
         return "" if isinstance(self.plan, Single) else f".{number + 1}{job.key and '.' + job.key}"
@@ -108,7 +125,7 @@ class Builder:
         bundle, before = self.bundles[job.variant], done[-1].tasks.get(job.key) if done else None
         state = self.read_end(before).end if before else None
         quoted = None if before else self._offers.pop(job, None)
-        return bundle, prepare(self.client, bundle, self._request(job, before), state, quoted), seed
+        return bundle, prepare(self.client, bundle, self._request(job, before), state, quoted, self.census), seed
 
     def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[Record]:
         """Return the calls of the ``proofs`` pallet that a task on chain still needs."""
@@ -118,14 +135,15 @@ class Builder:
         """Return a job's offer, whose predecessor need not exist yet, and the most that submitting it takes in fees."""
         if not done or job.key not in done[-1].tasks:
             if job not in self._offers:
-                self._offers[job] = make_offer(self.client, self.bundles[job.variant], self._request(job, None))
+                request = self._request(job, None)
+                self._offers[job] = make_offer(self.client, self.bundles[job.variant], request, self.census)
             offer = self._offers[job]
         else:
             bare, first = with_init(self.bundles[job.variant], b""), done[-1].tasks[job.key].step
             if (kind := (job.variant, job.until - first)) not in self._offers:
                 part = Part(bytes(32), EMPTY_STATE_ROOT, first, job.until - first, None)
                 spec = spec_of(self.client, bare, self.request, part)
-                self._offers[kind] = offer_for(self.client, bare, spec, self.request)
+                self._offers[kind] = offer_for(self.client, bare, spec, self.request, self.census)
             offer = self._offers[kind]
         init = offer.bundle.record.init
         return offer, estimate_fees(self.client, self.request, offer.bundle, init, options=offer.options)

@@ -9,11 +9,13 @@ from __future__ import annotations
 from statistics import median_low
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.amounts import format_amount, restate_amounts, show_amount
+from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import TooLarge
+from solvent.ml.submitter.pools import Pools
+from solvent.ml.submitter.promise import Promise, make_promise
 from solvent.ml.training.int8_programs import estimate_saving
-from solvent.runtime.codec import encode, replace
+from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Options, TaskSpec
@@ -24,6 +26,7 @@ from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, comput
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
+from solvent.runtime.pallets.workers.consent import CONSENT_SINCE
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
 from solvent.runtime.vm.operators_int8 import INT8_SINCE
@@ -73,6 +76,7 @@ class Needs(NamedTuple):
     """A sentence on whether workers fetch the base model from its hub, or why it is uploaded."""
     int8_saving: float = 0.0
     """The share of the gas that int8 would save, if the task could use it and that is worth mentioning."""
+    promise: Promise | None = None
 
     @property
     def int8_advice(self) -> str:
@@ -84,19 +88,23 @@ class Needs(NamedTuple):
 
 
 def needs_of(
-    client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options = NO_OPTIONS
+    client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options, pools: Pools
 ) -> Needs:
     """Return a submission's requirements, and how many workers meet them."""
     rules, footprint = _measure(client, bundle, spec, options)
     optional = max(rules, tasks.OPTIONS_SINCE) if options != NO_OPTIONS else rules
     solvers = len(find_knowing(client, workers.SOLVER, optional))
     verifiers = len(find_knowing(client, workers.VERIFIER, optional if options.full_audit else rules))
-    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate, options), footprint)
+    reserves = reserves_for(client, bundle, spec, estimate, options)
+    obstacle = find_obstacle(client, spec, estimate, reserves, footprint)
     obstacle = obstacle or _find_too_slow(client, spec, options.minimum_speed)
-    assurance = tasks.assurance_of(spec, estimate, client.read(system.PARAMETERS).market, options)
-    assurance = replace(assurance, text=restate_amounts(assurance.text, (assurance.loss, assurance.deterred), "down"))
-    speed = speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9
-    return Needs(optional, solvers, verifiers, obstacle, going_price(client), options, assurance, speed)
+    block = client.read(system.PARAMETERS).block
+    lock = compute_reservation(estimate, reserves, workers.SOLVER)
+    is_slashable = pools.can_require_slashable(spec, options, lock, footprint.of(workers.SOLVER))
+    promise = make_promise(pools, spec, estimate, options, is_slashable, block.slot_milliseconds)
+    speed = speed_in_operations(options.minimum_speed, block) / 1e9
+    going = going_price(client)
+    return Needs(optional, solvers, verifiers, obstacle, going, options, promise.assurance, speed, promise=promise)
 
 
 def find_int8_saving(client: Client, bundle: Bundle, spec: TaskSpec) -> float:
@@ -127,9 +135,13 @@ def _measure(client: Client, bundle: Bundle, spec: TaskSpec, options: Options) -
     return rules, tasks.compute_footprint(spec, programs, start, options.recompute)
 
 
-def find_solvers(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> list[Ask]:
-    """Return the asks of the solvers that could be drawn for a task now."""
+def find_solvers(
+    client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, is_slashable: bool = False
+) -> list[Ask]:
+    """Return the asks of the solvers that could be drawn now for a task, which may require a slashable one."""
     rules, footprint = _measure(client, bundle, spec, Options(recompute=wants_recomputation(client, bundle, spec)))
+    if is_slashable:
+        rules = max(rules, CONSENT_SINCE)
     lock = compute_reservation(estimate, reserves_for(client, bundle, spec, estimate), workers.SOLVER).total
     least, needed = client.read(system.PARAMETERS).market.minimum_bond, footprint.of(workers.SOLVER)
     knowing, stated = find_knowing(client, workers.SOLVER, rules), dict(client.items(workers.LIMITS))

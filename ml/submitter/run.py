@@ -34,6 +34,7 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import Budget
 from solvent.ml.submitter.builder import Compile, Quote, make_builder
 from solvent.ml.submitter.caches import prune_weights, read_limit
+from solvent.ml.submitter.census import take_census, write_census
 from solvent.ml.submitter.continuing import Start, without_configuration
 from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
@@ -51,6 +52,7 @@ from solvent.ml.submitter.market import find_value
 from solvent.ml.submitter.names import Note, claim_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
+from solvent.ml.submitter.promise import find_weakest
 from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
 from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapshot
@@ -122,6 +124,8 @@ def submit(
         weakref.finalize(run, run.client.close)
     if run.quote.total > limit:
         raise TooDear(f"it may cost {show_amount(run.quote.total, 'up')}, more than `budget` {format_amount(limit)}")
+    for warning in find_weakest(run.quote.promises).warnings:
+        log(warning)
     run.start(limit)
     run.submit_round()
     return run
@@ -178,6 +182,7 @@ class Run:
             undo.callback(shutil.rmtree, folder)
             run = cls(seed, client, folder, journal, compile_for)
             plan.rule.require_measurable(run.builder.bundle)
+            run._take_census()
             undo.pop_all()
         weakref.finalize(run, _discard_unless_started, folder)
         weakref.finalize(run, lock.close)
@@ -249,11 +254,23 @@ class Run:
             journal.set_budget(parse_solv(budget, "budget"))
 
     def retry(self) -> None:
-        """Mark the current round's failed, expired or cancelled tasks for resubmission. Raises `RunBusy`."""
+        """Mark the current round's failed, expired or cancelled tasks for resubmission. Raises `RunBusy`.
+
+        If one has expired, the workers that it waited for may be gone, so the run goes on with today's workers.
+        """
         with self.editing() as journal:
+            has_expired = False
             for entry in journal.get_round(len(journal.rounds)).values():
                 task = self.client.read(tasks.TASKS, entry.task)
                 entry.is_dropped = task is not None and task.status in tasks.OVER and task.status not in PROVEN
+                has_expired |= task is not None and task.status == tasks.TaskStatus.EXPIRED
+            if has_expired:
+                self._take_census()
+
+    def _take_census(self) -> None:
+        census = patiently(self.client, partial(take_census, self.client, self.journal.account))
+        write_census(census, self.folder)
+        self.builder.reprice(census)
 
     def __iter__(self) -> Iterator[Event]:
         return self.follow()
@@ -375,7 +392,23 @@ class Run:
         at_risk = sum(one.offer.estimate.escrow + one.fees for each in later for one in each)
         at_risk *= not offer.options.challenge_blocks  # the wait is priced by the stake, which a value would raise
         options = codec.replace(offer.options, value=find_value(client, spec, offer.estimate, at_risk))
-        submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record, options)
+        requirements = offer.promise.requirements
+        if (spec.audits, spec.verifiers) != (offer.spec.audits, offer.spec.verifiers):
+            # An earlier release prepared this task, and did not split its audit. It may never get the offer's pool.
+            requirements = codec.replace(requirements, pool_stake=0)
+        submit_bundle(
+            client,
+            self._seed,
+            offer.bundle,
+            spec,
+            locations,
+            state,
+            chosen,
+            self._budget,
+            record,
+            options,
+            requirements,
+        )
         calls = self.builder.complete(entry.task, job, done, bundle)
         for outcome in send_all(self._budget, self._seed, "proofs", calls):
             require_accepted(outcome, f"the lineage of task {entry.name}")

@@ -6,13 +6,14 @@ import struct
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from solvent.caching import CachingClient
 from solvent.client import Client
 from solvent.errors import BlobFailed, UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.private import KeyWatch
+from solvent.ml.submitter.shortages import describe_shortage, find_shortage
 from solvent.ml.submitter.waiting import Waiting, log, repeat
 from solvent.ml.training.updates import ENDS, find_update_ends
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
@@ -24,6 +25,8 @@ from solvent.runtime.pallets.tasks.storage import ASSIGNED, EXPIRED, FAILED, LIV
 
 AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing", "confirmed": "refuted the proof"}
 """Plain words for the statuses of audits that need them."""
+FIRST_DIAGNOSIS, DIAGNOSIS_BLOCKS = 32, 64
+"""After how many blocks without a solver a `Watcher` looks for the cause, and how often. It reads every worker."""
 
 
 @dataclass(frozen=True)
@@ -45,6 +48,8 @@ class Snapshot:
     """If gradients are accumulated: the steps of the schedule after which the optimizer has updated, if known."""
     min_speed: float = 0.0
     """The GFLOP/s that its workers must promise, while it waits for a solver."""
+    shortage: str = ""
+    """The workers that it requires and lacks, if it waits for that reason."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -85,6 +90,8 @@ class Snapshot:
         status = self.task.status
         if self.is_demanded:
             return "waiting for the demanded model"
+        if self.shortage:
+            return f"waiting for {self.shortage}"
         if status in ("proved", "auditing") and self.board is not None:
             live = [audit for audit in self.board.audits if audit.status != "replaced"]
             verdicts = ", ".join(f"audit {AUDIT_STAGES.get(audit.status, audit.status)}" for audit in live)
@@ -144,7 +151,12 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
     options = client.read(tasks.OPTIONS, name, at) if task.status == POOLED and rules >= tasks.OPTIONS_SINCE else None
     speed = speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9 if options else 0.0
     step = progress.step if progress else 0
-    return Snapshot(task, step, loss, board, found, rules, left, is_demanded, min_speed=speed)
+    shortage = ""
+    if board is not None and board.phase == "searching" and task.status in LIVE:
+        wait: proofs.Shortage | None = client.read(proofs.SHORTAGES, name, at)
+        if wait is not None and wait.is_waiting and wait.attempt == task.attempt:
+            shortage = describe_shortage(task.spec, wait.stake, wait.wanted)
+    return Snapshot(task, step, loss, board, found, rules, left, is_demanded, min_speed=speed, shortage=shortage)
 
 
 def look(client: Client, name: bytes) -> Snapshot | None:
@@ -161,13 +173,27 @@ class Watcher:
 
     def __init__(self, client: Client) -> None:
         self._reader = CachingClient(client) if type(client) is Client else client
+        self._diagnoses: dict[bytes, tuple[int, str]] = {}
+        """Task -> the block of the last search for what it lacks, and the result."""
 
     def look(self, names: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
         """Return `look` of each task."""
         if isinstance(self._reader, CachingClient):
             self._reader.refresh()
             self._reader.prefetch(tasks.TASKS, names)
-        return {name: look(self._reader, name) for name in names}
+        return {name: self._diagnose(name, look(self._reader, name)) for name in names}
+
+    def _diagnose(self, name: bytes, snapshot: Snapshot | None) -> Snapshot | None:
+        """Add why a task gets no solver. The chain does not record that."""
+        if snapshot is None or snapshot.task.status != POOLED:
+            self._diagnoses.pop(name, None)
+            return snapshot
+        number = self._reader.read(system.NUMBER)
+        if number < snapshot.task.pooled + FIRST_DIAGNOSIS:
+            return snapshot
+        if name not in self._diagnoses or number >= self._diagnoses[name][0] + DIAGNOSIS_BLOCKS:
+            self._diagnoses[name] = number, find_shortage(self._reader, name, snapshot.task)
+        return replace(snapshot, shortage=self._diagnoses[name][1])
 
 
 def follow(

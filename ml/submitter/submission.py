@@ -12,6 +12,7 @@ from solvent.means import require_means
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.base_models import find_best
+from solvent.ml.submitter.census import Census
 from solvent.ml.submitter.continuing import fetch_start
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy, WrongRequest
 from solvent.ml.submitter.files import locate
@@ -24,6 +25,7 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, groups, system, tasks
 from solvent.runtime.pallets.tasks import Location, TaskSpec, task_id
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS
 from solvent.sending import Line, describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
@@ -40,11 +42,16 @@ class Submission(NamedTuple):
 
 
 def prepare(
-    client: Client, given: Bundle, request: Request = USUAL, state: Tensors | None = None, offer: Offer | None = None
+    client: Client,
+    given: Bundle,
+    request: Request = USUAL,
+    state: Tensors | None = None,
+    offer: Offer | None = None,
+    census: Census | None = None,
 ) -> Submission:
     """Prepare a bundle's submission under a request, reusing the start ``state`` and the ``offer`` if given. Raises
     `SolventError` if it does not match the task to continue, or a URL serves the wrong content."""
-    offer = offer or make_offer(client, given, request)
+    offer = offer or make_offer(client, given, request, census)
     with stage("preparing the task"):
         locations = locate(request.hosting, offer.bundle, offer.spec)
         return Submission(offer, locations, state or fetch_start(client, offer.bundle, offer.spec, request.hosting))
@@ -54,6 +61,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, locations: Sequence[Location] = (),
     state: Tensors | None = None, chosen: Chosen | None = None, line: Line | None = None,
     record: Callable[[TaskSpec], None] = lambda _: None, options: tasks.Options = tasks.NO_OPTIONS,
+    requirements: tasks.Requirements = NO_REQUIREMENTS,
 ) -> bytes:  # fmt: skip
     """Upload a task's blobs, submit it through ``line``, and have holders keep its data; return its id.
 
@@ -79,10 +87,8 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         if options.base_url:
             url, referred = _refer(bundle, spec, state or {})
             options, hosted = replace(options, base_url=url), hosted | referred
-        sent: Any = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
-        if options != tasks.NO_OPTIONS:
-            sent = tasks.SubmitWithOptions(sent, options)
-        outcome = send_and_wait(line, seed, "tasks", sent)
+        submission = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
+        outcome = send_and_wait(line, seed, "tasks", build_call(client, spec, submission, options, requirements))
         if outcome.ok or client.read(tasks.TASKS, name) is None:
             require_accepted(outcome, "the task")
             break
@@ -96,6 +102,22 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     if chosen is not None:
         KeyWatch(client, chosen.group, account_of(seed), seed, line).look()
     return name
+
+
+def build_call(
+    client: Client, spec: TaskSpec, submission: Any, options: tasks.Options, requirements: tasks.Requirements
+) -> Record:
+    """Return the call that submits a task with its options, and with as much of its requirements as the chain knows.
+
+    :param submission: a `tasks.SubmitCounted` or `tasks.SubmitFor`; on runtime version 1, a `tasks.Submit`.
+    """
+    if requirements != NO_REQUIREMENTS and client.read(system.RUNTIME_VERSION) >= tasks.REQUIREMENTS_SINCE:
+        return tasks.SubmitWithRequirements(submission, options, requirements)
+    if requirements.slashable and options == tasks.NO_OPTIONS:
+        # Version 4 draws only declared solvers for a task with any option. These two change no price.
+        options = tasks.Options(deterred=1) if spec.mode == tasks.EXACT else tasks.Options(value=1)
+    call: Record = submission if options == tasks.NO_OPTIONS else tasks.SubmitWithOptions(submission, options)
+    return call
 
 
 def require_kept_private(client: Client, spec: TaskSpec, chosen: Chosen | None) -> None:

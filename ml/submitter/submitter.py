@@ -16,6 +16,7 @@ from solvent.errors import WaitTimedOut
 from solvent.keys import account_of, seed_of
 from solvent.ml import training
 from solvent.ml.submitter.builder import Compile
+from solvent.ml.submitter.census import take_census
 from solvent.ml.submitter.continuing import is_same_course, resumes
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.files import as_compiled, kept_bundle, open_task
@@ -155,7 +156,9 @@ class Submitter:
     def price(self, source: Source, request: Request = USUAL) -> Offer:
         """Price a task without paying; ``estimate.escrow`` is the maximum, in nano-SOLV. Raises as `submit`."""
         bundle = self.compile(source, reach=request.hosting.reach)
-        return make_offer(self.client, self._match_base(bundle, request), request)
+        return make_offer(
+            self.client, self._match_base(bundle, request), request, take_census(self.client, account_of(self.seed))
+        )
 
     def submit(
         self, source: Source, request: Request = USUAL, max_fee: int | None = None, name: str = ""

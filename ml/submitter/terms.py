@@ -14,6 +14,7 @@ from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.base_models import choose_reference
+from solvent.ml.submitter.census import Census, take_census
 from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, choose_start
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting
@@ -27,9 +28,11 @@ from solvent.ml.submitter.market import (
     wants_recomputation,
 )
 from solvent.ml.submitter.pace import MOST_GFLOPS, choose_pace, count_training_blocks
+from solvent.ml.submitter.pools import Pools
 from solvent.ml.submitter.private import find_chosen
+from solvent.ml.submitter.promise import Promise
 from solvent.ml.submitter.results import MODEL
-from solvent.ml.submitter.sizing import choose_cheapest, divide_audit, list_alternatives
+from solvent.ml.submitter.sizing import choose_cheapest, divide_audit, list_alternatives, split_audit
 from solvent.ml.training.int8_programs import uses_int8
 from solvent.outdated import warn_of_outdated_runtime
 from solvent.runtime.codec import encode, replace
@@ -89,6 +92,7 @@ class Request:
     audits: int | None = None
     """Segments that each verifier replays, besides the initialization; in a full audit, those that it is checked on."""
     verifiers: int = 1
+    """At least so many. If the stake of one audit would keep ordinary bonds out, it is split among more."""
     price_limit: int | None = None
     """Maximum gas price in nano-SOLV; by default the market's, at most 100. It is raised for tiny tasks."""
     training_blocks: int | None = None
@@ -311,7 +315,12 @@ class Offer(NamedTuple):
     @property
     def assurance(self) -> tasks.Assurance:
         """The chance that a single false segment is caught, the solver's loss, and the value that this deters."""
-        return cast(tasks.Assurance, self.needs.assurance)
+        return self.promise.assurance
+
+    @property
+    def promise(self) -> Promise:
+        """The verifiers that could be drawn, for whom `assurance` holds, and what the task requires of the draws."""
+        return cast(Promise, self.needs.promise)
 
 
 def choose_halves(client: Client, bundle: Bundle, request: Request) -> Bundle:
@@ -320,31 +329,42 @@ def choose_halves(client: Client, bundle: Bundle, request: Request) -> Bundle:
     return bundle if can_widen else bundle.with_halves({})
 
 
-def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer:
-    """Price a request. Raises `SolventError` if the bundle does not fit its base or a block."""
+def make_offer(client: Client, given: Bundle, request: Request = USUAL, census: Census | None = None) -> Offer:
+    """Price a request for the workers of a ``census``, by default today's. Raises `SolventError` if the bundle does not
+    fit its base or a block."""
     bundle = choose_start(client, choose_halves(client, given, request), request.start)
     spec = spec_of(client, bundle, request)
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ())
     require_room(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))
-    return offer_for(client, bundle, spec, request)
+    return offer_for(client, bundle, spec, request, census)
 
 
-def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Offer:
+def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request, census: Census | None = None) -> Offer:
     """Price a spec with the options that a request asks for."""
     warn_of_outdated_runtime(client)
     options = options_for(client, bundle, spec, request)
+    return offer_with_options(client, bundle, spec, options, request, census or take_census(client))
+
+
+def offer_with_options(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, census: Census
+) -> Offer:
+    """Size a task's audits and its solver's stake for the workers of a ``census``, and price it."""
+    chosen = find_chosen(client, request.readers)
+    pools = Pools(client, bundle, census, chosen.accounts if chosen else None)
+    # The price limit decides who could be drawn, so it is settled first.
+    spec = price_fairly(client, bundle, spec, replace(options, deterred=0))[0]
     if options.deterred:
-        spec, chosen = (
-            price_fairly(client, bundle, spec, replace(options, deterred=0))[0],
-            find_chosen(client, request.readers),
-        )
-        found = list_alternatives(client, spec, options, request.audits is None, request.assurance is None)
-        spec, options = choose_cheapest(client, bundle, list(found), chosen.accounts if chosen else None)
+        whole = list_alternatives(client, spec, options, request.audits is None, request.assurance is None)
+        alternatives = [(split_audit(pools, audited, asked), asked) for audited, asked in whole]
+        spec, options = choose_cheapest(client, bundle, alternatives, pools)
+    else:
+        spec = split_audit(pools, spec, options)
     spec, estimate = price_fairly(client, bundle, spec, options)
-    needs = needs_of(client, bundle, spec, estimate, options)
+    needs = needs_of(client, bundle, spec, estimate, options, pools)
     url, note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))
     if url:  # it does not change the price
-        needs = needs_of(client, bundle, spec, estimate, replace(options, base_url=url))
+        needs = needs_of(client, bundle, spec, estimate, replace(options, base_url=url), pools)
     needs = needs._replace(base_model=note, int8_saving=find_int8_saving(client, bundle, spec))
     return Offer(bundle, spec, estimate, needs)
 

@@ -52,7 +52,10 @@ def seconds_waited(network: Parameters, scheme: Scheme) -> float:
 def standing_asks(client: Client, offers: Sequence[Offer]) -> list[Ask]:
     """Return the asks of the solvers that could now take every one of these tasks."""
     kinds = {one.spec: one for one in offers}.values()
-    first, *others = (find_solvers(client, one.bundle, one.spec, one.estimate) for one in kinds)
+    first, *others = (
+        find_solvers(client, offer.bundle, offer.spec, offer.estimate, offer.promise.requirements.slashable)
+        for offer in kinds
+    )
     return [ask for ask in first if all(ask in asks for asks in others)]
 
 

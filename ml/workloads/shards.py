@@ -132,7 +132,7 @@ class ShardBuilder(Builder):
 
     def prepare(self, job: Job, done: Sequence[Round], seed: int) -> tuple[Bundle, Submission, int]:
         bundle, request = self._build(job, len(done), self._merged(job, done))
-        offer, locations, state = prepare(self.client, bundle, request)
+        offer, locations, state = prepare(self.client, bundle, request, census=self.census)
         if job.is_interim:
             offer = offer._replace(spec=codec.replace(offer.spec, salt=INTERIM + offer.spec.salt[len(INTERIM) :]))
         return bundle, Submission(offer, locations, state), self.course.scheme.seed(seed, len(done), _shard_of(job))
@@ -160,7 +160,7 @@ class ShardBuilder(Builder):
                     weight = CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(call.tensors)
                     traces.append((len(codec.encode(call)), weight))
             shards = 1 if self.course.scheme.is_start(len(done)) else self.course.scheme.shards
-            offer = make_offer(self.client, bundle, request)
+            offer = make_offer(self.client, bundle, request, self.census)
             fees = estimate_fees(self.client, request, self.bundle, init, shards, traces, offer.options)
             self._prices[kind] = offer, fees
         return self._prices[kind]

@@ -1,0 +1,77 @@
+"""The shipped client as a submitter on a `PalletMarket`: it sizes a plan's task, and builds its calls."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.tasks import Order, TaskPlan
+from solvent.client import Client
+from solvent.ml.submitter.census import take_census
+from solvent.ml.submitter.promise import Promise
+from solvent.ml.submitter.submission import build_call
+from solvent.ml.submitter.terms import Request, offer_with_options
+from solvent.ml.training.bundle import Bundle, BundleRecord
+from solvent.runtime.codec import replace
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import tasks
+
+
+def order_as_client(market: PalletMarket, name: str, plan: TaskPlan) -> tuple[Order, Promise]:
+    """Return the order that the shipped client makes of a plan, and what its estimate promises.
+
+    The order may have more verifiers and a higher price limit than the plan. Raises `WrongRequest` as the client does.
+    """
+    client = cast(Client, market.connection(name))
+    asked = market.order(name, plan)
+    plain = _find_programs(asked)
+    request = Request(
+        mode=plan.mode,
+        audits=plan.audits,
+        assurance=tasks.FULL if plan.full_audit else tasks.SAMPLED,
+        readers=tuple(to_ss58(account(reader)) for reader in plan.readers),
+    )
+    bundle = _build_bundle(market, asked.spec, plain)
+    offer = offer_with_options(client, bundle, asked.spec, plan.options, request, take_census(client, account(name)))
+
+    spec = offer.spec
+    sized = plan._replace(audits=spec.audits, verifiers=spec.verifiers, price_limit=spec.price_limit, fee=0)
+    order = market.order(name, sized)
+    assert order.spec == spec, "the client has changed a term that a plan cannot state"
+    submission = order.calls[0]
+    if isinstance(submission, tasks.SubmitWithOptions):
+        submission = submission.submission
+    if isinstance(submission, tasks.Submit):
+        distinct = tasks.count_distinct(submission, market.rules.workers.parameters(market.state))
+        submission = tasks.SubmitCounted(submission, distinct)
+    options = replace(offer.options, value=plan.value)
+    call = build_call(client, spec, submission, options, offer.promise.requirements)
+    return order._replace(calls=(call, *order.calls[1:])), offer.promise
+
+
+def _find_programs(order: Order) -> tasks.Submit:
+    """Return the innermost record of an order's submission, which has its programs."""
+    call = order.calls[0]
+    while not isinstance(call, tasks.Submit):
+        call = call.counted if isinstance(call, tasks.SubmitFor) else call.submission  # type: ignore[attr-defined]
+    return call
+
+
+def _build_bundle(market: PalletMarket, spec: tasks.TaskSpec, plain: tasks.Submit) -> Bundle:
+    """Return a bundle without files, which is enough to price a task."""
+    record = BundleRecord(
+        train=plain.program,
+        init=plain.init_program,
+        evaluation=b"",
+        evaluation_batch=1,
+        data_root=spec.data.root,
+        samples=spec.data.sample_count,
+        test_samples=0,
+        fields=spec.data.fields,
+        batch_size=spec.data.batch_size,
+        steps=spec.steps,
+        scalar_names=spec.scalar_names,
+        model_tensors=(),
+    )
+    return Bundle(market.folder / "no-files", record)

@@ -1,0 +1,113 @@
+"""`Census`: the workers as an estimate saw them.
+
+A run keeps its census. So all its tasks are sized for the pool that the user agreed to, and require that pool, even if
+they are submitted days later, by another process, or while the run's own tasks keep the verifiers busy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from solvent.client import Client
+from solvent.ml.submitter.errors import JournalUnreadable
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.runtime.codec import Record, decode, encode
+from solvent.runtime.errors import CodecError
+from solvent.runtime.pallets import balances, caps, workers
+from solvent.runtime.pallets.workers.consent import PAUSED
+from solvent.runtime.state import PREFIX_BYTES, Map, State, Value
+
+CENSUS_FILE = "census.bin"
+MAXIMUM_BYTES = 64 * 2**20
+MAPS: Sequence[Map[Any, Any]] = (
+    workers.WORKERS,
+    workers.ROSTER,
+    workers.TERMS,
+    workers.KNOWLEDGE,
+    workers.LIMITS,
+    PAUSED,
+    balances.PLEDGED,
+    caps.PROXIES,
+    caps.HELD,
+)
+"""What a draw reads about every worker. To fetch these key by key would take thousands of calls."""
+PREFIXES = frozenset(stored.prefix for stored in MAPS)
+
+
+class Census(Record):
+    """The storage ``entries`` of `MAPS`, and the ``submitter``, who cannot audit its own tasks; empty if unknown."""
+
+    entries: tuple[tuple[bytes, bytes], ...]
+    submitter: bytes
+    may_split: bool
+    """False for a run of release 0.4.0 or earlier, whose budget does not cover more verifiers than it asked for."""
+
+
+def take_census(client: Client, submitter: bytes = b"", may_split: bool = True) -> Census:
+    """Read the workers from a node of any release."""
+    entries = {}
+    rosters: dict[str, list[bytes]] = {role: [] for role in workers.ROLES}
+    for stored in MAPS:
+        if stored is workers.ROSTER:
+            continue
+        for key, value in client.items(stored):
+            entries[stored.key(key)] = encode(value)
+            # The node's own rosters could be of another block than its workers.
+            if stored is workers.WORKERS and value.bond:
+                rosters[value.role].append(value.account)
+    for role, accounts in rosters.items():
+        entries[workers.ROSTER.key(role)] = encode(tuple(accounts))
+    return Census(tuple(entries.items()), submitter, may_split)
+
+
+def write_census(census: Census, folder: Path) -> None:
+    """Keep a census in a run's folder."""
+    write_atomically(folder / CENSUS_FILE, encode(census))
+
+
+def read_census(folder: Path) -> Census | None:
+    """Return the census of a run, or None if its release took none. Raises `JournalUnreadable`."""
+    path = folder / CENSUS_FILE
+    try:
+        census: Census = decode(path.read_bytes(), Census, MAXIMUM_BYTES)
+    except FileNotFoundError:
+        return None
+    except (OSError, CodecError) as error:
+        raise JournalUnreadable(f"{path} cannot be read ({error}): restore it, or delete it") from None
+    return census
+
+
+def build_state(client: Client, census: Census) -> State:
+    """Return a state for the runtime's functions: the workers of a census, and everything else from the node."""
+    return State(_Backend(client, census))
+
+
+class _RawValue(Value[bytes | None]):
+    """The undecoded bytes at any storage key."""
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__("", "", bytes, None)
+        self.key = key
+
+    def decode_value(self, data: bytes) -> bytes:
+        return data
+
+
+class _Backend:
+    """The storage behind `build_state`. Mutable: it asks the node for each key once."""
+
+    def __init__(self, client: Client, census: Census) -> None:
+        self._client = client
+        self._values: dict[bytes, bytes | None] = dict(census.entries)
+
+    def get(self, key: bytes, /) -> bytes | None:
+        if key not in self._values and key[:PREFIX_BYTES] not in PREFIXES:
+            self._values[key] = self._client.read(_RawValue(key))
+        return self._values.get(key)
+
+    def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
+        if prefix[:PREFIX_BYTES] not in PREFIXES:
+            raise LookupError(f"a census cannot list the storage prefix {prefix.hex()}")
+        return iter(sorted(key for key in self._values if key.startswith(prefix) and key > after))

@@ -1,0 +1,248 @@
+"""What the client's estimate promises holds against the shipped workers, for tasks as the client submits them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import cast
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.client import order_as_client
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import Order, TaskPlan
+from solvent.client import Client
+from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.promise import Promise, describe_promises
+from solvent.ml.submitter.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
+from solvent.runtime.codec import Record
+from solvent.runtime.market_parameters import PARTS
+from solvent.runtime.pallets import disputes, proofs, system, tasks
+from solvent.runtime.parameters import TOKEN
+
+SUBMITTER, SOLVER, CHEAT, ACCOMPLICE = "//Submitter", "//Solver", "//Cheat", "//Accomplice"
+VERIFIERS = [f"//Verifier{number}" for number in range(20)]
+HOLDERS = [f"//Holder{number}" for number in range(3)]
+DEFAULT_BOND = 1_000 * TOKEN
+SMALL = TaskPlan(fee=10 * TOKEN)
+FULL = TaskPlan(fee=100 * TOKEN, full_audit=True, audits=1)
+"""One verifier would have to lock more than the default bond."""
+DRAFT = system.RULES_VERSION
+VERSIONS = pytest.mark.parametrize("version", [4, DRAFT])
+
+pytestmark = pytest.mark.extended
+
+
+@contextmanager
+def open_market(
+    version: int, verifiers: Sequence[str] = VERIFIERS[:5], preset: str = "testnet", price: int = FULL.limit
+) -> Iterator[PalletMarket]:
+    """Open a market whose honest verifiers have the default bond."""
+    people = dict.fromkeys((SUBMITTER, SOLVER, CHEAT, ACCOMPLICE, *VERIFIERS, *HOLDERS), 100_000 * TOKEN)
+    with PalletMarket(Rules.of(version), preset, people, faster=20) as market:
+        market.price = price
+        for name in verifiers:
+            market.verifier(name, bond=DEFAULT_BOND)
+        for name in HOLDERS if preset == "mainnet" else ():
+            market.holder(name, bond=DEFAULT_BOND)
+        yield market
+        market.check()
+
+
+def estimate(market: PalletMarket, plan: TaskPlan) -> tuple[Order, Promise]:
+    market.play(lambda: False, 5)  # workers register and declare their versions
+    return order_as_client(market, SUBMITTER, plan)
+
+
+def send(market: PalletMarket, order: Order) -> bytes:
+    market.publish(order)
+    sent = market.step([(SUBMITTER, call) for call in order.calls])
+    assert [call.error for call in sent if call.who == SUBMITTER and not call.ok] == []
+    return order.task
+
+
+def play_attempt(market: PalletMarket, task: bytes) -> tasks.Task:
+    """Play until a task is over or its solver is dropped, and cancel it in that case."""
+    market.run(lambda: market.task(task).status in tasks.OVER or bool(market.task(task).excluded), 3_000)
+    record = market.task(task)
+    if record.status not in tasks.OVER:
+        market.step([(SUBMITTER, tasks.Cancel(task))])
+    return record
+
+
+def add_undeclared(market: PalletMarket, name: str, strategy: str = "honest", step: int | None = None) -> None:
+    market.solver(name, strategy, step=step, bond=50_000 * TOKEN)
+    market.set_conduct(name, declares=0)
+
+
+@VERSIONS
+def test_an_accomplice_with_the_only_large_bond_audits_about_its_share(version: int) -> None:
+    with open_market(version, VERIFIERS, "mainnet") as market:
+        market.solver(CHEAT, "corrupt", step=38, bond=5_000 * TOKEN)  # in the last share, which is the cheat's best
+        market.verifier(ACCOMPLICE, "accomplice", friend=CHEAT, bond=1_200 * TOKEN)
+        market.step()
+        before = market.wealth(CHEAT)
+        paid = 0
+        for salt in range(6):
+            order, promise = estimate(market, FULL._replace(salt=salt))
+            assert order.spec.verifiers == 2
+            assert promise.pool is not None
+            assert (promise.pool.verifiers, promise.pool.share, promise.warnings) == (21, PARTS, [])
+            assert 0.79 * PARTS < promise.assurance.detection < 0.8 * PARTS
+            paid += play_attempt(market, send(market, order)).status == "settled"
+        assert paid <= 1
+        assert market.wealth(CHEAT) < before - 1_000 * TOKEN
+
+
+@VERSIONS
+def test_a_task_that_only_one_bond_can_audit_is_possible_and_promises_nothing(version: int) -> None:
+    plan = FULL._replace(fee=350 * TOKEN, segments=1, audits=1)
+    with open_market(version, VERIFIERS) as market:
+        market.solver(SOLVER, bond=50_000 * TOKEN)
+        market.verifier(ACCOMPLICE, bond=4_000 * TOKEN)
+        market.verifier(CHEAT, bond=DEFAULT_BOND)
+        order, promise = estimate(market, plan)
+        text = " ".join(describe_promises([promise]))
+        assert "1 of 22 verifiers, with 16% of all verifier stake, could be drawn. Left out: 21 with 84% (too s" in text
+        assert "Warning: Under half of all verifier stake can audit this task." in text
+        assert "100%" not in text
+        assert (promise.assurance.detection, promise.assurance.deterred) == (0, 0)
+        with pytest.raises(WrongRequest, match=r"no stake can deter `value` 5 SOLV: verifiers with 16% of all"):
+            order_as_client(market, SUBMITTER, plan._replace(deterred=5 * TOKEN))
+        assert play_attempt(market, send(market, order)).status == "settled"
+
+
+@VERSIONS
+def test_a_value_is_deterred_in_a_pool_that_a_price_has_narrowed(version: int) -> None:
+    plan = SMALL._replace(deterred=50 * TOKEN)
+    with open_market(version, VERIFIERS[:2], price=SMALL.limit) as market:
+        market.solver(SOLVER)
+        _, wide = estimate(market, plan)
+        market.verifier(ACCOMPLICE, price=2 * SMALL.limit, bond=3_000 * TOKEN)
+        order, narrow = estimate(market, plan)
+        # A fifth of all stake is half of this pool. 3 of 10 segments are audited.
+        assert (wide.assurance.detection, narrow.assurance.detection) == (0.24 * PARTS, 0.15 * PARTS)
+        assert min(wide.assurance.deterred, narrow.assurance.deterred) >= 50 * TOKEN
+        assert narrow.assurance.loss // 2 * 0.15 >= 50 * TOKEN > wide.assurance.loss // 2 * 0.15
+        assert narrow.warnings == [
+            "Under half of all verifier stake can audit this task. A higher price limit admits more."
+        ]
+        assert market.task(send(market, order)).estimate.solver_lock == narrow.assurance.loss
+
+
+def test_a_sampled_audit_is_split_without_replaying_less() -> None:
+    with open_market(DRAFT) as market:
+        order, promise = estimate(market, TaskPlan(fee=500 * TOKEN, audits=3))
+        assert (order.spec.audits, order.spec.verifiers) == (1, 3)
+        assert promise.pool is not None
+        assert promise.pool.share == PARTS
+
+
+def test_an_audit_is_not_split_for_small_bonds_that_would_get_most_shares() -> None:
+    with open_market(DRAFT, VERIFIERS[:4]) as market:
+        market.verifier(ACCOMPLICE, bond=16_000 * TOKEN)
+        order, promise = estimate(market, FULL)
+        assert (order.spec.verifiers, promise.assurance.detection) == (1, 0.75 * PARTS)
+
+
+@pytest.mark.parametrize("has_proof", [False, True], ids=["before its solver is drawn", "after its proof"])
+def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) -> None:
+    with open_market(DRAFT, price=SMALL.limit) as market:
+        market.solver(SOLVER)
+        order, promise = estimate(market, SMALL)
+        assert "The task waits if this pool falls below 2,500 SOLV of stake" in promise.sentences[-1]
+        if has_proof:
+            market.run_to_status(send(market, order), "proved")
+        market.leave(*VERIFIERS[1:5])
+        if not has_proof:
+            send(market, order)
+        market.play(lambda: False, 2 * FIRST_DIAGNOSIS)
+
+        client = cast(Client, market.connection(SUBMITTER))
+        snapshot = Watcher(client).look([order.task])[order.task]
+        wanted = "3,750" if has_proof else "2,500"
+        assert (
+            str(snapshot)
+            == f"waiting for verifiers with {wanted} SOLV of stake (those that can audit it have 1,000 SOLV)"
+        )
+        assert proofs.POOLS.get(market.state, order.task) is None
+
+        for name in VERIFIERS[5:9]:
+            market.verifier(name, bond=DEFAULT_BOND)
+        market.run_to_status(order.task, "settled")
+        assert not take_snapshot(client, order.task).shortage
+
+
+@VERSIONS
+@pytest.mark.parametrize("is_declared", [True, False])
+def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(version: int, is_declared: bool) -> None:
+    false_segment = 5
+
+    def withhold(_: str, call: Record) -> Record | None:
+        return None if isinstance(call, disputes.PlaceState) and call.segment == false_segment else call
+
+    plan = SMALL._replace(audits=10)
+    with open_market(version, VERIFIERS[:1], price=SMALL.limit) as market:
+        market.solver(CHEAT, "corrupt", step=4 * false_segment - 2, bond=90_000 * TOKEN)
+        market.set_conduct(CHEAT, shares=False, filter=withhold, declares=None if is_declared else 0)
+        market.solver(SOLVER, bond=DEFAULT_BOND)
+        for salt in range(2):
+            order, promise = estimate(market, plan._replace(salt=salt))
+            record = play_attempt(market, send(market, order))
+            slashed = sum(slash.amount for slash in record.slashes if slash.account == account(CHEAT))
+            assert promise.assurance.loss > 0
+            if is_declared:
+                assert slashed >= promise.assurance.loss
+            else:
+                assert (record.status, record.solver, record.attempt) == ("settled", account(SOLVER), 1)
+
+
+@pytest.mark.parametrize("version", [2, 4, DRAFT])
+def test_a_network_of_undeclared_solvers_trains_with_no_stake_promised(version: int) -> None:
+    with open_market(version, VERIFIERS[:1], price=SMALL.limit) as market:
+        add_undeclared(market, SOLVER)
+        order, promise = estimate(market, SMALL)
+        assert (promise.assurance.loss, promise.assurance.deterred) == (0, 0)
+        assert "a stake of" not in promise.assurance.text
+        [warning] = promise.warnings
+        assert "keep its stake" in warning
+        assert play_attempt(market, send(market, order)).status == "settled"
+
+
+@VERSIONS
+def test_a_task_that_was_promised_a_stake_says_that_it_lacks_such_a_solver(version: int) -> None:
+    with open_market(version, VERIFIERS[:1], price=SMALL.limit) as market:
+        market.solver(SOLVER)
+        add_undeclared(market, CHEAT)
+        order, _ = estimate(market, SMALL)
+        market.leave(SOLVER)
+        task = send(market, order)
+        market.play(lambda: False, 2 * FIRST_DIAGNOSIS)
+        snapshot = Watcher(cast(Client, market.connection(SUBMITTER))).look([task])[task]
+        assert str(snapshot) == "waiting for a solver that can be slashed (none declares runtime version 4 or later)"
+
+
+def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool) -> int:
+    """Return all that leaves the submitter's account for an honest task, transaction fees and holders included."""
+    with open_market(version, (), "mainnet", plan.limit) as market:
+        market.solver(SOLVER)
+        for name in VERIFIERS[:3]:
+            market.verifier(name, bond=bond)
+        order, _ = estimate(market, plan)
+        before = market.wealth(SUBMITTER)
+        market.run_to_status(send(market, order if by_client else market.order(SUBMITTER, plan)), "settled")
+        return before - market.wealth(SUBMITTER)
+
+
+@pytest.mark.parametrize(
+    ("plan", "bond", "is_split"),
+    [(SMALL, DEFAULT_BOND, False), (FULL, 2 * DEFAULT_BOND, False), (FULL, DEFAULT_BOND, True)],
+    ids=["small", "full audit", "split full audit"],
+)
+def test_an_honest_task_costs_within_two_percent_of_version_4(plan: TaskPlan, bond: int, is_split: bool) -> None:
+    """The baseline is the task as release 0.4.0 submits it, with as many verifiers as these bonds need."""
+    released = measure_cost(4, plan._replace(verifiers=2 if is_split else 1), bond, by_client=False)
+    draft = measure_cost(DRAFT, plan, bond, by_client=True)
+    assert draft == pytest.approx(released, rel=0.02)
