@@ -38,7 +38,7 @@ from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.state import State
 from solvent.runtime.vm.noise import is_fit, judge_noise
 from solvent.runtime.vm.tolerance import comparison_root, figures_root
-from solvent.runtime.weights import CALLS
+from solvent.runtime.weights import CALLS, PER_ITEM
 
 Roots = tuple[Hash, ...]
 
@@ -126,8 +126,8 @@ def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
 
 
 def _submission_weight(args: Submit) -> int:
-    roots = sum(len(one) for one in (args.start, args.replayed, *args.noisy))
-    return CALLS["profiles.submit"] + CALLS["profiles.submit.root"] * roots
+    roots = len(args.start) + len(args.replayed) + sum(map(len, args.noisy))
+    return CALLS["profiles.submit"] + CALLS["profiles.submit.root"] * roots + PER_ITEM * len(args.noisy)
 
 
 @PALLET.call(

@@ -31,7 +31,7 @@ from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.tolerance import comparison_root, figures_root, judge_figures
-from solvent.runtime.weights import CALLS
+from solvent.runtime.weights import CALLS, PER_ITEM
 
 Roots = tuple[Hash, ...]
 
@@ -74,8 +74,8 @@ class Reveal(Record):
 
 
 def _submission_weight(args: Submit) -> int:
-    roots = sum(len(one) for one in (args.start, args.claimed, args.replayed, *args.noisy))
-    return CALLS["reports.submit"] + CALLS["reports.submit.root"] * roots
+    roots = len(args.start) + len(args.claimed) + len(args.replayed) + sum(map(len, args.noisy))
+    return CALLS["reports.submit"] + CALLS["reports.submit.root"] * roots + PER_ITEM * len(args.noisy)
 
 
 def weigh_audit(state: State, name: bytes) -> int:
