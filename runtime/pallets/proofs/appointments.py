@@ -53,6 +53,7 @@ from solvent.runtime.pallets.proofs.storage import (
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, FOLLOW_UP, OPEN_SAMPLE, OPEN_WITNESS, REPLAY
+from solvent.runtime.pallets.tasks.pool import draw_budget
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -76,7 +77,7 @@ def start_searches(state: State) -> None:
 def process_appointments(ctx: Context) -> None:
     """Process the due appointments, oldest first. Stale ones, and those that wait for a beacon, take little weight."""
     market = workers.parameters(ctx.state)
-    due = APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight)
+    due = APPOINTMENTS.drain(ctx, market.deadlines_per_block, draw_budget(ctx.state))
     for item in chain(due, SEARCHES.drain(ctx, market.deadlines_per_block, market.deadline_weight // 4)):
         ctx.consume(CALLS["system.stale"])
         board = AUDITS.get(ctx.state, item.task)

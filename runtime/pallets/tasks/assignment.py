@@ -14,7 +14,7 @@ from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
 from solvent.runtime.pallets.tasks.flow import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
 from solvent.runtime.pallets.tasks.money import end_silent
-from solvent.runtime.pallets.tasks.pool import count_towards_floor
+from solvent.runtime.pallets.tasks.pool import count_towards_floor, draw_budget
 from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
 from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import (
@@ -85,7 +85,7 @@ def process_looks(ctx: Context) -> None:
 def process_turns(ctx: Context) -> None:
     """Process the tasks that are due: draw workers for waiting ones, and enforce missed deadlines."""
     market, before = workers.parameters(ctx.state), ctx.weight
-    for item in TURNS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
+    for item in TURNS.drain(ctx, market.deadlines_per_block, draw_budget(ctx.state)):
         ctx.consume(CALLS["system.stale"])
         task = TASKS.get(ctx.state, item.task)
         if task is None or task.turn != item.turn:

@@ -15,10 +15,15 @@ from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Reason
 from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers.bonds import roster_size
 from solvent.runtime.sortition import Stakes
+from solvent.runtime.state import State
+from solvent.runtime.weights import CALLS
 
 COUNTED = 256
 """The most verifiers that a block looks at for one pool. With more of them, it takes a sample of this size."""
+POOLS_PER_BLOCK = 3
+"""The pools that a queue may count in a block besides its ``deadline_weight``, so that draws keep their rate."""
 
 
 class Exclusion(Record):
@@ -76,6 +81,12 @@ class Portion(NamedTuple):
     reason: Reason | None
     stake: int
     verifiers: int = PARTS
+
+
+def draw_budget(state: State) -> int:
+    """Return the nanoseconds of a block for a queue whose draws count pools."""
+    counted = min(roster_size(state, workers.VERIFIER), COUNTED)
+    return workers.parameters(state).deadline_weight + POOLS_PER_BLOCK * counted * CALLS["sortition.candidate"]
 
 
 def build_pool(portions: Iterable[Portion], sampled: bool = False) -> Pool:
