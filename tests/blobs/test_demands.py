@@ -54,6 +54,13 @@ class Withholding(Keeping):
     def demand(self, verifier: str) -> disputes.DemandState:
         return disputes.DemandState(self.task, self.drawn(verifier), secret_of(verifier))
 
+    def pay_for_demand(self, who: str, demand: disputes.DemandState) -> int:
+        """Make a demand, and return its transaction fee together with those that it pays in advance."""
+        fee = self.submit(who, demand).fee
+        (prepaid,) = self.events(balances.Transferred)
+        assert (prepaid.source, prepaid.to) == (account(who), balances.TREASURY)
+        return int(fee + prepaid.amount)
+
     def answer_demand(self, segment: int, root: bytes | None = None) -> disputes.PlaceState:
         return disputes.PlaceState(self.task, segment, (root or tensor_root(tensor(segment - 1)),))
 
@@ -100,13 +107,13 @@ def test_a_solver_that_withholds_a_drawn_state_loses_its_lock_and_the_task_finds
     solver, others = market.solver, [suri for suri in market.auditors("opened") if suri != verifier]
     lock = workers.locked(market.state, account(solver), market.task)
     before = {suri: market.owned(suri) for suri in (solver, verifier, *others)}
-    receipt = market.submit(verifier, market.demand(verifier))
+    fees = market.pay_for_demand(verifier, market.demand(verifier))
     assert market.record.status == "disputed"
     withheld = market.until_event(StateWithheld)
     assert (withheld.solver, withheld.demander) == (account(solver), account(verifier))
     assert market.until_void().share == lock // 2
     assert market.owned(solver) == before[solver] - lock
-    assert market.owned(verifier) == before[verifier] - receipt.fee + lock // 2
+    assert market.owned(verifier) == before[verifier] - fees + lock // 2
     assert all(market.owned(suri) > before[suri] - 10**9 // 10 for suri in others), "no more than fees"
     assert market.record.status == "pooled"
     assert account(solver) in market.record.excluded
@@ -234,12 +241,12 @@ def test_nothing_but_the_registered_state_can_be_placed(market: Withholding) -> 
 def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(market: Withholding) -> None:
     market.to_drawn()
     before, solver = market.owned(OUTSIDER), market.solver
-    fee = market.submit(OUTSIDER, disputes.DemandState(market.task, 2, b"")).fee
+    fee = market.pay_for_demand(OUTSIDER, disputes.DemandState(market.task, 2, b""))
     name = market.record_of(2).placement
     pot = balances.held(market.state, account(OUTSIDER), blobs.pot_reason(name))
     bond = balances.held(market.state, account(OUTSIDER), disputes.demand_reason(name))
     assert bond == disputes.parameters(market.state).bond
-    cost = market.submit(solver, market.answer_demand(2)).fee
+    assert market.submit(solver, market.answer_demand(2)).fee == 0
     earned = market.owned(solver)
     placement = blobs.PLACEMENTS.get(market.state, name)
     assert placement is not None
@@ -248,7 +255,7 @@ def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(mark
     market.until_event(StateDelivered)
     for verifier in market.auditors("opened"):
         market.give_verdict(verifier)
-    assert 0 <= market.owned(solver) - earned - cost - placement.pay < cost // 10, "it is repaid, and gains nothing"
+    assert market.owned(solver) == earned + placement.pay, "its upload is repaid, and gains nothing"
     market.until("settled")
     assert market.owned(OUTSIDER) == before - fee - 3 * placement.pay - bond // 20
 
@@ -269,7 +276,7 @@ def test_an_outsiders_pot_comes_back_when_the_solver_is_silent(market: Withholdi
     market.to_drawn()
     lock = workers.locked(market.state, account(market.solver), market.task)
     before = market.owned(OUTSIDER)
-    fee = market.submit(OUTSIDER, disputes.DemandState(market.task, 2, b"")).fee
+    fee = market.pay_for_demand(OUTSIDER, disputes.DemandState(market.task, 2, b""))
     market.until_event(StateWithheld)
     market.until_void()
     assert market.owned(OUTSIDER) == before - fee + lock // 2

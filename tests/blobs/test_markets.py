@@ -14,9 +14,11 @@ from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.rules import rules_of_block
 from solvent.ml.training.proof import read_manifest
+from solvent.ml.workers.common.affording import compute_answer_fee
 from solvent.ml.workers.common.limits import Limits
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system, tasks
+from solvent.runtime.pallets.disputes.fees import compute_receipt_fees
 from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import draft_version
@@ -208,7 +210,7 @@ def test_a_whistleblower_demands_in_time_and_refutes_a_proof_that_a_lazy_verifie
 
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
 @pytest.mark.parametrize("preset", PRESETS)
-def test_a_solver_that_serves_states_only_on_demand_costs_a_whistleblower_nothing(preset: str, mode: str) -> None:
+def test_a_solver_that_serves_states_only_on_demand_costs_a_whistleblower_only_fees(preset: str, mode: str) -> None:
     with playing(preset, market={"forced_rarity": 2**31}) as market:
         market.whistleblower(STRANGER, extra_segments=2, price=0)
         market.solver(SOLVER, price=1)
@@ -218,7 +220,10 @@ def test_a_solver_that_serves_states_only_on_demand_costs_a_whistleblower_nothin
         require_paid(market, task)
         demands = [one for _, one in disputes.DEMANDS.items(market.state) if one.demander == account(STRANGER)]
         assert len(demands) >= market.task(task).spec.audits
-        assert -TOKEN // 10 < gain(market, STRANGER) < 0
+        answers = len(demands) * (
+            compute_answer_fee(market.connection(STRANGER), task) + compute_receipt_fees(market.state)
+        )
+        assert -TOKEN // 10 - answers < gain(market, STRANGER) < 0
         assert "states skipped" in market.log()
 
 

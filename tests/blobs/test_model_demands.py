@@ -25,7 +25,7 @@ def to_window(market: Withholding, rules: int = 4) -> Withholding:
 
 
 def demand(market: Withholding, who: str = SUBMITTER, segment: int = FINAL) -> int:
-    return int(market.submit(who, disputes.DemandState(market.task, segment, b"")).fee)
+    return market.pay_for_demand(who, disputes.DemandState(market.task, segment, b""))
 
 
 def deliver(market: Withholding, segment: int = FINAL) -> int:
@@ -68,9 +68,9 @@ def test_a_needless_demand_is_paid_by_the_submitter_and_costs_the_solver_nothing
     price = balances.held(market.state, account(SUBMITTER), disputes.demand_reason(name))
     seat = blobs.parameters(market.state).price
     assert price == market.record.estimate.listing_fee + 2 * seat
-    answer = deliver(market)
+    assert deliver(market) == 0
     assert market.owned(SUBMITTER) == before[SUBMITTER] - fee - price
-    assert 0 <= market.owned(solver) - before[solver] - seat < answer // 10, "repaid, and no gain from withholding"
+    assert market.owned(solver) == before[solver] + seat, "repaid, and no gain from withholding"
     market.reject(SUBMITTER, tasks.Cancel(market.task), "WrongStatus")
     market.until("settled")
     assert (market.record.attempt, market.record.slashes) == (1, ())

@@ -13,7 +13,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules, build_call
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.pool import Pool, TooLowPriority
-from solvent.ml.workers.common.affording import compute_worst_cost
+from solvent.ml.workers.common.affording import compute_prepaid_fees, compute_worst_cost
 from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.errors import InvalidExtrinsic
@@ -259,6 +259,15 @@ def test_only_the_first_correct_answer_gets_into_a_block_for_free(demanded: tupl
     sent = chain.step((SOLVER, call) for call in (wrong, padded, batch, answer, answer))
     assert [call.code for call in sent] == ["unaffordable", "unaffordable", "unaffordable", "", "unaffordable"]
     assert system.nonce(chain.state, account(SOLVER)) == nonce + 1
+
+
+def test_a_client_knows_what_a_demand_pays_in_advance(demanded: tuple[Market, disputes.PlaceState]) -> None:
+    market, answer = demanded
+    demand = disputes.DemandState(answer.task, 2, b"")
+    chain = market.chain.fork()
+    assert chain.step([(SUBMITTER, demand)])[0].ok
+    (prepaid,) = (event for event in chain.events() if isinstance(event, balances.Transferred))
+    assert prepaid.amount == compute_prepaid_fees(market.connection(SUBMITTER), demand)
 
 
 def test_a_wrong_answer_costs_a_solver_with_money_the_fee(demanded: tuple[Market, disputes.PlaceState]) -> None:

@@ -72,7 +72,8 @@ def test_a_workers_standing_names_the_cap_that_keeps_it_from_a_task(tmp_path: Pa
     market = AllProxied(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.chain.skip(2)
     market.solver("//Solver1")
-    assert market.chain.submit("//Solver1", proxy.AddProxy(account("//Solver1//key"), caps.WORKER, 10**8)).ok
+    lost = proxy.require_key(market.state, account("//Solver1"), account("//Solver1//key")).lost
+    assert market.chain.submit("//Solver1", proxy.AddProxy(account("//Solver1//key"), caps.WORKER, lost + 1)).ok
     market.submit(tiny_task())
     market.chain.skip(3)
     view = View(market.chain, tmp_path)

@@ -77,7 +77,7 @@ def test_a_proxy_trains_a_private_task_that_is_shared_with_it_and_declines_anoth
     is_shared: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     proxies = {account(OWNER): account(KEY)} if is_shared else {}
-    monkeypatch.setattr(harness_tasks, "seal_keys", lambda keys, accounts: seal_keys(keys, accounts, proxies))
+    monkeypatch.setattr(harness_tasks, "seal_keys", lambda keys, accounts, _: seal_keys(keys, accounts, proxies))
     with open_market("solver") as market:
         market.join(VERIFIER, "verifier")
         market.step()

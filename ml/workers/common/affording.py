@@ -1,4 +1,4 @@
-"""Whether a solver can pay for its answers under runtime version 4.
+"""What answers to demands cost, and whether a solver can pay for them under runtime version 4.
 
 There anybody can demand the audited states for free, and the solver pays a fee for each answer. One that runs out of
 money, or of its proxy's cap, loses its stake. Later versions make the demander pay.
@@ -7,19 +7,22 @@ money, or of its proxy's cap, loses its stake. Later versions make the demander 
 from __future__ import annotations
 
 from solvent.amounts import show_amount
+from solvent.means import Reader
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.proxies import find_proxy
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import balances, caps, groups, system, tasks, transaction_payment, workers
+from solvent.runtime.pallets import balances, blobs, caps, disputes, groups, system, tasks, transaction_payment, workers
 from solvent.runtime.pallets import session as validators
+from solvent.runtime.pallets.blobs.challenges import MAXIMUM_CHUNK_BYTES, PATH_BYTES
 from solvent.runtime.pallets.disputes.demands import weigh_answer
 from solvent.runtime.pallets.disputes.fees import ROOT_BYTES
 from solvent.runtime.pallets.tasks import programs
 from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, RESERVES
 from solvent.runtime.pallets.tasks.storage import DISTINCT
-from solvent.runtime.releases.versions import as_of, import_runtime
+from solvent.runtime.releases.versions import as_of
 from solvent.runtime.vm.check import bound_distinct
+from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 UNPAID_ANSWERS_VERSION = 4
 SPARE_CALLS = 4
@@ -58,25 +61,44 @@ def compute_worst_cost(session: Session, name: bytes) -> int:
     states = min(segments * states_per_segment, tasks.segment_count(task.spec))
     answers_per_state = 2 if network.blobs.receipts else 1  # a state that holders have can be appealed to validators
     holders_pay = (session.chain.read(RESERVES, name) or NO_RESERVES).demands
-    return (states * answers_per_state + SPARE_CALLS) * _compute_answer_fee(session, name, task) + holders_pay
+    return (states * answers_per_state + SPARE_CALLS) * compute_answer_fee(session.chain, name) + holders_pay
 
 
-def _compute_answer_fee(session: Session, name: bytes, task: tasks.Task) -> int:
-    """Return the fee of one answer at the current multiplier, in units, with the weights of that runtime version."""
-    read = session.chain.read
-    weights = import_runtime(UNPAID_ANSWERS_VERSION, "weights")
-    program = read(tasks.PROGRAMS, task.spec.program)
+def compute_answer_fee(chain: Reader, name: bytes) -> int:
+    """Return the fee of one answer to a demand for a task's state, at the current multiplier, in units."""
+    version = chain.read(system.RUNTIME_VERSION)
+    root = chain.read(tasks.TASKS, name).spec.program
+    program = chain.read(tasks.PROGRAMS, root)
     tensors = len(programs.check_bytes(program).state)
-    distinct = read(DISTINCT, task.spec.program) or bound_distinct(program)
-    call_weight = as_of(UNPAID_ANSWERS_VERSION, weigh_answer)([b""] * tensors)
-    call_weight += as_of(UNPAID_ANSWERS_VERSION, programs.check_weight)(len(program), distinct)
-    call_weight += weights.CALLS["blobs.holder"] * max(len(read(validators.MEMBERS)), 1)
-    call_weight += weights.CALLS["proxy.proxy"]
-    roots = tensors if read(groups.READERS, name) is None else 2 * tensors
-    length = transaction_payment.ENVELOPE_BYTES + ROOT_BYTES * roots
-    weight = weights.compute_extrinsic_weight(length, call_weight)
-    prices = read(system.PARAMETERS).fees
-    return transaction_payment.fee_at(prices, read(transaction_payment.MULTIPLIER), length, weight)
+    distinct = chain.read(DISTINCT, root) or bound_distinct(program)
+    call_weight = as_of(version, weigh_answer)([b""] * tensors)
+    call_weight += as_of(version, programs.check_weight)(len(program), distinct)
+    call_weight += CALLS["blobs.holder"] * _count_validators(chain)
+    roots = tensors if chain.read(groups.READERS, name) is None else 2 * tensors
+    return _compute_duty_fee(chain, ROOT_BYTES * roots, call_weight)
+
+
+def compute_prepaid_fees(chain: Reader, call: disputes.DemandState | blobs.ChallengeChunk) -> int:
+    """Return the most that a demand or a chunk challenge pays now for the calls that it causes, in units."""
+    if chain.read(system.RUNTIME_VERSION) <= UNPAID_ANSWERS_VERSION:
+        return 0
+    if isinstance(call, blobs.ChallengeChunk):
+        return _compute_duty_fee(chain, MAXIMUM_CHUNK_BYTES + PATH_BYTES, CALLS["blobs.post_chunk"])
+    count = _count_validators(chain)
+    receipt_fee = _compute_duty_fee(chain, 0, CALLS["blobs.sign_receipt"] + CALLS["blobs.holder"] * count)
+    return compute_answer_fee(chain, call.task) + count * receipt_fee
+
+
+def _count_validators(chain: Reader) -> int:
+    return max(len(chain.read(validators.MEMBERS)), 1)
+
+
+def _compute_duty_fee(chain: Reader, data_bytes: int, call_weight: int) -> int:
+    length = transaction_payment.ENVELOPE_BYTES + data_bytes
+    weigh = as_of(chain.read(system.RUNTIME_VERSION), compute_extrinsic_weight)
+    weight = weigh(length, call_weight + CALLS["proxy.proxy"])
+    prices = chain.read(system.PARAMETERS).fees
+    return transaction_payment.fee_at(prices, chain.read(transaction_payment.MULTIPLIER), length, weight)
 
 
 def _read_headroom(session: Session, proxy: caps.Proxy) -> int:
