@@ -140,7 +140,7 @@ class BlockBuilder:
             if error.code == "block_full":
                 self._misfits += 1
             elif error.code != "future_nonce":
-                self._pool.on_invalid(entry.hash, self._now)
+                self._pool.on_invalid(entry.hash, self._now, error.code)
         except InvalidBlock:
             # Only inherents raise this, and a pool holds none; dropping the entry keeps authoring alive regardless.
             self._pool.on_invalid(entry.hash, self._now)

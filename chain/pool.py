@@ -7,6 +7,10 @@ what they depend on. One that provides a tag that another provides too replaces 
 proves invalid is *banned* for a while, so that it is not checked again each time somebody sends it. All sets are
 bounded by `PoolLimits`.
 
+A worker needs no money for its duties, but a move that loses a race is no duty. If it cannot pay for that one, the
+nonce stays unused. So an unpayable extrinsic is dropped with its sender's later moves, and is not banned: the sender
+learns the reason when it submits it again, and signs the others anew.
+
 A signature is verified once, when an extrinsic enters; the author of a block then reuses that result.
 """
 
@@ -22,7 +26,7 @@ from solvent.runtime.validity import Validity
 
 Rank = tuple[bool, int, int, int]
 RECHECKS = 16
-"""Operational extrinsics that are validated again after a block has left them out."""
+"""How many extrinsics are validated again after each block."""
 UNPAYABLE = ("unaffordable", "cap_exceeded")
 """Codes of `InvalidExtrinsic` for a fee that cannot be paid."""
 
@@ -71,6 +75,8 @@ class PoolEntry:
     valid_until: int
     order: int
     missing: set[bytes] = field(default_factory=set)
+    validated_at: int = 0
+    """The height of the best block when it was last validated."""
 
     def rank(self) -> Rank:
         """Return the sort key for inclusion: operational first, then by priority, nearest expiry and age."""
@@ -123,8 +129,9 @@ class Pool:
         self._refuse_known(hash_, now)
         try:
             self._take_in(raw, hash_, number)
-        except InvalidExtrinsic:
-            self.ban(hash_, now)
+        except InvalidExtrinsic as error:
+            if error.code not in UNPAYABLE:
+                self.ban(hash_, now)
             raise
         return hash_
 
@@ -136,6 +143,7 @@ class Pool:
         self._order += 1
         valid_until = number + validity.longevity
         entry = PoolEntry(raw, hash_, extrinsic.signer, extrinsic.nonce, validity, valid_until, self._order)
+        entry.validated_at = number
         replaced = self._find_replaced(entry)
         entry.missing = self._missing_tags(entry)
         self._check_limits(entry, replaced)
@@ -302,13 +310,26 @@ class Pool:
         """Rank a waiting extrinsic by the class and priority that it has in a later state."""
         entry.validity = replace(entry.validity, operational=validity.operational, priority=validity.priority)
 
-    def on_invalid(self, hash_: bytes, now: float) -> None:
-        """Drop and ban an extrinsic that the author could not include. Its dependents wait again."""
-        self.ban(hash_, now)
+    def on_invalid(self, hash_: bytes, now: float, code: str = "") -> None:
+        """Drop and ban an extrinsic that the author could not include, for the reason with this ``code`` of
+        `InvalidExtrinsic`. Its dependents wait again."""
+        if code not in UNPAYABLE:
+            self.ban(hash_, now)
         entry = self._entries.get(hash_)
         if entry is not None:
-            self._remove(entry)
-            self._demote(entry)
+            self._drop(entry, code)
+
+    def _drop(self, entry: PoolEntry, code: str) -> None:
+        self._remove(entry)
+        self._demote(entry)
+        if code not in UNPAYABLE:
+            return
+        # They may have lost the same race, and each would then leave a new gap when its turn comes.
+        for nonce in range(entry.nonce + 1, entry.nonce + self.limits.per_sender):
+            later = self._by_nonce.get((entry.sender, nonce))
+            if later is not None and later.validity.operational:
+                self._remove(later)
+                self._demote(later)
 
     def on_block(self, body: Iterable[bytes], number: int) -> None:
         """Handle a new best block: drop included, stale and expired extrinsics, and promote those that it unlocks."""
@@ -326,19 +347,23 @@ class Pool:
         for entry in [entry for entry in self._entries.values() if entry.valid_until <= number]:
             self._remove(entry)
             self._demote(entry)
-        self._drop_unpayable()
+        self._recheck_first_extrinsics(number)
 
-    def _drop_unpayable(self) -> None:
-        """Drop free moves that have lost a race and cannot pay the fee of a failure. No author includes such a move,
-        and while it waits here, its sender signs all further moves with nonces that depend on it."""
-        moves = (entry for entry in self._entries.values() if entry.validity.operational and not entry.missing)
-        for entry in heapq.nsmallest(RECHECKS, moves, key=lambda entry: entry.order):
+    def _recheck_first_extrinsics(self, number: int) -> None:
+        """Drop the first extrinsic of senders with a waiting move, if it has become invalid. No author includes it, and
+        while it waits here, its sender signs all further moves with nonces that depend on it."""
+        ready = [entry for entry in self._entries.values() if not entry.missing]
+        movers = {entry.sender for entry in ready if entry.validity.operational}
+        firsts = (
+            entry for entry in ready if entry.sender in movers and self.by_nonce(entry.sender, entry.nonce - 1) is None
+        )
+        for entry in heapq.nsmallest(RECHECKS, firsts, key=lambda entry: (entry.validated_at, entry.order)):
+            entry.validated_at = number
             try:
                 self._validate(entry.raw)
             except InvalidExtrinsic as error:
-                if error.code in UNPAYABLE:
-                    self._remove(entry)
-                    self._demote(entry)
+                if error.code != "stale_nonce":  # the next block that is reported includes it
+                    self._drop(entry, error.code)
 
     def _on_unknown_nonce(self, extrinsic: Extrinsic) -> None:
         """Promote an account's next extrinsic, after one from another node has used this nonce."""

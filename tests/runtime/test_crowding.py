@@ -30,9 +30,9 @@ PERCENT = DEV.block.weight_limit // 100
 
 
 class Take(Record):
-    """An operational call that succeeds once for each ``prize``. It first consumes ``extra`` weight."""
+    """An operational call that succeeds once for each prize ``number``. It first consumes ``extra`` weight."""
 
-    prize: U63
+    number: U63
     weight: U63
     extra: U63 = 0
     is_free: bool = True
@@ -53,9 +53,9 @@ class Lost(DispatchError):
 def take(ctx: Context, origin: bytes, args: Take) -> None:
     ctx.consume(args.extra)
     ctx.programs.add(encode(args))
-    if TAKEN.contains(ctx.state, args.prize):
+    if TAKEN.contains(ctx.state, args.number):
         raise Lost("the prize is gone")
-    TAKEN.put(ctx.state, args.prize, True)
+    TAKEN.put(ctx.state, args.number, True)
 
 
 @PALLET.call(weight=0)
@@ -197,6 +197,34 @@ def test_a_lost_move_that_cannot_pay_frees_its_nonce_in_a_pool_that_did_not_auth
     assert bystander.next_nonce(account("//Penniless"), 0) == 1
     bystander.on_block(layer.block.body, layer.header.number)
     assert bystander.next_nonce(account("//Penniless"), 0) == 0
+
+
+@pytest.mark.parametrize("is_author", [True, False])
+def test_a_penniless_sender_learns_that_its_moves_lost_and_makes_the_others(node: DevChain, is_author: bool) -> None:
+    for prize in (1, 2):
+        send(node, "//Bob", Take(prize, 0, is_free=False))
+    author = Pool(node.ledger.validate)
+    for entry in node.pool:
+        author.submit(entry.raw, node.ledger.head_number, 0.0)
+    lost = send(node, "//Penniless", Take(1, 30 * PERCENT))
+    send(node, "//Penniless", Take(2, 30 * PERCENT))
+    send(node, "//Penniless", Take(3, 0))
+    own = node.pool
+    node.pool = author
+    layer = node.seal()
+    node.pool = own
+    if is_author:
+        node.seal()
+    else:
+        own.on_block(layer.block.body, layer.header.number)
+    for _ in range(2):  # a ban would hide the reason from the second attempt
+        with pytest.raises(InvalidExtrinsic, match="can spend only 0"):
+            own.submit(lost, node.ledger.head_number, 0.0)
+    assert own.next_nonce(account("//Penniless"), 0) == 0
+    send(node, "//Penniless", Take(3, 0))
+    send(node, "//Penniless", Take(4, 0))
+    node.seal()
+    assert system.nonce(node.ledger.state(), account("//Penniless")) == 2
 
 
 # --- in the market
