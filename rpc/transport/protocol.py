@@ -42,6 +42,7 @@ class Caller:
     session: Sessions | None = None
     count: Callable[[str, bool], None] = lambda method, is_error: None
     ration: Callable[[str], AbstractContextManager[None]] = lambda address: nullcontext()
+    limit_validation: Callable[[str, str], AbstractContextManager[None]] = lambda address, method: nullcontext()
 
 
 ANYBODY = Caller()
@@ -137,9 +138,16 @@ def _call(table: MethodTable, node: NodeView, request: Any, caller: Caller) -> A
         raise InvalidRequest("params must be a list or an object")
     if not caller.may_call(caller.address):
         raise RpcError(RATE_LIMITED, "Rate limit exceeded: wait a minute, or send fewer calls")
-    is_rationed = not caller.allows_unsafe and name in table.methods and table.methods[name].rationed
-    with caller.ration(caller.address) if is_rationed else nullcontext():
+    with _limit_time(table, name, caller):
         return table.call(node, name, params, caller.session, caller.allows_unsafe, caller.address)
+
+
+def _limit_time(table: MethodTable, name: str, caller: Caller) -> AbstractContextManager[None]:
+    if caller.allows_unsafe:
+        return nullcontext()
+    if name in table.methods and table.methods[name].rationed:
+        return caller.ration(caller.address)
+    return caller.limit_validation(caller.address, name)
 
 
 def _failure(identity: Any, error: RpcError) -> dict[str, Any]:

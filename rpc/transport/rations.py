@@ -3,6 +3,9 @@
 A call's duration is known only afterwards, so it starts if any budget remains and may overdraw it. Further calls are
 refused until the budget recovers. All callers together get `EVERYBODY`'s share of the node's time, and each address a
 smaller share, so that one address cannot starve the others.
+
+Validating an operational extrinsic runs its call, too. Where no fee pays for that, each address has a budget of its own
+(`Validations`). There is no common one, because strangers could use it up, and so keep a worker's moves out.
 """
 
 from __future__ import annotations
@@ -22,7 +25,11 @@ class Share(NamedTuple):
 
 
 EVERYBODY, ONE = Share(0.1, 2.0), Share(0.025, 0.5)
+VALIDATING = Share(0.05, 2.0)
 MAX_ADDRESSES = 4096
+QUERIES = ("payment_queryInfo", "state_call")
+"""The methods that validate an extrinsic without submitting it."""
+SUBMISSIONS = ("author_submitExtrinsic", "author_submitAndWatchExtrinsic")
 
 
 class Rations:
@@ -46,10 +53,45 @@ class Rations:
         finally:
             taken = self._clock() - began
             self._everybody = _charge(EVERYBODY, self._everybody, began, taken)
-            self._addresses.pop(address, None)
-            self._addresses[address] = _charge(ONE, own, began, taken)
-            if len(self._addresses) > MAX_ADDRESSES:
-                del self._addresses[next(iter(self._addresses))]
+            _remember(self._addresses, address, _charge(ONE, own, began, taken))
+
+
+class Validations:
+    """Each recent address's remaining time for fee queries and refused extrinsics. Mutable."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._addresses: dict[str, float] = {}
+
+    @contextmanager
+    def spend(self, address: str, method: str) -> Iterator[None]:
+        """Charge the time of the enclosed method, unless the pool accepts an extrinsic in it or it validates none.
+        Raises `RpcError` if no time is left."""
+        if method not in QUERIES + SUBMISSIONS:
+            yield
+            return
+        began = self._clock()
+        own = self._addresses.get(address, float("-inf"))
+        if own > began:
+            wait = own - began
+            raise RpcError(
+                RATE_LIMITED, f"Rate limit for fee queries and refused extrinsics exceeded: retry in {wait:.1f} seconds"
+            )
+        is_accepted = False
+        try:
+            yield
+            is_accepted = method in SUBMISSIONS
+        finally:
+            if not is_accepted:
+                _remember(self._addresses, address, _charge(VALIDATING, own, began, self._clock() - began))
+
+
+def _remember(addresses: dict[str, float], address: str, empty: float) -> None:
+    """Store an address's budget, and forget the one that has been idle longest if there are too many."""
+    addresses.pop(address, None)
+    addresses[address] = empty
+    if len(addresses) > MAX_ADDRESSES:
+        del addresses[next(iter(addresses))]
 
 
 def _charge(share: Share, empty: float, now: float, seconds: float) -> float:

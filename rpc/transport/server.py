@@ -38,7 +38,7 @@ from solvent.rpc.transport.metrics import build_metrics_app
 from solvent.rpc.transport.origins import Origins, cors_headers
 from solvent.rpc.transport.page import serve_page
 from solvent.rpc.transport.protocol import Caller, answer, too_big
-from solvent.rpc.transport.rations import Rations
+from solvent.rpc.transport.rations import Rations, Validations
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.rpc.transport.websocket import Session
 from solvent.runtime.errors import SolventError
@@ -81,6 +81,7 @@ class Server:
         self.node, self.settings = node, settings
         self.gate = Gate(settings.limits, settings.trusted_proxies)
         self._rations = Rations(trio.current_time)
+        self._validations = Validations(trio.current_time)
         self._origins = Origins(settings.origins)
 
     def build_app(self) -> ASGIApp:
@@ -124,7 +125,9 @@ class Server:
         is_operator = self.settings.allows_forwarded_unsafe or not is_forwarded(Headers(scope=scope))
         allows_unsafe = self.settings.allows_unsafe and is_operator
         address = rate_key(scope["client"][0])
-        return Caller(address, self._may_call, allows_unsafe, None, self.gate.count, self._rations.spend)
+        return Caller(
+            address, self._may_call, allows_unsafe, None, self.gate.count, self._rations.spend, self._validations.spend
+        )
 
     def _may_call(self, address: str) -> bool:
         return self.gate.may_call(address, trio.current_time())

@@ -13,7 +13,7 @@ from solvent.errors import RpcFailed, SubmissionRefused
 from solvent.outcomes import foresee_failure
 from solvent.rpc.errors import RpcError
 from solvent.rpc.transport import rations
-from solvent.rpc.transport.rations import Rations, Share
+from solvent.rpc.transport.rations import Rations, Share, Validations
 from solvent.rpc.transport.settings import RpcSettings
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, groups, system, tasks
@@ -85,6 +85,27 @@ def test_an_address_gets_its_share_of_the_time_and_all_together_theirs() -> None
 
     assert served(["a"]) == pytest.approx(0.025, abs=0.002)
     assert served([str(number) for number in range(50)]) == pytest.approx(0.1, abs=0.003)
+
+
+def test_only_fee_queries_and_refused_extrinsics_use_up_an_address_s_time_for_validation() -> None:
+    now = 0.0
+    validations = Validations(lambda: now)
+    for method in ("author_submitExtrinsic", "chain_getHeader", "payment_queryInfo"):
+        with validations.spend("a", method):
+            now += 10.0
+    with pytest.raises(RpcError, match="Rate limit for fee"), validations.spend("a", "author_submitExtrinsic"):
+        pass
+
+    def refuse() -> None:
+        nonlocal now
+        with validations.spend("b", "author_submitExtrinsic"):
+            now += 10.0
+            raise RpcError(1010, "Invalid Transaction")
+
+    with pytest.raises(RpcError, match="Invalid Transaction"):
+        refuse()
+    with pytest.raises(RpcError, match="Rate limit for fee"):
+        refuse()
 
 
 def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
