@@ -9,6 +9,7 @@ from typing import NamedTuple
 from solvent.amounts import show_amount
 from solvent.certificates.pools import describe_pool, is_narrow, show_percent
 from solvent.ml.submitter.pools import Pools
+from solvent.ml.submitter.waiting import log
 from solvent.runtime import codec
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import tasks
@@ -90,8 +91,8 @@ class Promise:
             warnings.append(f"Under half of all verifier stake can audit this task.{self._advise(self.pool)}")
         if self.undeclared:
             warnings.append(
-                f"Verifiers with {show_amount(self.undeclared)} of the pool's stake run a release before 0.4.0, and "
-                "cannot demand a withheld checkpoint. The figures count them as careless."
+                f"Verifiers with {show_amount(self.undeclared)} of the pool's stake have not declared runtime version "
+                f"{tasks.OPTIONS_SINCE}, and cannot demand a withheld checkpoint. The figures count them as careless."
             )
         if not self.requirements.slashable:
             warnings.append(
@@ -226,3 +227,9 @@ def describe_promises(promises: Sequence[Promise]) -> list[str]:
     if len({(promise.risk, promise.loss) for promise in promises}) > 1:
         lines.append("These are the lowest figures of the run's tasks.")
     return lines + [f"Warning: {warning}" for warning in weakest.warnings]
+
+
+def log_warnings(promises: Sequence[Promise]) -> None:
+    """Log what tasks do not guarantee, for a caller that shows no estimate."""
+    for warning in find_weakest(promises).warnings:
+        log(warning)

@@ -19,6 +19,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, fields, replace
 from functools import cached_property, partial
+from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -52,12 +53,12 @@ from solvent.ml.submitter.market import find_value
 from solvent.ml.submitter.names import Note, claim_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
-from solvent.ml.submitter.promise import find_weakest
+from solvent.ml.submitter.promise import Promise, describe_promises, log_warnings
 from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
 from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapshot
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
-from solvent.ml.submitter.terms import USUAL, Request, choose_halves, paid_for, parse_solv, with_limit
+from solvent.ml.submitter.terms import USUAL, Request, choose_halves, offer_as_is, paid_for, parse_solv, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
 from solvent.ml.training.updates import ENDS, choose_order
 from solvent.places import data_path
@@ -81,6 +82,8 @@ REPORT_SECONDS = 2.0
 """A task that does not change is reported so often."""
 DOWNLOAD_LOOKS = 64
 """A settled task is lost if its state cannot be fetched in so many looks. The 1st, 2nd, 4th ... look try."""
+AUDIT_TERMS = attrgetter("audits", "verifiers", "price_limit")
+"""The fields of a spec that may change with the market between two estimates, and that decide its pool."""
 Steps = Generator[Event, None, bool]
 
 
@@ -124,11 +127,14 @@ def submit(
         weakref.finalize(run, run.client.close)
     if run.quote.total > limit:
         raise TooDear(f"it may cost {show_amount(run.quote.total, 'up')}, more than `budget` {format_amount(limit)}")
-    for warning in find_weakest(run.quote.promises).warnings:
-        log(warning)
+    log_warnings(run.quote.promises)
     run.start(limit)
     run.submit_round()
     return run
+
+
+def _log_new_estimate(cause: str, promises: Sequence[Promise]) -> None:
+    log(" ".join([f"{cause}, so this replaces the estimate.", *describe_promises(promises)]))
 
 
 class Run:
@@ -256,7 +262,8 @@ class Run:
     def retry(self) -> None:
         """Mark the current round's failed, expired or cancelled tasks for resubmission. Raises `RunBusy`.
 
-        If one has expired, the workers that it waited for may be gone, so the run goes on with today's workers.
+        If one has expired, the workers that it waited for may be gone, so the run continues with today's workers, and
+        logs what they guarantee.
         """
         with self.editing() as journal:
             has_expired = False
@@ -265,10 +272,16 @@ class Run:
                 entry.is_dropped = task is not None and task.status in tasks.OVER and task.status not in PROVEN
                 has_expired |= task is not None and task.status == tasks.TaskStatus.EXPIRED
             if has_expired:
-                self._take_census()
+                self._take_census(self.builder.census.may_split)
+        if has_expired:
+            _log_new_estimate("A task has expired", patiently(self.client, self._list_promises))
 
-    def _take_census(self) -> None:
-        census = patiently(self.client, partial(take_census, self.client, self.journal.account))
+    def _list_promises(self) -> list[Promise]:
+        """Return what the tasks of the current round guarantee."""
+        return [self.builder.price(job, self.journal.rounds)[0].promise for job in self._jobs()]
+
+    def _take_census(self, may_split: bool = True) -> None:
+        census = patiently(self.client, partial(take_census, self.client, self.journal.account, may_split))
         write_census(census, self.folder)
         self.builder.reprice(census)
 
@@ -378,6 +391,10 @@ class Run:
         else:
             spec = codec.decode(entry.spec, TaskSpec)
             chosen = chosen and chosen._replace(keys=kept_keys(entry.task))
+            # An interrupted submission keeps its spec, or it could be paid twice. That spec may have another pool.
+            if AUDIT_TERMS(spec) != AUDIT_TERMS(offer.spec):
+                offer = offer_as_is(client, offer.bundle, spec, offer.options, self.request, self.builder.census)
+                _log_new_estimate("An interrupted task keeps its terms", [offer.promise])
 
         def record(spec: TaskSpec) -> None:
             entry.task, entry.spec, entry.escrow = task_id(spec), codec.encode(spec), offer.estimate.escrow
@@ -392,10 +409,6 @@ class Run:
         at_risk = sum(one.offer.estimate.escrow + one.fees for each in later for one in each)
         at_risk *= not offer.options.challenge_blocks  # the wait is priced by the stake, which a value would raise
         options = codec.replace(offer.options, value=find_value(client, spec, offer.estimate, at_risk))
-        requirements = offer.promise.requirements
-        if (spec.audits, spec.verifiers) != (offer.spec.audits, offer.spec.verifiers):
-            # An earlier release prepared this task, and did not split its audit. It may never get the offer's pool.
-            requirements = codec.replace(requirements, pool_stake=0)
         submit_bundle(
             client,
             self._seed,
@@ -407,7 +420,7 @@ class Run:
             self._budget,
             record,
             options,
-            requirements,
+            offer.promise.requirements,
         )
         calls = self.builder.complete(entry.task, job, done, bundle)
         for outcome in send_all(self._budget, self._seed, "proofs", calls):

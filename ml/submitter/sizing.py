@@ -148,7 +148,9 @@ def _list_choices(
         return [_price(client, bundle, spec, options, pools.market.catch_chance) for spec, options in alternatives]
     choices = []
     for spec, options, _ in staffed:
-        if catch_chance := pools.catch_chance(spec, options, chosen=True):
+        # The budget of an earlier release's run covers the audits that deter its value if all can be drawn.
+        catch_chance = pools.catch_chance(spec, options, chosen=True) if pools.may_split else pools.market.catch_chance
+        if catch_chance:
             choices.append(_price(client, bundle, spec, options, catch_chance))
     if not choices:
         widest = show_percent(max(share for _, _, share in staffed))

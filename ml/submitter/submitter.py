@@ -23,6 +23,7 @@ from solvent.ml.submitter.files import as_compiled, kept_bundle, open_task
 from solvent.ml.submitter.names import find_task, read_note, require_public_name
 from solvent.ml.submitter.plan import Parts, Rule, Score, Single
 from solvent.ml.submitter.private import KeyWatch
+from solvent.ml.submitter.promise import log_warnings
 from solvent.ml.submitter.released import match_base, plan_recompile
 from solvent.ml.submitter.results import Trained, fetch_end, fetch_trained
 from solvent.ml.submitter.run import SINGLE, Run
@@ -156,9 +157,8 @@ class Submitter:
     def price(self, source: Source, request: Request = USUAL) -> Offer:
         """Price a task without paying; ``estimate.escrow`` is the maximum, in nano-SOLV. Raises as `submit`."""
         bundle = self.compile(source, reach=request.hosting.reach)
-        return make_offer(
-            self.client, self._match_base(bundle, request), request, take_census(self.client, account_of(self.seed))
-        )
+        census = take_census(self.client, account_of(self.seed))
+        return make_offer(self.client, self._match_base(bundle, request), request, census)
 
     def submit(
         self, source: Source, request: Request = USUAL, max_fee: int | None = None, name: str = ""
@@ -258,4 +258,5 @@ def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
 def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
     """Start a run within ``max_fee`` units, or else within its quote. Raises `TooDear`."""
     limit, covers_fees = limit_of(run, max_fee)
+    log_warnings(run.quote.promises)
     run.start(limit, covers_fees, **extras)

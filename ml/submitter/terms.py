@@ -350,8 +350,7 @@ def offer_with_options(
     client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, census: Census
 ) -> Offer:
     """Size a task's audits and its solver's stake for the workers of a ``census``, and price it."""
-    chosen = find_chosen(client, request.readers)
-    pools = Pools(client, bundle, census, chosen.accounts if chosen else None)
+    pools = _build_pools(client, bundle, request, census)
     # The price limit decides who could be drawn, so it is settled first.
     spec = price_fairly(client, bundle, spec, replace(options, deterred=0))[0]
     if options.deterred:
@@ -367,6 +366,20 @@ def offer_with_options(
         needs = needs_of(client, bundle, spec, estimate, replace(options, base_url=url), pools)
     needs = needs._replace(base_model=note, int8_saving=find_int8_saving(client, bundle, spec))
     return Offer(bundle, spec, estimate, needs)
+
+
+def offer_as_is(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, census: Census
+) -> Offer:
+    """Price a spec that must not change, for the workers of a ``census``."""
+    estimate = price(client, bundle, spec, options)
+    pools = _build_pools(client, bundle, request, census)
+    return Offer(bundle, spec, estimate, needs_of(client, bundle, spec, estimate, options, pools))
+
+
+def _build_pools(client: Client, bundle: Bundle, request: Request, census: Census) -> Pools:
+    chosen = find_chosen(client, request.readers)
+    return Pools(client, bundle, census, chosen.accounts if chosen else None)
 
 
 def require_affordable(fee: int, max_fee: int | None) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 from solvent.client import Client
 from solvent.ml.submitter.budget import estimate_fees
 from solvent.ml.submitter.builder import Builder, Compile, make_builder
+from solvent.ml.submitter.census import Census
 from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import kept_bundle
@@ -107,6 +108,10 @@ class ShardBuilder(Builder):
     @cached_property
     def _prices(self) -> dict[tuple[object, ...], tuple[Offer, int]]:
         return {}
+
+    def reprice(self, census: Census) -> None:
+        super().reprice(census)
+        self._prices.clear()
 
     def name(self, job: Job, number: int) -> str:
         if job.key == MERGED or self.course.scheme.is_start(number):

@@ -19,7 +19,7 @@ from solvent.ml.submitter.promise import Promise, describe_promises
 from solvent.ml.submitter.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
 from solvent.runtime.codec import Record
 from solvent.runtime.market_parameters import PARTS
-from solvent.runtime.pallets import disputes, proofs, system, tasks
+from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 
 SUBMITTER, SOLVER, CHEAT, ACCOMPLICE = "//Submitter", "//Solver", "//Cheat", "//Accomplice"
@@ -37,11 +37,15 @@ pytestmark = pytest.mark.extended
 
 @contextmanager
 def open_market(
-    version: int, verifiers: Sequence[str] = VERIFIERS[:5], preset: str = "testnet", price: int = FULL.limit
+    version: int,
+    verifiers: Sequence[str] = VERIFIERS[:5],
+    preset: str = "testnet",
+    price: int = FULL.limit,
+    faster: int = 20,
 ) -> Iterator[PalletMarket]:
     """Open a market whose honest verifiers have the default bond."""
     people = dict.fromkeys((SUBMITTER, SOLVER, CHEAT, ACCOMPLICE, *VERIFIERS, *HOLDERS), 100_000 * TOKEN)
-    with PalletMarket(Rules.of(version), preset, people, faster=20) as market:
+    with PalletMarket(Rules.of(version), preset, people, faster=faster) as market:
         market.price = price
         for name in verifiers:
             market.verifier(name, bond=DEFAULT_BOND)
@@ -70,6 +74,10 @@ def play_attempt(market: PalletMarket, task: bytes) -> tasks.Task:
     if record.status not in tasks.OVER:
         market.step([(SUBMITTER, tasks.Cancel(task))])
     return record
+
+
+def run_to_window(market: PalletMarket, task: bytes) -> None:
+    market.run(lambda: (board := proofs.AUDITS.get(market.state, task)) is not None and board.phase == "window")
 
 
 def add_undeclared(market: PalletMarket, name: str, strategy: str = "honest", step: int | None = None) -> None:
@@ -224,6 +232,51 @@ def test_a_task_that_was_promised_a_stake_says_that_it_lacks_such_a_solver(versi
         assert str(snapshot) == "waiting for a solver that can be slashed (none declares runtime version 4 or later)"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("has_proxy", [False, True], ids=["2 SOLV free", "a proxy whose cap is the bond"])
+def test_free_demands_for_wide_states_cost_an_honest_solver_nothing(has_proxy: bool) -> None:
+    segments = 48
+    plan = FULL._replace(fee=7 * TOKEN, segments=segments, interval=2, tensors=800, training_blocks=500)
+    with open_market(DRAFT, VERIFIERS[:1], "mainnet", price=1) as market:
+        market.patience = 20_000
+        if has_proxy:
+            market.use_proxy(SOLVER, cap=DEFAULT_BOND)
+        else:
+            surplus = balances.spendable(market.state, account(SOLVER)) - DEFAULT_BOND - 2 * TOKEN
+            assert market.step([(SOLVER, balances.Transfer(account(CHEAT), surplus))])[0].ok
+        market.solver(SOLVER, bond=DEFAULT_BOND)
+        # The value raises the stake until next to nothing is left of bond and cap.
+        _, plain = estimate(market, plan)
+        room = workers.spare_bond(market.state, account(SOLVER), workers.SOLVER) - plain.loss - 12 * TOKEN
+        order, _ = estimate(market, plan._replace(value=room * 2 // 5))
+        before = {name: market.wealth(name) for name in (SOLVER, SUBMITTER, ACCOMPLICE)}
+        task = send(market, order)
+        run_to_window(market, task)
+        assert workers.locked(market.state, account(SOLVER), task) > 0.98 * DEFAULT_BOND
+
+        for segment in range(1, segments + 2):
+            demander = SUBMITTER if segment <= segments else ACCOMPLICE
+            assert market.step([(demander, disputes.DemandState(task, segment, b""))])[0].ok
+        market.run_to_status(task, "settled")
+        assert sum(demand.answered for _, demand in disputes.DEMANDS.items(market.state)) == segments + 1
+        gains = {name: market.wealth(name) - wealth for name, wealth in before.items()}
+        assert gains[SOLVER] > 0 > max(gains[SUBMITTER], gains[ACCOMPLICE])
+
+
+def test_a_task_settles_while_failing_demands_fill_the_blocks() -> None:
+    with open_market(DRAFT, VERIFIERS[:1], "mainnet", SMALL.limit, faster=50) as market:
+        market.solver(SOLVER)
+        task = send(market, estimate(market, SMALL)[0])
+        run_to_window(market, task)
+        board = proofs.AUDITS.get(market.state, task)
+        assert board is not None
+        for _ in range(board.window - market.clock + 1):
+            before = market.clock
+            market.step([(CHEAT, disputes.DemandState(task, 9_999, b""))] * 48)
+            assert market.clock == before + 1
+        assert market.task(task).status == "settled"
+
+
 def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool) -> int:
     """Return all that leaves the submitter's account for an honest task, transaction fees and holders included."""
     with open_market(version, (), "mainnet", plan.limit) as market:
@@ -237,12 +290,23 @@ def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool) -> in
 
 
 @pytest.mark.parametrize(
-    ("plan", "bond", "is_split"),
-    [(SMALL, DEFAULT_BOND, False), (FULL, 2 * DEFAULT_BOND, False), (FULL, DEFAULT_BOND, True)],
-    ids=["small", "full audit", "split full audit"],
+    ("plan", "bond"),
+    [
+        (SMALL, DEFAULT_BOND),
+        (FULL, 2 * DEFAULT_BOND),
+        (TaskPlan(fee=500 * TOKEN), DEFAULT_BOND),
+        (FULL._replace(segments=48, interval=1, audits=3), DEFAULT_BOND),
+    ],
+    ids=["sampled", "full", "sampled and split", "full and split"],
 )
-def test_an_honest_task_costs_within_two_percent_of_version_4(plan: TaskPlan, bond: int, is_split: bool) -> None:
-    """The baseline is the task as release 0.4.0 submits it, with as many verifiers as these bonds need."""
-    released = measure_cost(4, plan._replace(verifiers=2 if is_split else 1), bond, by_client=False)
-    draft = measure_cost(DRAFT, plan, bond, by_client=True)
-    assert draft == pytest.approx(released, rel=0.02)
+def test_an_honest_task_costs_within_two_percent_of_version_4(plan: TaskPlan, bond: int) -> None:
+    """The baseline is the task as release 0.4.0 submits it, with one verifier whose bond is large enough."""
+    released = measure_cost(4, plan, 3 * DEFAULT_BOND, by_client=False)
+    assert measure_cost(DRAFT, plan, bond, by_client=True) == pytest.approx(released, rel=0.02)
+
+
+def test_splitting_a_full_audit_of_few_segments_costs_what_a_second_verifier_did_on_version_4() -> None:
+    """Each verifier is checked on at least one segment, whose jackpot fee is a large part of such a task's price."""
+    split = measure_cost(DRAFT, FULL, DEFAULT_BOND, by_client=True)
+    assert split == pytest.approx(measure_cost(4, FULL._replace(verifiers=2), DEFAULT_BOND, by_client=False), rel=0.001)
+    assert 1.11 < split / measure_cost(4, FULL, 3 * DEFAULT_BOND, by_client=False) < 1.12

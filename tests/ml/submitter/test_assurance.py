@@ -73,7 +73,9 @@ def test_a_higher_value_buys_more_stake_then_more_audits_then_a_full_audit(me: S
         me.price(bundle, Request(value=least * 200, audits=audited.spec.audits - 1, **HUNDRED))
     encoded = (encode(full.spec), bundle.record.train, bundle.record.init, encode(full.options))
     answer = me.client.call("tasks_estimate", *("0x" + one.hex() for one in encoded))
-    assert (answer["escrow"], answer["assurance"]["text"]) == (str(full.estimate.escrow), full.assurance.text)
+    assert answer["escrow"] == str(full.estimate.escrow)
+    assert int(answer["assurance"]["detection"]) == full.promise.honest_detection
+    assert int(answer["assurance"]["deterred"]) == full.assurance.deterred
 
 
 @pytest.mark.story
@@ -125,12 +127,13 @@ def test_a_fully_audited_task_says_so_before_payment_and_in_its_certificate(
 ) -> None:
     terms = (bundle.folder, "--assurance", "full", "--value", "1")
     quoted = json.loads(run(url, "task", "estimate", *terms, "--json").stdout)["assurance"]
-    assert (quoted["level"], quoted["detection"], int(quoted["deterred"]) >= TOKEN) == ("full", 1, True)
+    assert (quoted["level"], quoted["honest_detection"], quoted["detection"]) == ("full", 1, 0.8)
+    assert (quoted["pool"]["share"], int(quoted["deterred"]) >= TOKEN) == (1, True)
     shown = " ".join(run(url, "task", "submit", *terms, "--suri", "//Submitter", "--yes").stdout.split())
     assert shown.index(quoted["text"]) < shown.index("Submitted task")
     name = re.search(r"Submitted task (0x\w+)", shown)[1]
     me.task(name).result()
-    assert me.client.call("tasks_get", name)["assurance"]["text"] == quoted["text"]
+    assert me.client.call("tasks_get", name)["assurance"]["loss"] == quoted["loss"]
     run(url, "task", "result", name, "--folder", tmp_path / "model")
     card = " ".join((tmp_path / "model" / "README.md").read_text().split())
     assert f"{to_ss58(account('//Verifier'))} passed segments 0 to 10," in card
