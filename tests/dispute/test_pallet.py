@@ -11,7 +11,7 @@ from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.reference import Inputs, ReferenceTracer, WrongOperand
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import data_tree, tensor_root
-from solvent.runtime.dispute.moves import MAX_MOVE_BYTES, Party, PostChunk, Reveal, Select, SelectElement
+from solvent.runtime.dispute.moves import MAX_MOVE_BYTES, Party, PostChunk, Reveal, Select
 from solvent.runtime.dispute.records import Reason
 from solvent.runtime.pallets import balances, disputes, proofs, system, tasks
 from solvent.runtime.vm.check import check_program
@@ -26,6 +26,7 @@ from tests.market.market import (
     init_program,
     training_program,
 )
+from tests.support import probe
 from tests.support.chain import account
 
 SAMPLES = [(floats(*[0.25 * (row - k) for k in range(4)]),) for row in range(5)]
@@ -169,7 +170,8 @@ def test_a_cheating_solver_loses_its_stake_to_the_challenger_and_the_task_return
     number = court.open()
     opened = court.events(disputes.DisputeOpened)[0]
     assert opened.bond == court.dispute().bond
-    assert balances.held(court.state, account(ALICE), disputes.bond_reason(number)) == opened.bond
+    (reveal_fee,) = (moved.amount for moved in court.events(balances.HeldMoved) if moved.amount)
+    assert balances.held(court.state, account(ALICE), disputes.bond_reason(number)) == opened.bond - reveal_fee
     moves = court.play()
     event = decided(court)
     assert (event.winner, event.reason) == ("challenger", Reason.WRONG_OPERAND)
@@ -193,7 +195,9 @@ def test_a_false_challenge_pays_its_bond_to_the_solver_and_clears_nothing() -> N
     bond = court.dispute().bond
     court.play(challenger=court.challenger(CHEAT))
     assert decided(court).winner == "defender"
-    assert (decided(court).bond, decided(court).to_treasury) == (bond, 10**9 // 2)
+    fees = bond - decided(court).bond
+    assert fees > 0
+    assert decided(court).to_treasury == 10**9 // 2 - fees, "the moves' fees come out of the treasury's part"
     assert court.dispute().status == "defender_won"
     assert court.owned(court.accused) > court.rich[court.accused]
     assert court.dispute(1).status == "open"
@@ -371,12 +375,12 @@ def test_nobody_loses_by_the_clock_while_somebody_else_fills_the_blocks() -> Non
     court.play(moves=2)
     assert court.dispute().waits_for == "challenger"
     court.narrow_blocks(weight_limit=9_000_000)
-    illegal = disputes.Play(0, 2, SelectElement(0))
-    for _ in range(3 * 20):
-        (receipt,) = court.author((ALICE, illegal))  # whose turn it is, so that its moves go first
-        assert receipt.error.code == "InvalidMove"
-    assert [court.dispute(number).status for number in (0, 1)] == ["open", "open"]
-    court.play(1, moves=2)
-    assert court.dispute(1).waits_for == "challenger", "the solver has answered in time"
-    court.skip(3 * 20)
-    assert [court.dispute(number).status for number in (0, 1)] == ["defender_won", "defender_won"]
+    with probe.registered(probe.PALLET):
+        court.submit(ALICE, probe.Write((account(ALICE),), ""))
+        for _ in range(3 * 20):
+            court.submit(ALICE, probe.Move(5_000_000))  # an operational call that succeeds
+        assert [court.dispute(number).status for number in (0, 1)] == ["open", "open"]
+        court.play(1, moves=2)
+        assert court.dispute(1).waits_for == "challenger", "the solver has answered in time"
+        court.skip(3 * 20)
+        assert [court.dispute(number).status for number in (0, 1)] == ["defender_won", "defender_won"]

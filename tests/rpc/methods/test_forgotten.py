@@ -20,7 +20,7 @@ from tests.scenarios.test_stacking import first_part, last_part
 from tests.scenarios.tiny import tiny_task
 
 SPACE, LONG = 30, 200
-GONE = {"proof": None, "program": None, "losses": None, "excluded": [], "reviewers": []}
+GONE = {"proof": None, "program": None, "losses": None, "requirements": None, "excluded": [], "reviewers": []}
 """What a settled task has no more."""
 
 
