@@ -19,7 +19,7 @@ from solvent.rpc.answers.words import (
 )
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.profiles import ProfileStatus
-from solvent.runtime.pallets.proofs import AuditStatus, BoardPhase, DrawnPool, Footing, Shortage
+from solvent.runtime.pallets.proofs import AuditStatus, BoardPhase, Footing, Shortage
 from solvent.runtime.pallets.tasks import Assurance, Mode, Payment, PoolEstimate, Requirements, TaskSpec, TaskStatus
 
 TaskSpecJson = Annotated[ObjectJson, Rendered(TaskSpec)]
@@ -37,9 +37,38 @@ class Estimate(tasks.Estimate):
 
 EstimateJson = Annotated[ObjectJson, Rendered(Estimate)]
 PaymentJson = Annotated[ObjectJson, Rendered(Payment)]
-DrawnPoolJson = Annotated[ObjectJson, Rendered(DrawnPool)]
 RequirementsJson = Annotated[ObjectJson, Rendered(Requirements)]
 ShortageJson = Annotated[ObjectJson, Rendered(Shortage)]
+
+
+class LeftOutJson(TypedDict):
+    """The verifiers that one reason kept out of a draw, and their stake."""
+
+    reason: Annotated[str, Word(tasks.Reason)]
+    verifiers: AmountJson
+    stake: AmountJson
+
+
+class VerifierPoolJson(TypedDict):
+    """The verifiers that could be drawn and their stake, of all that had a bond. Above 256 verifiers, the figures are
+    extrapolated (``sampled``)."""
+
+    verifiers: AmountJson
+    stake: AmountJson
+    all_verifiers: AmountJson
+    all_stake: AmountJson
+    exclusions: list[LeftOutJson]
+    sampled: bool
+
+
+class DrawnPoolJson(TypedDict):
+    """Of all draws for one attempt's proof, the pool with the lowest share. ``required`` is the stake that the task
+    asked for. If the wait for it was ``waited_out``, a draw went ahead without it."""
+
+    attempt: AmountJson
+    pool: VerifierPoolJson
+    required: AmountJson
+    waited_out: bool
 
 
 class TaskSummaryJson(TypedDict):

@@ -1,29 +1,12 @@
 // How sure a task's submitter can be of the model, and how to get its certificate.
 
 import { h, p, f } from "./page_kit.js";
+import { EXCLUSION } from "./words.js";
 
 const PARTS = 1e9;
 
 /** A probability of detection, rounded down: 99.96 % is not certainty. */
 const chance = (parts) => f.percent(Math.floor((1000 * Number(parts)) / PARTS), 1000);
-
-const REASONS = {
-  submitter: "the submitter",
-  role: "another role in the task",
-  replaced: "drawn and replaced",
-  allowlist: "not on the allowlist",
-  price: "above the price limit",
-  paused: "paused",
-  version: "an older runtime version",
-  footprint: "too little memory or disk",
-  window: "a shorter challenge window",
-  speed: "a lower speed",
-  private: "no private tasks",
-  bond: "too small a bond",
-  stake_limit: "a lower stake limit",
-  changed: "a changed offer",
-  busy: "busy",
-};
 
 /** A part of all verifier stake, rounded down. */
 const shareOf = (stake, pool) => chance((BigInt(stake) * BigInt(PARTS)) / (BigInt(pool.all_stake) || 1n));
@@ -31,7 +14,8 @@ const shareOf = (stake, pool) => chance((BigInt(stake) * BigInt(PARTS)) / (BigIn
 /** What narrowed the pool, whether the task waits for it, and whether its solver can be slashed. */
 function poolNotes({ pool: drawn, shortage, requirements }) {
   const exclusions = drawn?.pool.exclusions ?? [];
-  const outside = exclusions.map(({ reason, stake }) => `${REASONS[reason] ?? reason} (${shareOf(stake, drawn.pool)})`);
+  const describe = ({ reason, stake }) => `${EXCLUSION[reason] ?? reason} (${shareOf(stake, drawn.pool)})`;
+  const outside = exclusions.map(describe);
   return [
     outside.length ? `Verifier stake that could not be drawn: ${outside.join(", ")}.` : null,
     shortage ? "The audit is waiting for the pool of verifiers that the submitter requires." : null,

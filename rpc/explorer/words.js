@@ -166,6 +166,25 @@ export const PHASE = {
   decided: "none",
 };
 
+/** Why a verifier could not be drawn for an audit. */
+export const EXCLUSION = {
+  submitter: "the submitter",
+  role: "another role in the task",
+  replaced: "drawn and replaced",
+  allowlist: "not on the allowlist",
+  price: "above the price limit",
+  paused: "paused",
+  version: "an older runtime version",
+  footprint: "too little memory or disk",
+  window: "a shorter challenge window",
+  speed: "a lower speed",
+  private: "no private tasks",
+  bond: "too small a bond",
+  stake_limit: "a lower stake limit",
+  changed: "a changed offer",
+  busy: "busy",
+};
+
 /** Why a dispute ended. */
 export const REASON = {
   wrong_result:

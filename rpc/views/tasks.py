@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from functools import lru_cache
 from itertools import islice
+from typing import cast
 
 from solvent.rpc.answers.tasks import (
     AncestorJson,
     AuditJson,
     BroughtJson,
+    DrawnPoolJson,
     InputJson,
     NodeJson,
     ProfileJson,
@@ -90,7 +92,7 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
         "estimate": render_record(task.estimate) | {"assurance": assurance, "audit": None},
         "assurance": assurance,
         "requirements": None if past.is_forgotten(state, name) else _requirements(state, name),
-        "pool": render_record(drawn) if drawn else None,
+        "pool": cast(DrawnPoolJson, render_record(drawn)) if drawn else None,
         "shortage": _shortage(state, name, task),
         "price": str(task.price),
         "excluded": [to_ss58(account) for account in task.excluded],

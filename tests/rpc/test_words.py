@@ -157,6 +157,10 @@ def places(story: Story, guarded: GuardedStory) -> dict[type[StrEnum], tuple[Vie
         seats, empty = (), account("//Submitter")
         blobs.PLACEMENTS.put(state, guarded.first, blobs.Placement(empty, word, 1, 0, 0, seats, 0, 0, 0))
 
+    def in_pool(state: State, word: str) -> None:
+        pool = tasks.Pool(1, 1, 2, 2, (tasks.Exclusion(word, 1, 1),))
+        proofs.POOLS.put(state, name, proofs.DrawnPool(1, pool, 0, False))
+
     def in_referendum(state: State, word: str) -> None:
         vote = democracy.Referendum(
             decision=democracy.CancelReferendum(7),
@@ -183,6 +187,7 @@ def places(story: Story, guarded: GuardedStory) -> dict[type[StrEnum], tuple[Vie
         tasks.TaskStatus: (story.view, in_task(lambda one, word: replace(one, status=word)), [task]),
         tasks.Mode: (story.view, in_task(lambda one, word: replace(one, spec=replace(one.spec, mode=word))), [task]),
         tasks.PaymentRole: (story.view, in_task(in_payment), [task]),
+        tasks.Reason: (story.view, in_pool, [task]),
         profiles.ProfileStatus: (story.view, in_profile, [task]),
         proofs.AuditStatus: (story.view, in_record(proofs.AUDITS, name, in_audit), [task, ("proofs_get", story.task)]),
         proofs.BoardPhase: (
@@ -253,7 +258,8 @@ def table_of(name: str) -> set[str]:
 
 @each_enum
 def test_the_explorer_has_words_for_every_member(enum: type[StrEnum]) -> None:
-    table = table_of(re.sub(r"(?!^)([A-Z])", r"_\1", enum.__name__).upper())
+    name = "Exclusion" if enum is tasks.Reason else enum.__name__  # disputes have a `Reason` too
+    table = table_of(re.sub(r"(?!^)([A-Z])", r"_\1", name).upper())
     added = {word for _, _, mark in MARKS if mark.kind is enum for word in mark.others}
     assert set(enum) <= table <= {*enum, *added}
 

@@ -263,10 +263,11 @@ export interface MethodTypes {
   /** Return the node's version. */
   "system_version": { params: []; result: string };
   /**
-   * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
-   * encoded spec and programs, and the encoded `Options` of `tasks.submit_with_options`.
+   * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow, and the
+   * verifiers that could be drawn now to audit it. Takes the encoded spec and programs, the encoded `Options` of
+   * `tasks.submit_with_options`, the submitter, and a private task's readers.
    */
-  "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null] | { spec: string; program: string; initProgram: string; options?: string | null }; result: Estimate };
+  "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null, submitter?: string | null, allowlist?: Array<string> | null] | { spec: string; program: string; initProgram: string; options?: string | null; submitter?: string | null; allowlist?: Array<string> | null }; result: Estimate };
   /**
    * Return a task's spec, price, proof, audits, payments and disputes, or null if it is unknown. Fails with -32001 if
    * the task ended without a model and was pruned, but is in the node's index.
@@ -446,6 +447,8 @@ export interface CallTypes {
   "tasks.attach_losses": { task: Bytes; blob: Bytes };
   /** Submit a public or private task with `options`. */
   "tasks.submit_with_options": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string } };
+  /** Submit a public or private task with `options`, which may all be left at their defaults, and `requirements`. */
+  "tasks.submit_with_requirements": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string }; requirements: { pool_stake: Integer; slashable: boolean } };
   /**
    * Show which tensors that a task starts from are those in which another one ended. The task calls them `prefix` and
    * their name there. `width` and `base_width` are how many tensors the two states have. Tensors come in the order of
@@ -700,6 +703,12 @@ export interface DisputeDetail { dispute: number; task: string; attempt: number;
 /** A dispute summary. `moves` is the number of moves so far. */
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
 
+/**
+ * Of all draws for one attempt's proof, the pool with the lowest share. `required` is the stake that the task asked
+ * for. If the wait for it was `waited_out`, a draw went ahead without it.
+ */
+export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean }
+
 /** The result of a dry run. */
 export interface DryRun { ok: boolean; error: Error | null; fee: string; weight: string; events: Array<Emitted> }
 
@@ -727,7 +736,7 @@ export interface Error { pallet: string; code: string; message: string }
 export interface ErrorDocs { name: string; docs: string }
 
 /** The price of a task at its limit, part by part, in units; gas in thousands of scalar operations. */
-export interface Estimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string; assurance: { level: string; detection: string; loss: string; deterred: string; text: string } }
+export interface Estimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string; assurance: { level: string; detection: string; loss: string; deterred: string; text: string }; audit: { pool: { verifiers: string; stake: string; all_verifiers: string; all_stake: string; exclusions: Array<{ reason: string; verifiers: string; stake: string }>; sampled: boolean }; bonds: Array<string>; floor: string; wait_blocks: string; undeclared: string } | null }
 
 /**
  * An event with its position on the chain. `extrinsic` is the index of the body item that emitted it, or -1 for a
@@ -817,6 +826,9 @@ export interface Leaf { kind: "group" | "operand" | "pack" | "silence"; step: nu
 
 /** Unbonding funds, and the estimated time at which they can be withdrawn. */
 export interface Leaving { role: string; amount: string; free: number | null }
+
+/** The verifiers that one reason kept out of a draw, and their stake. */
+export interface LeftOut { reason: string; verifiers: string; stake: string }
 
 /** One Merkle tree of the bisection, with its selected leaf and its moves. */
 export interface Level { level: string; root: string | null; width: number; leaf: number | null; leafHash: string | null; moves: Array<number>; label: string; leafLabel: string | null }
@@ -1041,7 +1053,7 @@ export interface Proposal { number: number; decision: Decision; deposit: string;
 /**
  * A key that signs an account's calls of one `kind`, `worker` or `submitter`. Of its `cap`, `spent` has left the
  * account (less a worker's earnings since), `atRisk` is in stakes, bonds and escrows, `feeReserve` is kept for the
- * fees of running jobs, and `left` is the rest.
+ * fees of running jobs (only in runtime version 4), and `left` is the rest.
  */
 export interface Proxy { key: string; kind: string; cap: string; spent: string; atRisk: string; feeReserve: string; left: string }
 
@@ -1083,6 +1095,9 @@ export interface Registers { before: Array<Register>; claimed: Array<Register> |
  */
 export interface Report { verifier: string; segment: number; passed: boolean; tensor: string | null; distance: string; threshold: string; until: string; contested: number }
 
+/** What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`). */
+export interface Requirements { pool_stake: string; slashable: boolean }
+
 /**
  * The result of a settled task. The solver's `manifest` lists the model's blobs. `audited` is whether any verifier
  * replayed part of the training.
@@ -1117,6 +1132,12 @@ export interface Seat { holder: string; signed: boolean }
  * the `largest` updates, precedes a `standstill` (a zero update), or a report on it was `refuted`.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
+
+/**
+ * A proof's pool has been too small, and its draws wait at most `until` that clock height. At the last look, `stake`
+ * counted towards the `wanted` stake, and `is_waiting` says whether the wait went on.
+ */
+export interface Shortage { attempt: string; until: string; stake: string; wanted: string; is_waiting: boolean }
 
 /** A block, with its own encoded justification if one is stored. */
 export interface SignedBlock { block: BlockBody; justifications: Array<Array<string>> | null }
@@ -1170,7 +1191,7 @@ export interface Takings { earned: string; slashed: string; fees: string }
 export interface TaskCounts { total: number; profiling: number; pooled: number; assigned: number; training: number; proved: number; auditing: number; disputed: number; settled: number; failed: number; cancelled: number; expired: number }
 
 /** A task's on-chain record, with its latest disputes and the latest tasks that continue it (both need the index). */
-export interface TaskDetail { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; disputes: Array<DisputeSummary> }
+export interface TaskDetail { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; disputes: Array<DisputeSummary> }
 
 /** One training task. Its canonical bytes are hashed into the task id; `salt` tells equal tasks apart. */
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }
@@ -1245,6 +1266,12 @@ export interface Validators { hasOneAuthor: boolean; session: number; epoch: num
 export interface Value { dtype: string; shape: Array<number>; value: number }
 
 export interface Verdict { winner: "defender" | "challenger"; reason: string; evidence: Evidence }
+
+/**
+ * The verifiers that could be drawn and their stake, of all that had a bond. Above 256 verifiers, the figures are
+ * extrapolated (`sampled`).
+ */
+export interface VerifierPool { verifiers: string; stake: string; all_verifiers: string; all_stake: string; exclusions: Array<LeftOut>; sampled: boolean }
 
 /**
  * An account's votes. `usable` is the most that it can vote with, and `held` is the amount under its `locks`, which
