@@ -108,7 +108,8 @@ class Budget:
         if isinstance(call, disputes.DemandState):
             return price_demand(self._client, call.task)
         if isinstance(call, blobs.ChallengeChunk):
-            return int(self._client.read(system.PARAMETERS).blobs.challenge_bond)
+            bond: int = self._client.read(system.PARAMETERS).blobs.challenge_bond
+            return bond + _price_answer(self._client, call)
         return self._pay_of_holders(call) if isinstance(call, tasks.PlaceData) else 0
 
     def _pay_of_holders(self, call: tasks.PlaceData) -> int:
@@ -125,7 +126,16 @@ def price_demand(client: Client, name: bytes) -> int:
     program = check_bytes(client.read(tasks.PROGRAMS, task.spec.program))
     size = sum(sealed_sizes(program)) if client.read(groups.READERS, name) else state_bytes(program)
     pot = blobs.pot_for(network.blobs, size)
-    return pot + disputes.compute_delivery_price(network, task, pot)
+    demand = disputes.DemandState(name, tasks.segment_count(task.spec), b"")
+    return pot + disputes.compute_delivery_price(network, task, pot) + _price_answer(client, demand)
+
+
+def _price_answer(client: Client, call: disputes.DemandState | blobs.ChallengeChunk) -> int:
+    """Return the most that a call pays in advance for the fees of its answer."""
+    from solvent.ml.workers.common.affording import compute_prepaid_fees  # the workers are slow to import
+
+    fees = compute_prepaid_fees(client, call)
+    return fees + fees // RISE
 
 
 def estimate_fees(
