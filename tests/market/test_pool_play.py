@@ -1,0 +1,88 @@
+"""Requirements against cheats, played by the shipped workers on networks with several validators."""
+
+from __future__ import annotations
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
+from solvent.runtime.parameters import TOKEN
+
+pytestmark = pytest.mark.extended
+
+CHEAT, ACCOMPLICE, SUBMITTER = "//Cheat", "//Accomplice", "//Submitter"
+HONEST = [f"//Verifier{number}" for number in range(4)]
+BOND = 12_000 * TOKEN
+"""Enough for the lock of a full audit."""
+
+
+def build_market() -> PalletMarket:
+    funds = dict.fromkeys((CHEAT, ACCOMPLICE, SUBMITTER, *HONEST), 100 * BOND)
+    return PalletMarket(Rules.of(system.RULES_VERSION), "testnet", funds, faster=20)
+
+
+def submit(market: PalletMarket, plan: TaskPlan, requirements: tasks.Requirements) -> bytes:
+    market.play(lambda: False, 5)
+    order = market.order(SUBMITTER, plan)
+    market.publish(order)
+    plain = order.calls[0]
+    while not isinstance(plain, tasks.Submit):
+        plain = plain.submission  # type: ignore[attr-defined]
+    counted = tasks.SubmitCounted(plain, tasks.most_distinct(plain))
+    calls = (tasks.SubmitWithRequirements(counted, plan.options, requirements), *order.calls[1:])
+    assert all(sent.ok for sent in market.step([(SUBMITTER, call) for call in calls]))
+    return order.task
+
+
+def leave_pool(market: PalletMarket, price: int) -> None:
+    """Raise the honest asks. A worker that is online would restore its own."""
+    for name in HONEST:
+        market.set_conduct(name, away=True)
+    market.step([(name, workers.SetAsk("verifier", price, 4)) for name in HONEST])
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_cheat_that_proves_while_only_its_accomplice_could_be_drawn_must_wait(returns: bool) -> None:
+    with build_market() as market:
+        market.solver(CHEAT, "corrupt", step=18, bond=50 * BOND)
+        market.verifier(ACCOMPLICE, "accomplice", friend=CHEAT, bond=BOND)
+        for name in HONEST:
+            market.verifier(name, bond=10 * BOND)
+        task = submit(market, TaskPlan(full_audit=True), tasks.Requirements(20 * BOND))
+        assert market.play(lambda: bool(market.task(task).solver), 200)
+        leave_pool(market, market.task(task).spec.price_limit + 1)
+        wait = workers.parameters(market.state).pool_blocks
+        market.play(lambda: False, wait * 3 // 4)
+        assert market.task(task).status == "proved"
+        if returns:
+            for name in HONEST:
+                market.set_conduct(name, away=False)
+        assert market.play(lambda: market.task(task).status == "settled" or bool(market.task(task).excluded), 2 * wait)
+        market.check()
+        record = proofs.POOLS.get(market.state, task)
+        assert record is not None
+        slashed = [slash.account for slash in market.task(task).slashes]
+        if returns:
+            assert (slashed, record.pool.verifiers, record.waited_out) == ([account(CHEAT)], 5, False)
+        else:
+            assert (slashed, record.pool.verifiers, record.waited_out) == ([], 1, True)
+
+
+def test_a_solver_that_undeclares_after_the_draw_and_withholds_a_state_loses_its_stake() -> None:
+    with build_market() as market:
+        market.solver(CHEAT, "corrupt", step=18, bond=50 * BOND)
+        market.verifier(HONEST[0])
+        market.set_conduct(
+            CHEAT, shares=False, filter=lambda _, call: None if isinstance(call, disputes.PlaceState) else call
+        )
+        task = submit(market, TaskPlan(), tasks.Requirements(slashable=True))
+        assert market.play(lambda: market.task(task).status == "assigned", 200)
+        market.set_conduct(CHEAT, declares=1)
+        market.step([(CHEAT, workers.Declare("solver", 1))])
+        assert market.play(lambda: bool(market.task(task).excluded), 3_000)
+        assert workers.KNOWLEDGE.get(market.state, (account(CHEAT), "solver")).rules == 1  # type: ignore[union-attr]
+        record = market.task(task)
+        assert record.slashes == (tasks.Payment(account(CHEAT), "solver", record.estimate.solver_lock),)
