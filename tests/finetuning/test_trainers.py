@@ -185,10 +185,6 @@ def test_a_callback_that_stops_in_the_middle_of_a_task_is_refused() -> None:
         loop.replay(lambda until: [1.0] * until)
 
 
-class EveryStep(TrainerCallback):
-    def on_step_end(self, *_: Any, **__: Any) -> None: ...
-
-
 class Annealing(Trainer):
     def compute_loss(self, model: Any, inputs: Any, **_: Any) -> Any:
         return model(**inputs).loss * (1 if self.state.global_step < 5 else 0.5)
@@ -206,7 +202,6 @@ class Adversarial(Trainer):
         ({"neftune_noise_alpha": 5.0, "auto_find_batch_size": True}, "neftune_noise_alpha=5.0 .* auto_find_batch_size"),
         ({"optim": "adafactor"}, "optim='adafactor'"),
         ({"lr_scheduler_type": "reduce_lr_on_plateau", "eval_strategy": "epoch"}, "lr_scheduler_type"),
-        ({"callbacks": [EveryStep]}, "EveryStep has on_step_end"),
         ({"kind": Annealing}, "the loss depends on global_step,"),
         ({"kind": Adversarial}, "Adversarial runs the model outside compute_loss"),
     ],

@@ -2,14 +2,29 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 from solvent.ml.capture.init.initializers import MOST_LISTED
+
+UNREAD_BITS = 0x7FFD_5A5A_0000_0000
+UNREAD_NAN: float = struct.unpack("d", struct.pack("Q", UNREAD_BITS))[0]
+"""The NaN that stands for a value which nobody has. Arithmetic and float32 keep its payload, so `is_unread` can tell it
+from the NaN of a training that has diverged."""
+
+
+def is_unread(value: Any) -> bool:
+    """Return whether a value is `UNREAD_NAN`, with either sign."""
+    if not isinstance(value, float | np.floating):
+        return False
+    bits: int = struct.unpack("Q", struct.pack("d", value))[0]
+    return bits % 2**63 == UNREAD_BITS
 
 
 class Unread(float):
@@ -21,7 +36,7 @@ class Unread(float):
     tensor: Tensor
 
     def __new__(cls, tensor: Tensor) -> Unread:
-        number = super().__new__(cls, "nan")
+        number = super().__new__(cls, UNREAD_NAN)
         number.tensor = tensor
         return number
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 import sys
-from collections.abc import Iterator
-from types import FrameType
+from collections.abc import Iterable, Iterator
+from types import CodeType, FrameType
 
 LIBRARIES = frozenset(
     {"torch", "transformers", "accelerate", "peft", "datasets", "trl", "sentence_transformers"}
@@ -16,6 +17,12 @@ LOOP_MODULE = re.compile(r"(transformers|lightning\.pytorch|pytorch_lightning)\.
 """The modules that call hooks. Some of their own functions are named like hooks."""
 ENTRY = "LibraryLoop._run"
 """The function above which the stack is the script's, and not the loop's."""
+EVALUATED_BATCH = re.compile(r"on_(prediction_step|(validation|test|predict)_batch)")
+"""The hooks that an evaluation calls for each of its batches."""
+TRAINED_BATCH = re.compile(r"step|batch|backward|zero_grad")
+"""Of the other hooks, those that training calls for each batch or update."""
+OF_WEIGHTS = frozenset({"parameters", "named_parameters", "update_parameters", "state_dict", "grad"})
+"""The attributes by which code usually reaches a model's weights or gradients."""
 
 
 def list_frames(entry: str = ENTRY) -> Iterator[FrameType]:
@@ -35,6 +42,34 @@ def get_module(frame: FrameType) -> str:
 def is_users(module: str) -> bool:
     """Return whether a module is neither Python's, nor Solvent's, nor of one of the `LIBRARIES`."""
     return module.partition(".")[0] not in LIBRARIES and not module.startswith("solvent.")
+
+
+def is_users_hook(owner: object, name: str) -> bool:
+    """Return whether an object's method is code of the user's."""
+    hook = getattr(owner, name)
+    return callable(hook) and is_users(getattr(hook, "__module__", None) or "")
+
+
+def find_use_of_weights(callback: object, hooks: Iterable[str]) -> str | None:
+    """Return a refusal if one of a callback's ``hooks`` runs in every step, and its code names any `OF_WEIGHTS`.
+
+    The guard refuses every real use, but only once a task is paid. This saves the fee in the usual cases.
+    """
+    for hook in filter(TRAINED_BATCH.search, hooks):
+        code = getattr(inspect.unwrap(getattr(callback, hook)), "__code__", None)
+        if code and (names := OF_WEIGHTS.intersection(_list_names(code))):
+            return (
+                f"{type(callback).__name__}.{hook} uses .{min(names)}, but during a task only the worker has the "
+                "weights and gradients: use the weights at the end of an epoch or of an evaluation"
+            )
+    return None
+
+
+def _list_names(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):  # a comprehension or an inner function
+            yield from _list_names(constant)
 
 
 def name_caller() -> str | None:

@@ -40,10 +40,19 @@ def find_other_field(fields: Mapping[str, Any], recorded: Mapping[str, Array], c
 
 
 def validate_batch(
-    fields: Mapping[str, Any], recorded: Mapping[str, Array], constants: Mapping[str, Any], update: int
+    fields: Mapping[str, Any], recorded: Mapping[str, Array], constants: Mapping[str, Any], update: int, seeder: str
 ) -> None:
-    """Raise `UnsupportedTrainer` unless a batch is the recorded one, bit for bit."""
-    if name := find_other_field(fields, recorded, constants):
+    """Raise `UnsupportedTrainer` unless a batch is the recorded one, bit for bit.
+
+    :param seeder: the hook that has seeded the global generators, if any has.
+    """
+    name = find_other_field(fields, recorded, constants)
+    if name and seeder:
+        raise UnsupportedTrainer(
+            f"{seeder} seeds a global random generator, and the field {name} in update {update} is not the recorded "
+            "one: give the hook a generator of its own, or seed within torch.random.fork_rng()"
+        )
+    if name:
         raise UnsupportedTrainer(
             f"the field {name} in update {update} is not the recorded one: a callback or the evaluation changes the "
             f"dataset, the collator or the sampler, or they draw random numbers without a seed. {IN_ADVANCE}"

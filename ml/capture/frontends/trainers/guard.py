@@ -13,19 +13,21 @@ A front end reports the events of the dry run, and then those of the replay. Any
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import Any
 
 from torch import nn
 from torch.optim import Optimizer
 
 from solvent.ml.capture.frontends.trainers.data_guard import DataGuard, describe_shapes, has_users_data, validate_batch
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.loss_guard import LossGuard
+from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.capture.frontends.trainers.step_digest import ComputeLoss, Shapes
 from solvent.ml.capture.frontends.trainers.transcript import Settings, Transcript, read_options
-from solvent.ml.capture.frontends.trainers.variables import dropping_unknown
+from solvent.ml.capture.frontends.trainers.variables import Snapshot, dropping_unknown, keeping_variables
 from solvent.ml.capture.frontends.trainers.weight_guard import DryRunWeightGuard, ReplayWeightGuard, WeightGuard
-from solvent.ml.samples.recording import MicroBatch, Recording, split_fields
+from solvent.ml.samples.recording import MicroBatch, Recording, seeded, split_fields
 
 
 class Guard:
@@ -42,6 +44,8 @@ class Guard:
         self.has_users_loss = True
         """Whether the loss runs code of the user's. If not, it changes only if other code of the user's runs."""
         self._has_users_code_run = False
+        self._have_variables_changed = False
+        """Whether a callback has changed a variable that the loss may read, since the last part ended."""
         self._model = model
         self._list_loaders = list_loaders
         self._list_roots = list_roots
@@ -121,8 +125,12 @@ class Guard:
 
     # -- Their events -------------------------------------------------------------------------------------------------
 
-    def on_batch(self, fields: Mapping[str, Any], optimizer: Optimizer, settings: Settings) -> None:
-        """Check all but the loss of a batch. ``settings`` are those of the loop that decide about later updates."""
+    def on_batch(self, fields: Mapping[str, Any], optimizer: Optimizer, settings: Settings, seeder: str = "") -> None:
+        """Check all but the loss of a batch.
+
+        :param settings: those of the loop that decide about later updates.
+        :param seeder: the hook that has seeded the global generators, if any has.
+        """
         assert self._weights is not None
         self._weights.on_batch(optimizer)
         self._transcribe("a batch", {**read_options(optimizer), **settings})
@@ -130,7 +138,7 @@ class Guard:
             self._batch = next(self._batches)
             if self.compares_batches:
                 self._data.validate()
-                validate_batch(fields, self._batch.fields, self._recording.constants, self._update)
+                validate_batch(fields, self._batch.fields, self._recording.constants, self._update, seeder)
 
     def on_loss(
         self,
@@ -156,6 +164,44 @@ class Guard:
             shapes = self._choose_shapes(self._batch)
             with self.paused():
                 self._loss.validate(compute_loss, shapes, self._recording.constants, counters, self._update)
+
+    def look_ahead(
+        self,
+        until: int,
+        compute_loss: ComputeLoss,
+        counters: Sequence[Mapping[str, Any]],
+        at_position: Callable[[Mapping[str, Any]], AbstractContextManager[Any]],
+    ) -> None:
+        """Check the losses of the part that begins now and ends at update ``until``, before it is paid.
+
+        The user's loss may read a callback's change only in a later step. Each step is checked again in its turn.
+
+        :param counters: those of every batch of the dry run.
+        :param at_position: gives the running loop the position that some counters describe.
+        """
+        if not self._have_variables_changed:
+            return
+        self._have_variables_changed = False
+        assert self._recording is not None
+        updates = enumerate(self._recording.updates[:until], 1)
+        batches = [(number, batch) for number, update in updates for batch in update.batches]
+        with self.paused(), seeded(0), keeping_variables(self._list_roots()):
+            for (update, batch), position in zip(batches, counters, strict=False):
+                if update < self._update:
+                    continue
+                shapes = self._choose_shapes(batch)
+                try:
+                    with at_position(position):
+                        self._loss.validate(compute_loss, shapes, self._recording.constants, position, update)
+                except UnsupportedTrainer as refusal:
+                    if refusal.__cause__ is None:
+                        raise
+                    return  # the step itself has raised, for lack of a hook that runs between steps
+
+    def on_clipping(self) -> None:
+        """Check a call that clips the gradients, or only takes their norm."""
+        assert self._weights is not None
+        self._weights.validate_gradient_use("the gradients")
 
     def on_backward(self, factor: float) -> None:
         """Check a backward pass, which gives the batch's loss this ``factor``."""
@@ -186,8 +232,27 @@ class Guard:
         """Run an evaluation in this block. Between two parts it may use the weights, and is not slowed down."""
         return nullcontext() if self._weights and self._weights.is_mid_part else self.paused()
 
-    def watching_callback(self, hook: str) -> AbstractContextManager[None]:
-        """Run a hook of one of the user's callbacks in this block."""
+    def note_users_code(self) -> None:
+        """Note that code of the user's runs, so that the next loss has to be checked."""
         self._has_users_code_run = True
-        is_between_parts = self._weights is not None and not self._weights.is_mid_part
-        return self._data.watching(hook) if is_between_parts and self.compares_batches else nullcontext()
+
+    @contextmanager
+    def watching_callback(self, hook: str, is_of_step: bool) -> Iterator[None]:
+        """Run a hook of one of the user's callbacks in this block. It ``is_of_step`` if every update calls it."""
+        with ExitStack() as stack:
+            if self._weights is not None and is_of_step:
+                stack.enter_context(assigning(self._weights, step_hook=hook))
+            if self._weights is not None and not self._weights.is_mid_part:
+                if self.compares_batches:
+                    stack.enter_context(self._data.watching(hook))
+                if self.has_users_loss and not self._have_variables_changed:
+                    stack.enter_context(self._noting_changes())
+            yield
+
+    @contextmanager
+    def _noting_changes(self) -> Iterator[None]:
+        with self.paused():
+            before = Snapshot(self._list_roots())
+        yield
+        with self.paused():
+            self._have_variables_changed |= before.has_changed()

@@ -9,14 +9,15 @@ import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any
+from unittest import mock
 
 import torch
 from torch import Tensor, nn
-from transformers import EarlyStoppingCallback, TrainerCallback, TrainerControl
+from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, TrainerControl
 
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.arguments import LIBRARIES, validate_arguments
-from solvent.ml.capture.frontends.trainers.callers import is_users
+from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
@@ -31,7 +32,13 @@ from solvent.ml.capture.frontends.trainers.patching import (
 from solvent.ml.capture.frontends.trainers.preference_losses import prepare_batch, weighing_rows
 from solvent.ml.capture.frontends.trainers.trainer_kinds import validate_kind
 from solvent.ml.capture.frontends.trainers.transcript import Settings, read_schedules
-from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs, UnknownMetric
+from solvent.ml.capture.frontends.trainers.unknown_values import (
+    DEPENDS,
+    BatchLoss,
+    IncompleteLogs,
+    Unknown,
+    UnknownMetric,
+)
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.trace.fused_heads import with_plain_heads
@@ -48,7 +55,7 @@ BETWEEN_PARTS = (
     "on_init_end", "on_train_begin", "on_log", "on_epoch_end", "on_evaluate", "on_prediction_step", "on_predict",
     "on_save", "on_push_begin", "on_train_end",
 )  # fmt: skip
-"""The events that any callback may handle."""
+"""The events that do not bear on the steps. A library's own callback handles the others to change the training."""
 BY_METRIC = ("ReduceLROnPlateau", "GreedyLR")
 """The schedulers that follow the evaluation."""
 
@@ -84,11 +91,13 @@ class TransformersLoop(LibraryLoop):
                     f"{name} has a backward pass of its own, to save memory; use {name.removeprefix('Cached')}"
                 )
         for callback in self._list_own_callbacks():
-            if hooks := [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]:
+            if hooks := [name for name in _list_step_hooks(callback) if not is_users_hook(callback, name)]:
                 raise UnsupportedTrainer(
                     f"the callback {type(callback).__name__} has {', '.join(hooks)}, but steps run on the network: "
-                    "use on_log, on_evaluate, on_save or on_epoch_end, or remove it with trainer.remove_callback"
+                    "remove it with trainer.remove_callback"
                 )
+            if refusal := find_use_of_weights(callback, _list_step_hooks(callback)):
+                raise UnsupportedTrainer(refusal)
 
     def _list_own_callbacks(self) -> list[Any]:
         """Return the callbacks that are not known to be harmless."""
@@ -102,7 +111,8 @@ class TransformersLoop(LibraryLoop):
     def list_local(self) -> dict[str, bool]:
         arguments = self.trainer.args
         stopping = [one for one in self.trainer.callback_handler.callbacks if isinstance(one, EarlyStoppingCallback)]
-        found = {type(one).__name__: one in stopping for one in (*stopping, *self._list_own_callbacks())}
+        found = {type(callback).__name__: bool(_list_step_hooks(callback)) for callback in self._list_own_callbacks()}
+        found |= {type(callback).__name__: True for callback in stopping}
         found |= {"load_best_model_at_end": True} if arguments.load_best_model_at_end else {}
         found |= {"eval_strategy": False} if arguments.eval_strategy != "no" else {}
         return found | {name: False for name in ("report_to", "push_to_hub") if getattr(arguments, name)}
@@ -153,6 +163,9 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(without_scaling(scaler))
             if self._guard.is_watching:  # the comparison really clips
                 stack.enter_context(assigning(trainer.accelerator, clip_grad_norm_=nn.utils.clip_grad_norm_))
+                is_estimated = trainer.args.gradient_accumulation_steps > 1 or not self._has_batch_losses
+                if is_estimated and is_users_hook(trainer, "training_step"):
+                    stack.enter_context(_hiding_batch_losses(trainer))
             loading = trainer.accelerator.dataloader_config
             data_seed = self.order_seed if loading.data_seed is None else loading.data_seed
             stack.enter_context(assigning(loading, data_seed=data_seed))
@@ -191,6 +204,8 @@ class TransformersLoop(LibraryLoop):
             for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):
                     stack.enter_context(self._surround_hook(callback, hook))
+            if is_users_hook(trainer, "log"):
+                stack.enter_context(self._surround_own_hook(trainer, "log"))
             yield
 
     def _log(self, on_log: Callable[..., Any], arguments: Any, state: Any, control: Any, logs: dict[str, Any]) -> Any:
@@ -289,6 +304,13 @@ class TransformersLoop(LibraryLoop):
         size = trainer.current_gradient_accumulation_steps
         return {"global_step": trainer.state.global_step, "epoch": trainer.state.epoch, ACCUMULATED: size}
 
+    @contextmanager
+    def _at_position(self, counters: Counters) -> Iterator[None]:
+        of_state = {name: value for name, value in counters.items() if name != ACCUMULATED}
+        of_trainer = {name: value for name, value in counters.items() if name == ACCUMULATED}
+        with assigning(self.trainer.state, **of_state), assigning(self.trainer, **of_trainer):
+            yield
+
     def _read_settings(self) -> Settings:
         trainer = self.trainer
         optimizer = trainer.optimizer
@@ -347,6 +369,34 @@ class TransformersLoop(LibraryLoop):
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss
+
+
+@contextmanager
+def _hiding_batch_losses(trainer: Any) -> Iterator[None]:
+    """Give the user's ``training_step`` a `BatchLoss` as the result of the library's, which it calls."""
+    base: Any = next(
+        kind for kind in type(trainer).__mro__ if not is_users(kind.__module__) and issubclass(kind, Trainer)
+    )
+    librarys_step = base.training_step
+    users_step = trainer.training_step
+
+    def inner_step(*args: Any, **kwargs: Any) -> Any:
+        return BatchLoss.hide(librarys_step(*args, **kwargs))
+
+    def outer_step(*args: Any, **kwargs: Any) -> Any:
+        loss = users_step(*args, **kwargs)
+        if isinstance(loss, BatchLoss):
+            return loss.estimate
+        if isinstance(loss, Unknown):
+            raise UnsupportedTrainer(DEPENDS.format(caller=f"the result of {type(trainer).__name__}.training_step"))
+        return loss
+
+    with mock.patch.object(base, "training_step", inner_step), assigning(trainer, training_step=outer_step):
+        yield
+
+
+def _list_step_hooks(callback: Any) -> list[str]:
+    return [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]
 
 
 @functools.cache

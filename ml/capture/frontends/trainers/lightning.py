@@ -9,7 +9,7 @@ import os
 import traceback
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, redirect_stdout
+from contextlib import AbstractContextManager, ExitStack, contextmanager, redirect_stdout
 from functools import partial
 from typing import Any, cast
 from unittest import mock
@@ -18,11 +18,11 @@ import torch
 from torch import Tensor
 from torch.utils._pytree import tree_leaves, tree_map
 
-from solvent.ml.capture.frontends.trainers.callers import is_users
+from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
 from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
-from solvent.ml.capture.frontends.trainers.logged_metrics import LoggedMetrics
+from solvent.ml.capture.frontends.trainers.logged_metrics import LoggedMetrics, log_as_unknown
 from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
@@ -34,7 +34,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
     without_scaling,
 )
 from solvent.ml.capture.frontends.trainers.transcript import Settings, read_options, read_schedules
-from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs
+from solvent.ml.capture.frontends.trainers.unknown_values import BatchLoss, IncompleteLogs
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.runtime.errors import SolventError
@@ -51,7 +51,7 @@ BETWEEN_PARTS = (
     "on_fit_start", "on_train_start", "on_train_epoch_end", "on_train_end", "on_fit_end", "on_exception",
     "on_validation", "on_sanity_check", "on_test", "on_predict", "on_save_checkpoint", "on_load_checkpoint",
 )  # fmt: skip
-"""The beginnings of the events that any callback may handle."""
+"""How the events begin that do not bear on the steps. Lightning's own callbacks handle the others to change them."""
 PRECISIONS = ("32-true", "16-mixed", "bf16-mixed")
 DATA = ("train_dataloaders", "val_dataloaders", "datamodule")
 """The arguments of ``fit`` that hold the user's data."""
@@ -129,18 +129,20 @@ class LightningLoop(LibraryLoop):
     def _find_objection(self, callback: Any) -> str | None:
         if self._is(callback, ["Timer"]) or getattr(callback, "_train_time_interval", None):
             return "max_time, Timer and train_time_interval are not supported: count steps or epochs"
-        hooks = [one for one in list_overridden(callback, self.library.Callback) if not one.startswith(BETWEEN_PARTS)]
-        if not hooks or self._is(callback, (*OF_THE_LOOP, *REPORTING, *DECIDING)):
-            return None
-        return (
-            f"the callback {type(callback).__name__} has {', '.join(hooks)}, but steps run on the network: use "
-            "on_train_epoch_end or on_validation_end, or remove it"
-        )
+        hooks = [hook for hook in self._list_step_hooks(callback) if not is_users_hook(callback, hook)]
+        if not hooks:
+            return find_use_of_weights(callback, self._list_step_hooks(callback))
+        return f"the callback {type(callback).__name__} has {', '.join(hooks)}, but steps run on the network: remove it"
+
+    def _list_step_hooks(self, callback: Any) -> list[str]:
+        if self._is(callback, (*OF_THE_LOOP, *REPORTING, *DECIDING)):
+            return []
+        return [hook for hook in list_overridden(callback, self.library.Callback) if not hook.startswith(BETWEEN_PARTS)]
 
     def list_local(self) -> dict[str, bool]:
         harmless = (*OF_THE_LOOP, *REPORTING, "ModelCheckpoint")
         own = [one for one in self._list_callbacks() if not self._is(one, harmless) or getattr(one, "monitor", None)]
-        return {type(one).__name__: self._is(one, DECIDING) for one in own}
+        return {type(one).__name__: self._is(one, DECIDING) or bool(self._list_step_hooks(one)) for one in own}
 
     def find_checkpoint(self) -> Any:
         # The quiet runs have no ModelCheckpoint, which knows what "last" and "best" are.
@@ -177,7 +179,7 @@ class LightningLoop(LibraryLoop):
                 self._created = self._copy_created()
             loss = step(batch, lambda: _loss_in(own(batch, *index)))
             if not is_quiet:
-                self._metrics.replay(module, loss.detach())
+                self._metrics.replay(module, loss.detach(), self._has_batch_losses)
             return loss
 
         training_step.__wrapped__ = own  # type: ignore[attr-defined]  # Lightning reads its signature
@@ -188,13 +190,18 @@ class LightningLoop(LibraryLoop):
                 stack.enter_context(surrounding(self.trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
                 stack.enter_context(surrounding(self.trainer, "_run_sanity_check", self._checking_sanity))
                 stack.enter_context(self._metrics.hiding_updated_metrics())
+                stack.enter_context(assigning(module, log=partial(log_as_unknown, module.log)))
+                stack.callback(self._metrics.end_replay, self.trainer)
                 self._surround_callbacks(stack, self.trainer.callbacks)
+            if self._guard.is_watching:
+                for name in list_overridden(module, self.library.LightningModule):
+                    if is_users_hook(module, name):
+                        stack.enter_context(self._surround_own_hook(module, name))
             fit_loop = self._running.fit_loop
             stack.enter_context(surrounding(fit_loop, "setup_data", partial(self._aligning, "data")))
             stack.enter_context(surrounding(fit_loop.epoch_loop, "run", partial(self._aligning, "batches")))
             if list_overridden(module, self.library.LightningModule, "on_train_batch_end"):
-                hook = partial(self._end_batch, module.on_train_batch_end)
-                stack.enter_context(assigning(module, on_train_batch_end=hook))
+                stack.enter_context(self._surround_batch_end(module, position=0))
             configure = self._configuring(stack, is_quiet)
             stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
             keywords = {name: value for name, value in self._keywords.items() if name != "ckpt_path"}
@@ -202,7 +209,10 @@ class LightningLoop(LibraryLoop):
                 keywords["ckpt_path"] = self.checkpoint
                 if self._is_checkpoint_loaded:
                     stack.enter_context(skipping_first_call(self._running.strategy, "load_model_state_dict"))
-            return self._running.fit(module, **keywords)
+            result = self._running.fit(module, **keywords)
+            if is_quiet and self._guard.is_watching and self._running.should_stop and not self._updates:
+                raise UnsupportedTrainer("a hook sets should_stop before the first update: there is nothing to train")
+            return result
 
     @contextmanager
     def _aligning(self, stage: str) -> Iterator[None]:
@@ -216,18 +226,39 @@ class LightningLoop(LibraryLoop):
         with self._streams.of_script(), self.library.utilities.seed.isolate_rng():
             yield
 
-    def _end_batch(self, hook: Callable[..., None], outputs: Any, *args: Any) -> None:
-        """Call the module's ``on_train_batch_end``, which gets only the loss of what the step returns."""
-        incomplete = IncompleteLogs(outputs, self._output_names)
-        try:
-            hook(incomplete, *args)
-        finally:
-            if incomplete.asked_names:
-                raise UnsupportedTrainer(
-                    f"{type(self.module).__name__}.on_train_batch_end reads the step's output "
-                    f"{min(incomplete.asked_names)}, but training_step runs on the network, and only its loss comes "
-                    "back: remove the hook, or compute its metrics in validation_step"
-                )
+    @property
+    def _is_loss_estimated(self) -> bool:
+        """Whether the running loop's loss is not that of its batch. The comparison's always is."""
+        is_accumulating = self._running.accumulate_grad_batches > 1
+        return self._guard.is_watching and (is_accumulating or not self._has_batch_losses)
+
+    def _surround_batch_end(self, owner: Any, position: int) -> AbstractContextManager[None]:
+        """Give ``on_train_batch_end`` only the loss of the step's outputs, which are its argument at a ``position``."""
+        hook = owner.on_train_batch_end
+
+        def end_batch(*args: Any) -> None:
+            estimated = ["loss"] if self._is_loss_estimated else []
+            outputs = IncompleteLogs(args[position], self._output_names, estimated_names=estimated)
+            try:
+                hook(*args[:position], outputs, *args[position + 1 :])
+            finally:
+                if outputs.asked_names:
+                    raise UnsupportedTrainer(
+                        f"{type(owner).__name__}.on_train_batch_end reads the step's output "
+                        f"{min(outputs.asked_names)}, but training_step runs on the network, and only its loss comes "
+                        "back: remove the hook, or compute its metrics in validation_step"
+                    )
+
+        return assigning(owner, on_train_batch_end=end_batch)
+
+    def _surround_backward(self, callback: Any) -> AbstractContextManager[None]:
+        """Let ``on_before_backward`` decide nothing by a loss that is not its batch's."""
+        hook = callback.on_before_backward
+
+        def begin_backward(trainer: Any, module: Any, loss: Tensor) -> None:
+            hook(trainer, module, BatchLoss.hide(loss.detach()) if self._is_loss_estimated else loss)
+
+        return assigning(callback, on_before_backward=begin_backward)
 
     def _copy_created(self) -> dict[str, Any]:
         names = vars(self.module).keys() - self._attribute_names - set(dir(type(self.module)))
@@ -238,7 +269,12 @@ class LightningLoop(LibraryLoop):
             if self._is(callback, ["ModelCheckpoint"]):
                 stack.enter_context(saving_between_parts(callback, lambda: self._updates < self._loaded_updates))
             for hook in list_overridden(callback, self.library.Callback, ("on_", "setup")):
+                is_own = is_users_hook(callback, hook)
                 stack.enter_context(self._surround_hook(callback, hook))
+                if is_own and hook == "on_train_batch_end":
+                    stack.enter_context(self._surround_batch_end(callback, position=2))
+                if is_own and hook == "on_before_backward":
+                    stack.enter_context(self._surround_backward(callback))
 
     def _configuring(self, stack: ExitStack, is_quiet: bool) -> Callable[[], Any]:
         """Wrap ``configure_optimizers``, so that every run has the same optimizer, from the start of its schedule."""
@@ -365,6 +401,14 @@ class LightningLoop(LibraryLoop):
         own = {name: one for name, one in own.items() if name != "training" and not name.startswith("_")}
         return own | self._place | {name: getattr(self._running, name) for name in OF_THE_TRAINER}
 
+    @contextmanager
+    def _at_position(self, counters: Counters) -> Iterator[None]:
+        with (
+            mock.patch.multiple(type(self._running), **{name: counters[name] for name in OF_THE_TRAINER}),
+            assigning(self, _place={name: counters[name] for name in self._place}),
+        ):
+            yield
+
     def _read_settings(self) -> Settings:
         trainer = self._running
         configs = trainer.lr_scheduler_configs
@@ -374,6 +418,7 @@ class LightningLoop(LibraryLoop):
             "gradient_clip_val": trainer.gradient_clip_val,
             "gradient_clip_algorithm": trainer.gradient_clip_algorithm,
             "accumulate_grad_batches": trainer.accumulate_grad_batches,
+            "should_stop": trainer.should_stop and trainer.fit_loop._can_stop_early,
         }
 
     def _list_roots(self) -> list[Any]:
@@ -383,8 +428,8 @@ class LightningLoop(LibraryLoop):
         loaders = self._running.train_dataloader
         return tree_leaves(self._keywords.get("train_dataloaders") if loaders is None else loaders)
 
-    def _find_monitored_loss(self, has_batch_losses: bool) -> str | None:
-        return self._metrics.find_monitored_loss(self._list_callbacks(), has_batch_losses)
+    def _find_monitored_loss(self) -> str | None:
+        return self._metrics.find_monitored_loss(self._list_callbacks(), self._has_batch_losses)
 
     def _compute_loss_in_loop(self, batch: Any) -> Tensor:
         metrics = self._metrics
@@ -401,11 +446,11 @@ class LightningLoop(LibraryLoop):
         own = {name: one for name, one in counters.items() if name not in (*self._place, *OF_THE_TRAINER)}
         own = _copy_containers(self._created or {}) | own
         with (
-            mock.patch.multiple(type(self._running), **{name: counters[name] for name in OF_THE_TRAINER}),
+            self._at_position(counters),
             assigning(self.module, **own, _trainer=self._running),
             self._without_logging(),
         ):
-            return _loss_in(self.module.training_step(batch, *(counters[name] for name in self._place)))
+            return _loss_in(self.module.training_step(batch, *self._place.values()))
 
 
 def _loss_in(output: Any) -> Tensor:

@@ -6,6 +6,7 @@ Lightning reduces it as it would locally.
 
 from __future__ import annotations
 
+import copy
 import math
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -20,12 +21,15 @@ from torch.utils._pytree import tree_map_only
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs, UnknownMetric, has_unknown
-from solvent.ml.capture.trace.side_effects import Unread
+from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs, Unknown, UnknownMetric, has_unknown
+from solvent.ml.capture.trace.side_effects import UNREAD_NAN, Unread, is_unread
 
 DEFAULT_NAME = "train_loss"
 """The name of the loss in the logs, if the module logs nothing by that name."""
 INSTEAD = "monitor a metric of the validation"
+SUFFIXES = ("", "_step", "_epoch")
+TABLES = ("_callback_metrics", "_logged_metrics", "_progress_bar_metrics")
+"""Where Lightning keeps the metrics that hooks can read."""
 
 
 class _Call(NamedTuple):
@@ -112,16 +116,23 @@ class LoggedMetrics:
         for name, value in _list_entries(dictionary):
             self.log_in_hook(name, value)
 
-    def replay(self, module: Any, loss: Tensor) -> None:
-        """Repeat the known calls of the latest step, with the network's ``loss``."""
+    def replay(self, module: Any, loss: Tensor, is_of_batch: bool) -> None:
+        """Repeat the known calls of the latest step, with the network's ``loss``, which may be that of its update."""
         connector = module.trainer._logger_connector
-        for name in ("_callback_metrics", "_logged_metrics"):
-            if self._missing_keys and not isinstance(getattr(connector, name), IncompleteLogs):
-                setattr(connector, name, IncompleteLogs(getattr(connector, name), self._missing_keys))
+        estimated = {name + suffix for name in self._loss_names for suffix in SUFFIXES if not is_of_batch}
+        for name in TABLES:
+            logs = getattr(connector, name)
+            if (self._missing_keys or estimated) and not isinstance(logs, IncompleteLogs):
+                setattr(connector, name, IncompleteLogs(logs, self._missing_keys, estimated_names=estimated))
         for call in self._calls:
             module.log(call.name, loss if call.value is None else call.value, *call.args, **call.kwargs)
         if DEFAULT_NAME not in self._step_names:
             module.log(DEFAULT_NAME, loss, prog_bar=True, batch_size=1)
+
+    def end_replay(self, trainer: Any) -> None:
+        """Leave the script plain logs, like those that the loggers have got."""
+        for name in TABLES:
+            setattr(trainer._logger_connector, name, copy.copy(getattr(trainer._logger_connector, name)))
 
     def find_monitored_loss(self, callbacks: Iterable[Any], has_batch_losses: bool) -> str | None:
         """Return the name under which a callback monitors the training loss, if any does.
@@ -149,6 +160,11 @@ class LoggedMetrics:
             if names & self._loss_names:
                 monitored = monitor
         return monitored
+
+
+def log_as_unknown(log: Callable[..., None], name: str, value: Any, *args: Any, **kwargs: Any) -> None:
+    """Call a module's ``log``. A plain NaN for an unknown value is `Unknown` again, since a callback may monitor it."""
+    log(name, torch.tensor(UNREAD_NAN).as_subclass(Unknown) if is_unread(value) else value, *args, **kwargs)
 
 
 def _compute_if_updated(metric: Any, compute: Callable[[], Any]) -> Any:

@@ -29,8 +29,9 @@ from torch._subclasses.fake_tensor import is_fake
 from solvent.ml.capture.compiler import on_cpu
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.recordings import from_recording
-from solvent.ml.capture.frontends.trainers.callers import is_users
+from solvent.ml.capture.frontends.trainers.callers import EVALUATED_BATCH, TRAINED_BATCH, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
+from solvent.ml.capture.frontends.trainers.comparisons import refusing_unknown_comparisons
 from solvent.ml.capture.frontends.trainers.data_guard import find_other_field, list_data_roots
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer as UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guard import Guard
@@ -64,7 +65,7 @@ class _Seen:
     first: Any = None
     modes: list[bool] = field(default_factory=list)
     counters: list[Counters] = field(default_factory=list)
-    """Those of the first two batches."""
+    """Those of each batch."""
     clip_norms: set[float | None] = field(default_factory=set)
     clip_norm: float | None = None
     """That of the current update."""
@@ -92,6 +93,8 @@ class LibraryLoop(ABC):
     _is_checkpoint_loaded = False
     _loaded_updates = 0
     """In the replay, the update whose weights the model holds."""
+    _has_batch_losses = True
+    """Whether the task's losses are those of single batches. `record` finds that out."""
     monitored_loss: str | None = None
     """The name under which a callback decides by the training loss, which must then be known for every update."""
 
@@ -133,6 +136,10 @@ class LibraryLoop(ABC):
         """Return the counters of the running loop; none if the loss is known to read none."""
 
     @abstractmethod
+    def _at_position(self, counters: Counters) -> AbstractContextManager[Any]:
+        """Give the running loop the step and the epoch of some counters, in this block."""
+
+    @abstractmethod
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
         """Compute the library's own loss outside of its loop, without logging."""
 
@@ -152,7 +159,7 @@ class LibraryLoop(ABC):
     def _list_loaders(self) -> Sequence[Any]:
         """Return the running loop's loaders of training data."""
 
-    def _find_monitored_loss(self, has_batch_losses: bool) -> str | None:
+    def _find_monitored_loss(self) -> str | None:
         """Return the value of ``monitored_loss``, or raise `UnsupportedTrainer` for a metric that is not known."""
         return None
 
@@ -191,23 +198,36 @@ class LibraryLoop(ABC):
             self._streams.of_script(),
             keeping_generators(data_roots) as generators,
             self._streams.borrowing(generators),
+            self._following_seeds("the evaluation"),
         ):
             yield
 
+    def _following_seeds(self, hook: str) -> AbstractContextManager[None]:
+        """A seed before the first update is like one before the call: the batches follow the trainer's own."""
+        return self._streams.following_seeds(hook) if self._updates else nullcontext()
+
     def _surround_hook(self, callback: Any, hook: str) -> AbstractContextManager[None]:
         """Guard a callback's ``hook`` in this block."""
-        is_per_batch = "batch" in hook or hook.endswith("_step")
-        is_own = is_users(getattr(getattr(callback, hook), "__module__", None) or "")
+        name = f"{type(callback).__name__}.{hook}"
+        is_own = is_users_hook(callback, hook)
 
         @contextmanager
         def calling() -> Iterator[None]:
             with ExitStack() as stack:
                 stack.enter_context(self._streams.of_script())
-                if is_own and not is_per_batch:
-                    stack.enter_context(self._guard.watching_callback(f"{type(callback).__name__}.{hook}"))
+                if is_own:
+                    self._guard.note_users_code()
+                    if not EVALUATED_BATCH.match(hook):
+                        stack.enter_context(self._guard.watching_callback(name, bool(TRAINED_BATCH.search(hook))))
+                    stack.enter_context(self._following_seeds(name))
+                    stack.enter_context(refusing_unknown_comparisons(name))
                 yield
 
         return surrounding(callback, hook, calling)
+
+    def _surround_own_hook(self, owner: Any, hook: str) -> AbstractContextManager[None]:
+        """Guard a ``hook`` of the module or the trainer in this block. The dry run has seen what it changes."""
+        return surrounding(owner, hook, partial(refusing_unknown_comparisons, f"{type(owner).__name__}.{hook}"))
 
     def _run(self, step: Step, after_update: Callable[[], None], is_quiet: bool = True) -> Any:
         self._updates, self._after_update = 0, after_update
@@ -261,6 +281,7 @@ class LibraryLoop(ABC):
         self.seed, self._seen, self._reads = self.seed if seed is None else seed, _Seen(), set()
         self._guard = Guard(self.model, self._list_roots, self._list_loaders)
         self._streams = RandomStreams()
+        self._has_batch_losses = True
         with on_cpu(self.model):
             recording = self._record()
             self._validate_restored_options(recording)
@@ -275,7 +296,8 @@ class LibraryLoop(ABC):
         (clip_norm,) = self._seen.clip_norms
         config = from_recording(recording, self.model, self.loss, self.optimizer, clip_norm=clip_norm, **settings)
         is_exact = config.arrangement is not None and not config.arrangement.inexact
-        self.monitored_loss = self._find_monitored_loss(is_exact and len(recording.batches) == len(recording.updates))
+        self._has_batch_losses = is_exact and len(recording.batches) == len(recording.updates)
+        self.monitored_loss = self._find_monitored_loss()
         return config
 
     def _list_stops(self, updates: int) -> tuple[int, ...]:
@@ -291,7 +313,7 @@ class LibraryLoop(ABC):
                 seen.first = batch
                 seen.modes = [layer.training for layer in self.model.modules()]
                 guard.has_users_loss = bool(counters) or _has_users_code(self.model)
-            seen.counters = [*seen.counters, counters][:2]
+            seen.counters.append(counters)
             fields = flatten(batch)
             guard.on_batch(fields, self.optimizer, self._read_settings())
             with self._streams.of_script():
@@ -347,6 +369,7 @@ class LibraryLoop(ABC):
         return (replacement if self._guard.is_mid_update else original)(*args, **kwargs)
 
     def _note_clipping(self, parameters: Iterable[Tensor], max_norm: float, norm_type: float = 2, **_: Any) -> Tensor:
+        self._guard.on_clipping()
         if math.isfinite(max_norm):
             trained = {id(one) for group in self.optimizer.param_groups for one in group["params"] if one.requires_grad}
             if norm_type != 2 or trained != {id(one) for one in parameters if one.requires_grad}:
@@ -385,7 +408,7 @@ class LibraryLoop(ABC):
     @property
     def _traced_counters(self) -> Counters:
         """Those of the second batch: on the first, code often logs samples."""
-        return self._seen.counters[-1]
+        return self._seen.counters[:2][-1]
 
     def loss(self, _: nn.Module, fields: Mapping[str, Any]) -> Tensor:
         """Compute the library's own loss of a recorded batch, with each layer in the mode that the loop gives it."""
@@ -440,19 +463,23 @@ class LibraryLoop(ABC):
         seen.clip_norm = None
         self._loaded_updates = 0
 
+        def find_stop() -> int:
+            return next(stop for stop in self.stops if stop > self._updates)
+
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
             if self._updates >= len(seen.weights):
                 raise UnsupportedTrainer(f"the loop ran {len(seen.weights)} updates in the dry run, and now runs more")
             fields = flatten(batch)
-            guard.on_batch(fields, self.optimizer, self._read_settings())
+            guard.on_batch(fields, self.optimizer, self._read_settings(), self._streams.seeder)
             if self._updates == len(losses):
                 weights.validate_values()
+                guard.look_ahead(find_stop(), self._compute_fields_in_loop, seen.counters, self._at_position)
             with self._streams.of_script():
                 is_at_edge = len(losses) in (self._updates, self._updates + 1)
                 guard.on_loss(fields, self._compute_fields_in_loop, self._read_counters(), is_at_edge)
                 if self._updates == len(losses):
                     with guard.paused():
-                        losses.extend(advance(next(stop for stop in self.stops if stop > self._updates)))
+                        losses.extend(advance(find_stop()))
                     self._loaded_updates = len(losses)
                     weights.begin_part()
             loss = self._as_loss(losses[self._updates] / seen.weights[self._updates])

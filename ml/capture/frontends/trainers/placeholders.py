@@ -28,6 +28,7 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
 from solvent.ml.capture.trace.float32_models import MAP_NORESERVE
 from solvent.ml.capture.trace.operation_digest import bytes_of
+from solvent.ml.capture.trace.side_effects import UNREAD_NAN
 
 UNINITIALIZED = ("empty", "empty_strided", "empty_like", "new_empty", "new_empty_strided")
 FILLED = ("zeros_like", "ones_like", "full_like", "new_zeros", "new_ones", "new_full")
@@ -277,7 +278,7 @@ class Dataflow(TorchDispatchMode):
             if is_users(get_module(caller)):
                 self.users_branches.add(line)
             return False
-        return math.nan if placeholder.is_floating_point() else 0
+        return UNREAD_NAN if placeholder.is_floating_point() else 0
 
 
 def _needs_values(func: Any, args: Any) -> bool:

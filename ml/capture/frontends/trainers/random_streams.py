@@ -5,24 +5,33 @@ augment differently, and its batches could not be compared with the recorded one
 
 Afterwards each of PyTorch's generators has advanced as far as with a single stream. A script may draw the data of its
 next call from it, and release 0.4.0, whose tasks must be found again, had a single stream.
+
+A callback's draws would only make the library take another, equally random order. Seeding is different: it can make
+every epoch alike. So a seed reaches the loop's stream too, and the batches then show whether they depend on it.
 """
 
 from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor
 
+from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.samples.recording import seeded
 
 SEARCHED_WORDS = (2**6, 2**12, 2**18, 2**24)
 """How far a generator's stream is searched for a later state, in turn."""
+SEEDING = ((0, torch, "manual_seed"), (0, torch.random, "manual_seed"), (1, np.random, "seed"), (2, random, "seed"))
+"""The functions that seed a global generator, each with that generator's position in a state."""
+RESTORING = ((0, torch, "set_rng_state"), (1, np.random, "set_state"), (2, random, "setstate"))
+"""Those that undo it, as `torch.random.fork_rng` does."""
 
 
 class RandomStreams:
@@ -39,12 +48,17 @@ class RandomStreams:
         self._is_quiet = True
         self._owed_words = Counter[torch.Generator]()
         """How far each generator has yet to advance, outside of the loop's stream."""
+        self._seeded_states: dict[int, Any] = {}
+        """By their position, the states that the loop's generators are to continue from."""
+        self.seeder = ""
+        """The latest hook that has seeded a generator of the running loop."""
 
     @contextmanager
     def of_loop(self, seed: int, is_quiet: bool) -> Iterator[None]:
         """Draw from the loop's stream in this block, from its start. A quiet run does not advance the script's."""
         self._is_quiet = is_quiet
         self._reached.clear()
+        self.seeder = ""
         self._script_state = _get_state()
         try:
             with seeded(seed):
@@ -62,7 +76,7 @@ class RandomStreams:
 
         A module's own hooks draw from the loop's stream, and not always as much: one may sample from the model.
         """
-        if mark not in self._reached:
+        if mark not in self._reached and not self.seeder:
             self._reached.add(mark)
             self._note_loop_draws()
             self._switch_to_loop(self._marks.setdefault(mark, _get_state()))
@@ -81,7 +95,29 @@ class RandomStreams:
             yield
         finally:
             self._script_state = _get_state()
-            self._switch_to_loop(loop_state)
+            self._switch_to_loop(tuple(self._seeded_states.pop(at, state) for at, state in enumerate(loop_state)))
+
+    @contextmanager
+    def following_seeds(self, hook: str) -> Iterator[None]:
+        """Within `of_script`: if this block leaves a global generator seeded, have the loop continue from there."""
+        positions: set[int] = set()
+
+        def call(note: Callable[[], None], original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+            note()
+            return original(*args, **kwargs)
+
+        before = _get_state()
+        with ExitStack() as stack:
+            for functions, note in ((SEEDING, positions.add), (RESTORING, positions.discard)):
+                for position, module, name in functions:
+                    noting = partial(call, partial(note, position), getattr(module, name))
+                    stack.enter_context(assigning(module, **{name: noting}))
+            yield
+        for position in positions:
+            state = _get_state()[position]
+            if not _is_same_state(state, before[position]):  # or the block has restored it in another way
+                self._seeded_states[position] = state
+                self.seeder = hook
 
     @contextmanager
     def borrowing(self, generators: Iterable[torch.Generator]) -> Iterator[None]:
@@ -123,6 +159,12 @@ def _draw_words(generator: torch.Generator, count: int) -> bytes:
 
 def _get_state() -> tuple[Any, ...]:
     return torch.get_rng_state(), np.random.get_state(), random.getstate()
+
+
+def _is_same_state(first: Any, second: Any) -> bool:
+    if isinstance(first, Tensor):
+        return torch.equal(first, second)
+    return all(map(np.array_equal, first, second))
 
 
 def _set_state(state: tuple[Any, ...]) -> None:

@@ -6,7 +6,6 @@ it, since the library's own loop could have decided otherwise.
 
 from __future__ import annotations
 
-import math
 import weakref
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
@@ -18,9 +17,15 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from solvent.ml.capture.frontends.trainers.callers import name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import Unlogged
-from solvent.ml.capture.trace.side_effects import Unread
+from solvent.ml.capture.trace.side_effects import UNREAD_NAN, Unread
 
 DECISIONS = ("__bool__", "__int__", "__index__")
+SCALINGS = ("mul", "div")
+FINITENESS = ("isnan", "isinf", "isfinite")
+DEPENDS = (
+    "{caller} depends on a value or metric of the training step, but steps run on the network, and only their loss "
+    "comes back, one for each update: compute the value in the evaluation"
+)
 
 
 class Unknown(Tensor):
@@ -30,10 +35,7 @@ class Unknown(Tensor):
     def __torch_function__(cls, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         name = getattr(func, "__name__", "")
         if name in DECISIONS:
-            raise UnsupportedTrainer(
-                f"{name_caller() or 'a hook'} depends on a value or metric of the training step, but steps run on "
-                "the network, and only their loss comes back: compute the value in the evaluation"
-            )
+            raise UnsupportedTrainer(DEPENDS.format(caller=name_caller() or "a hook"))
         if name in ("ne", "__ne__") and args[0] is args[1]:  # as `json` and loggers ask for NaN
             return torch.tensor(True)
         if func is Tensor.item:
@@ -44,7 +46,7 @@ class Unknown(Tensor):
 
 
 def _as_nan(tensor: Tensor) -> Tensor:
-    return torch.full(tensor.shape, math.nan)
+    return torch.full(tensor.shape, UNREAD_NAN)
 
 
 class UnknownMetric(Unknown):
@@ -55,13 +57,65 @@ class UnknownMetric(Unknown):
 
     @staticmethod
     def of_shape(shape: tuple[int, ...] = ()) -> Tensor:
-        return torch.full(shape, math.nan).as_subclass(UnknownMetric)
+        return torch.full(shape, UNREAD_NAN).as_subclass(UnknownMetric)
+
+
+class BatchLoss(UnknownMetric):
+    """The loss of one batch, where only that of its update is known. It prints as that ``estimate``."""
+
+    estimate: Tensor
+
+    @classmethod
+    def __torch_function__(cls, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        name = getattr(func, "__name__", "")
+        if not args or not isinstance(args[0], BatchLoss):
+            return Unknown.__torch_function__(func, types, args, kwargs)
+        estimate = args[0].estimate
+        if name in ("__format__", "__repr__"):
+            return getattr(estimate, name)(*args[1:])
+        if name in FINITENESS and estimate.isfinite().all():  # a sum is finite only if all its terms are
+            return func(estimate)
+        if name in SCALINGS and args[1:] and type(args[1]) in (int, float):
+            return BatchLoss.hide(func(estimate, args[1]))
+        if name == "item":
+            return _PrintedAs(args[0])
+        if name in ("detach", "cpu", "clone", "to", "float", "mean"):
+            return args[0]
+        if name.endswith("_") and not name.endswith("__"):  # in place, which would not reach the real loss
+            raise UnsupportedTrainer(f"{name_caller() or 'a hook'} changes the loss; do that in training_step")
+        return Unknown.__torch_function__(func, types, args, kwargs)
+
+    @staticmethod
+    def hide(estimate: Tensor | float) -> Any:
+        """Return what stands in for a tensor or a number."""
+        loss = _as_nan(torch.as_tensor(estimate)).as_subclass(BatchLoss)
+        loss.estimate = torch.as_tensor(estimate)
+        return loss if isinstance(estimate, Tensor) else _PrintedAs(loss)
+
+
+class _PrintedAs(Unread):
+    """The ``item()`` of a `BatchLoss`."""
+
+    tensor: BatchLoss
+
+    def __format__(self, specification: str) -> str:
+        return format(self.tensor.estimate.item(), specification)
+
+    def __repr__(self) -> str:
+        return format(self, "")
+
+
+def _reveal(value: Any) -> Any:
+    if isinstance(value, _PrintedAs):
+        return value.tensor.estimate.item()
+    return value.estimate if isinstance(value, BatchLoss) else value
 
 
 class IncompleteLogs(dict[str, Any]):
     """Logs that lack the metrics of some ``unknown_names``. Code that asks for one by name gets ``make_unknown()``.
 
-    Mutable. Loggers list the entries, and so report only what is known.
+    Mutable. Loggers list the entries, and so report only what is known. What ``update`` puts under one of the
+    ``estimated_names`` becomes a `BatchLoss`.
     """
 
     def __init__(
@@ -69,11 +123,18 @@ class IncompleteLogs(dict[str, Any]):
         known: Mapping[str, Any],
         unknown_names: Collection[str] = (),
         make_unknown: Callable[[], Any] = UnknownMetric.of_shape,
+        estimated_names: Collection[str] = (),
     ) -> None:
-        super().__init__(known)
+        super().__init__()
+        self._estimated_names = estimated_names
+        self.update(known)
         self.asked_names: set[str] = set()
         self._unknown_names = unknown_names
         self._make_unknown = make_unknown
+
+    def update(self, entries: Any = (), /, **named: Any) -> None:
+        for name, value in dict(entries, **named).items():
+            self[name] = BatchLoss.hide(_reveal(value)) if name in self._estimated_names else value
 
     def __missing__(self, name: str) -> Any:
         if name not in self._unknown_names:
@@ -89,7 +150,7 @@ class IncompleteLogs(dict[str, Any]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy is a plain dictionary, as a checkpoint needs."""
-        return dict, (dict(self),)
+        return dict, ({name: _reveal(value) for name, value in self.items()},)
 
 
 class KeptTensors:

@@ -54,6 +54,8 @@ class WeightGuard(TorchFunctionMode, ABC):
     def __init__(self, model: nn.Module, written: Collection[str]) -> None:
         super().__init__()
         self.is_mid_part = False
+        self.step_hook = ""
+        """The running hook of a callback, if that is called for every batch or update."""
         self._model = model
         self._written = written
         self._optimizer: Optimizer | None = None
@@ -159,11 +161,20 @@ class WeightGuard(TorchFunctionMode, ABC):
                 self._with_gradient.discard(id(parameter))
                 return
             if not get_module(frame).startswith("torch."):
+                name = GRADIENT + self._names.get(_identify(parameter), "a parameter")
+                self.validate_gradient_use(name)
                 if is_users(get_module(frame)):
-                    self._find_user(GRADIENT + self._names.get(_identify(parameter), "a parameter"))
+                    self._find_user(name)
                 return
             if get_module(frame).startswith("torch.optim."):
                 return
+
+    def validate_gradient_use(self, name: str) -> None:
+        """Raise `UnsupportedTrainer` within a ``step_hook``. Even the end of a part has no gradients."""
+        if self.step_hook:
+            raise UnsupportedTrainer(
+                f"{self.step_hook} uses {name}, but gradients stay on the worker: remove that from the callback"
+            )
 
     def _find_user(self, name: str) -> None:
         """The library's loop itself only moves tensors. And while it fails, a refusal would hide the cause."""

@@ -1,0 +1,162 @@
+"""Refusing a hook that compares an unknown value after it has become a plain NaN, as by ``float()`` or ``numpy.mean``.
+
+Every comparison with NaN is false, so the hook would never decide what it might decide in the library's own loop.
+Python does not report comparisons of floats. So the hook is traced, and the operands are found in its source: the
+variables that they name, and the results of the Python functions that they call.
+"""
+
+from __future__ import annotations
+
+import ast
+import functools
+import inspect
+import itertools
+import linecache
+import sys
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from types import CodeType, FrameType
+from typing import Any
+
+import numpy as np
+
+from solvent.ml.capture.frontends.trainers.callers import get_module, is_users
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.unknown_values import DEPENDS
+from solvent.ml.capture.trace.side_effects import is_unread
+
+ORDERINGS = (ast.Lt, ast.LtE, ast.Gt, ast.GtE)
+STOP_FLAGS = frozenset({"should_training_stop", "should_epoch_stop", "should_stop"})
+TESTS = frozenset({"isnan", "isinf", "isfinite", "isclose", "min", "max"})
+"""The functions that compare too. Code that only logs calls them often, so they count only beside the `STOP_FLAGS`."""
+
+
+@contextmanager
+def refusing_unknown_comparisons(hook: str) -> Iterator[None]:
+    """Raise `UnsupportedTrainer` after this block if the user's code in it has compared an unknown value."""
+    if sys.gettrace() is not None:  # that of an outer hook, or a debugger's
+        yield
+        return
+    tracer = _Tracer()
+    sys.settrace(tracer.on_call)
+    try:
+        yield
+    finally:
+        sys.settrace(None)
+    if tracer.place:
+        raise UnsupportedTrainer(DEPENDS.format(caller=f"{hook} ({tracer.place})"))
+
+
+class _Tracer:
+    """The trace functions for `sys.settrace`. Mutable."""
+
+    def __init__(self) -> None:
+        self.place = ""
+        """The first line that has compared an unknown value, as ``file:line``."""
+
+    def on_call(self, frame: FrameType, *_: Any) -> Any:
+        frame.f_trace_lines = _is_script(frame)
+        return self._on_event if frame.f_trace_lines or _is_in_operand(frame.f_back) else None
+
+    def _on_event(self, frame: FrameType, event: str, result: Any) -> Any:
+        if event == "line":
+            operands = _find_operands(frame.f_code).get(frame.f_lineno, ())
+            if any(_holds_unread(value) for operand in operands for value in _list_values(operand, frame)):
+                self._note(frame)
+        elif event == "return" and frame.f_back and _holds_unread(result) and _is_in_operand(frame.f_back):
+            self._note(frame.f_back)
+        return self._on_event
+
+    def _note(self, frame: FrameType) -> None:
+        self.place = self.place or f"{frame.f_code.co_filename}:{frame.f_lineno}"
+
+
+def _is_script(frame: FrameType) -> bool:
+    """An installed package may compare what it gets, to format or to plot it."""
+    return is_users(get_module(frame)) and "-packages/" not in frame.f_code.co_filename
+
+
+def _holds_unread(value: Any) -> bool:
+    return any(map(is_unread, value)) if type(value) in (list, tuple, deque) else is_unread(value)
+
+
+def _is_in_operand(frame: FrameType | None) -> bool:
+    """Return whether a frame is the user's, and is computing an operand of a comparison."""
+    if frame is None or not _is_script(frame):
+        return False
+    operands = _find_operands(frame.f_code).get(frame.f_lineno)
+    if not operands:
+        return False
+    line, _, column, _ = next(itertools.islice(frame.f_code.co_positions(), frame.f_lasti // 2, None))
+    position = (line or 0, column or 0)
+    return any((node.lineno, node.col_offset) <= position < (node.end_lineno, node.end_col_offset) for node in operands)
+
+
+def _list_values(node: ast.AST, frame: FrameType) -> Iterator[Any]:
+    """Yield the values of the variables that an expression names. No code of the user's runs for that."""
+    if isinstance(node, ast.Name | ast.Attribute | ast.Subscript):
+        yield _look_up(node, frame)
+    elif _name_function(node) != "len":
+        for child in ast.iter_child_nodes(node):
+            yield from _list_values(child, frame)
+
+
+def _look_up(node: ast.AST, frame: FrameType) -> Any:
+    """Return the value of an expression such as ``self.losses[-1]``; None if it takes more than looking."""
+    match node:
+        case ast.Constant(value):
+            return value
+        case ast.UnaryOp(ast.USub(), ast.Constant(int(value))):
+            return -value
+        case ast.Name(name):
+            return frame.f_locals.get(name, frame.f_globals.get(name))
+        case ast.Attribute(owner, name):
+            return inspect.getattr_static(_look_up(owner, frame), name, None)
+        case ast.Subscript(owner, index):
+            return _look_up_item(_look_up(owner, frame), _look_up(index, frame))
+    return None
+
+
+def _look_up_item(container: Any, key: Any) -> Any:
+    if isinstance(container, dict):
+        return dict.get(container, key) if isinstance(key, str | int) else None
+    if isinstance(container, list | tuple | deque) or (isinstance(container, np.ndarray) and container.ndim == 1):
+        is_inside = isinstance(key, int) and -len(container) <= key < len(container)
+        return container[key] if is_inside else list(container)  # a slice or a computed index may be any of them
+    return None
+
+
+def _name_function(node: ast.AST) -> str:
+    """Return the name of the function that an expression calls; empty if it is no call."""
+    match node:
+        case ast.Call(ast.Name(name) | ast.Attribute(attr=name)):
+            return name
+    return ""
+
+
+@functools.lru_cache(maxsize=1024)
+def _find_operands(code: CodeType) -> dict[int, list[ast.expr]]:
+    """Return the operands of a function's comparisons, by each line that they cover."""
+    own_lines = {line for _, _, line in code.co_lines()}
+    can_stop = not STOP_FLAGS.isdisjoint(code.co_names)
+    by_line: dict[int, list[ast.expr]] = {}
+    for node in _parse(code.co_filename):
+        operands = []
+        if isinstance(node, ast.Compare) and (can_stop or any(isinstance(kind, ORDERINGS) for kind in node.ops)):
+            is_of_presence = isinstance(node.ops[0], ast.Is | ast.IsNot | ast.In | ast.NotIn)
+            operands = [] if is_of_presence else [node.left, *node.comparators]
+        elif isinstance(node, ast.Call) and can_stop and _name_function(node) in TESTS:
+            operands = node.args
+        for operand in operands:
+            for line in own_lines.intersection(range(operand.lineno, (operand.end_lineno or 0) + 1)):
+                by_line.setdefault(line, []).append(operand)
+    return by_line
+
+
+def _parse(filename: str) -> Iterator[ast.AST]:
+    """Yield the nodes of a file or a notebook's cell; none if its source is not known."""
+    try:
+        yield from ast.walk(ast.parse("".join(linecache.getlines(filename))))
+    except SyntaxError:  # the file has been edited since
+        return
