@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 import tempfile
 from collections.abc import Callable
@@ -187,6 +188,7 @@ READ: dict[str, Change] = {
     "collator": lambda script: setattr(script.collator, "scale", 0.5),
     "dataset": lambda script: setattr(script.points, "shift", 1.0),
     "one row": lambda script: script.points.x[5].fill_(2.0),
+    "seed": lambda _: torch.manual_seed(1),
     "stop": lambda script: script.stop(),
 }
 """Changes of something that the training reads."""
@@ -202,8 +204,32 @@ UNREAD: dict[str, Change] = {
     "random numbers": draw_random_numbers,
 }
 EVENTS = {
-    "transformers": ("on_train_begin", "on_log", "on_epoch_end", "on_evaluate", "on_save", "on_train_end"),
-    "lightning callback": ("on_fit_start", "on_train_start", "on_train_epoch_end", "on_validation_end", "on_train_end"),
+    "transformers": (
+        "on_train_begin",
+        "on_epoch_begin",
+        "on_step_begin",
+        "on_substep_end",
+        "on_pre_optimizer_step",
+        "on_optimizer_step",
+        "on_step_end",
+        "on_log",
+        "on_epoch_end",
+        "on_evaluate",
+        "on_save",
+        "on_train_end",
+    ),
+    "lightning callback": (
+        "on_fit_start",
+        "on_train_start",
+        "on_train_epoch_start",
+        "on_train_batch_start",
+        "on_before_backward",
+        "on_before_optimizer_step",
+        "on_train_batch_end",
+        "on_train_epoch_end",
+        "on_validation_end",
+        "on_train_end",
+    ),
     "lightning module": (
         "on_train_start",
         "on_train_epoch_start",
@@ -254,12 +280,14 @@ def build_transformers(script: Script, case: Case, hook: Callable[[int], None]) 
             """Files are not under test."""
 
     def handle(_: Any, __: Any, state: Any, *___: Any, **____: Any) -> None:
-        hook((state.global_step - 1) // UPDATES_PER_EPOCH)
+        is_after_update = case.event in ("on_step_end", "on_log", "on_epoch_end", "on_evaluate", "on_save")
+        hook(math.ceil(state.epoch) - 1 if is_after_update else math.floor(state.epoch))
 
     arguments = TrainingArguments(
         "out",
         per_device_train_batch_size=BATCH_SIZE,
         per_device_eval_batch_size=BATCH_SIZE,
+        gradient_accumulation_steps=UPDATES_PER_EPOCH if case.event == "on_substep_end" else 1,
         num_train_epochs=EPOCHS,
         eval_strategy="epoch",
         save_strategy="epoch",

@@ -39,7 +39,14 @@ def list_cases() -> list[Case]:
 
 def assert_is_trained_alike_or_refused(case: Case) -> None:
     expected, objects = case.build()
-    train_in_library(*objects)
+    try:
+        train_in_library(*objects)
+    except RuntimeError as error:
+        if "modified by an inplace operation" not in str(error):
+            raise
+        with pytest.raises(UnsupportedTrainer):  # the change falls between a forward and its backward pass
+            train_guarded(case.build()[1], [])
+        return
     script, objects = case.build()
     paid: list[int] = []
     try:
@@ -50,6 +57,8 @@ def assert_is_trained_alike_or_refused(case: Case) -> None:
             raise
         if case.event in BEFORE_TRAINING:
             assert not paid
+        elif case.event in ("on_epoch_begin", "on_train_epoch_start"):
+            assert max(paid, default=0) <= case.epoch * UPDATES_PER_EPOCH
         elif case.event in BETWEEN_PARTS:
             assert max(paid, default=0) <= (case.epoch + 1) * UPDATES_PER_EPOCH
     else:
