@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, caps, system, treasury
+from solvent.runtime.pallets import balances, caps, system, transaction_payment, treasury
 from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
     GAS,
@@ -43,6 +43,11 @@ ROSTER_ENTRY_BYTES = 34
 """The encoded size of an account."""
 CREDIT_DIVISOR = 10
 """A job's credit is its reserve and one part in so many of its stake, which even a slash gives to no accomplice."""
+RESERVING_VERSION = 4
+"""The only runtime version in which a cap keeps fees back: for each job, those of so many calls of this size."""
+RESERVED_CALLS = 256
+CALL_BYTES = 2_048
+CALL_WEIGHT = 4_000_000
 
 
 def roster(state: State, role: str) -> tuple[bytes, ...]:
@@ -100,6 +105,19 @@ def spare_bond(state: State, who: bytes, role: str) -> int:
     """Return the part of a worker's bond that can back a new job or pay for a duty. It backs neither a job nor a vote,
     and is within a proxy's cap."""
     return _lockable(state, require_worker(state, who, role))
+
+
+payable_bond = spare_bond
+"""For programs of release 0.4.0, in which the two differed by the `fee_reserve`."""
+
+
+def fee_reserve(state: State, who: bytes, more: int = 0) -> int:
+    """Return the units of a worker key's cap that are kept for the fees of the account's jobs, and of ``more``. It is
+    for programs that read a chain of `RESERVING_VERSION`; no rule here uses it."""
+    if system.RUNTIME_VERSION.get(state) != RESERVING_VERSION:
+        return 0
+    jobs = sum(len(worker.jobs) for role in ROLES if (worker := WORKERS.get(state, (who, role))) is not None)
+    return (jobs + more) * RESERVED_CALLS * transaction_payment.compute_fee(state, CALL_BYTES, CALL_WEIGHT, 0)
 
 
 def _lockable(state: State, worker: Worker) -> int:
