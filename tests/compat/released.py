@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -19,6 +18,7 @@ from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.machine import TOPICS, Machine, Setup, World
 from solvent.p2p.memory import MemoryNode
 from solvent.runtime.crypto import verify
+from tests.support.sealed import release_environment
 
 DRIVER = Path(__file__).with_name("released_node.py")
 EFFECTS = {"FinalityBroken": FinalityBroken}
@@ -43,7 +43,7 @@ class ReleasedNode:
         self.process = subprocess.Popen(
             [sys.executable, str(DRIVER), str(folder), str(file), signer.seed.hex()],
             cwd=release,
-            env={**os.environ, "PYTHONPATH": str(release)},
+            env=release_environment(release),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )

@@ -23,6 +23,14 @@ def released(name: str) -> Any:
     return module
 
 
+def find_refusal() -> Any:
+    """The error with which the release stops at a runtime that it lacks. Release 0.1.0 has none."""
+    if not PACKAGE:
+        return ()
+    has_versions = Path("solvent/runtime/releases/versions.py").exists()
+    return released("runtime.releases.versions" if has_versions else "chain.rules").UnknownRules
+
+
 def main() -> None:
     folder, genesis, seed = sys.argv[1:]
     with released("chain.db").Database(Path(folder)) as database:
@@ -30,7 +38,8 @@ def main() -> None:
         ledger = released("chain.ledger").open_ledger(database, config, is_primary=released("chain.slots").is_primary)
         keys = released("chain.keyring").Keyring([released("node.keystore").SeedSigner(bytes.fromhex(seed))])
         node = released("chain.network_node").ChainNode(ledger, released("chain.pool").Pool(ledger.validate), keys)
-        refusal, stopped = released("chain.rules").UnknownRules if PACKAGE else (), ""
+        refusal = find_refusal()
+        stopped = ""
         source, target = sys.stdin.buffer, sys.stdout.buffer
         while length := source.read(4):
             method, arguments = msgpack.unpackb(source.read(int.from_bytes(length, "big")))

@@ -1,6 +1,6 @@
 """A network changes its rules while a task is trained and a dispute is played, and some validators cannot follow.
 
-Those are the real releases 0.1.0 and 0.2.0 (`tests.compat.released`); the others run today's code, with workers.
+Those are the real releases (`tests.compat.released`); the others run today's code, with workers.
 """
 
 from __future__ import annotations
@@ -34,11 +34,10 @@ from solvent.runtime.codec import encode
 from solvent.runtime.genesis import build_genesis as build_state
 from solvent.runtime.pallets import balances, democracy, disputes, governance, staking, system, tasks
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.releases.versions import draft_version
 from solvent.runtime.state import State
 from tests.compat.released import ReleasedMachine
 from tests.support.sealed import unpack_release
-
-pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("sealed_only")]
 
 pytestmark = pytest.mark.extended
 
@@ -255,6 +254,32 @@ def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_adv
 
         validator = market.install_release(old)
         market.run(lambda: tasks.require_task(market.state, task).status == "settled")
+        target = ledger.head_number
+        market.run(lambda: validator.ledger.finalized_number >= target)
+        assert validator.ledger.hash_at(target) == ledger.hash_at(target)
+        assert not any(stake.slashed for _, stake in staking.LEDGERS.items(market.state))
+        replay(market, ledger)
+
+
+def test_a_network_leaves_version_4_in_a_dispute_and_its_validator_of_0_4_0_stops_there(tmp_path: Path) -> None:
+    height = 33  # in the middle of the dispute
+    genesis = build_genesis(PEOPLE, {}, VALIDATORS + 1) | {"upgrades": {"4": 1, str(draft_version()): height}}
+    with Mixed(tmp_path, 1, "0.4.0", genesis) as market:
+        (old,) = market.released
+        ledger = market.machines[0].ledger
+        market.run(lambda: market.number >= 2)
+        task = begin_dispute(market, small_bundle(tmp_path / "bundle"))
+        market.run(lambda: market.version() != 4)
+        assert (market.version(), market.dispute().status) == (draft_version(), "open")
+
+        market.run(lambda: ledger.finalized_number >= height + 4)
+        assert "the chain needs runtime draft" in old.node.stopped
+        assert (old.node.heads.best, old.node.heads.best_hash) == (height - 1, ledger.hash_at(height - 1))
+        assert not market.blamed, "0.4.0 and today's code disagree about a block"
+
+        validator = market.install_release(old)
+        market.run(lambda: bool(market.task(task).slashes))
+        assert disputes.VERDICTS.get(market.state, 0).reason == "wrong_result"
         target = ledger.head_number
         market.run(lambda: validator.ledger.finalized_number >= target)
         assert validator.ledger.hash_at(target) == ledger.hash_at(target)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from functools import cache
 from importlib.util import module_from_spec, spec_from_file_location
@@ -9,6 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
+from solvent.runtime.releases import DRAFT_VARIABLE
+from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637", "0.4.0": "194f409"}
@@ -22,6 +26,13 @@ def unpack_release(name: str, folder: Path, *paths: str) -> Path:
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", str(folder)], input=packed.stdout, check=True)
     return folder
+
+
+def release_environment(folder: Path) -> dict[str, str]:
+    """The environment of a process of an unpacked release. It lacks the variables of the draft, with which the release
+    would take this build's draft for its own, instead of for a runtime that it does not know."""
+    inherited = {name: value for name, value in os.environ.items() if name not in (DRAFT_VARIABLE, DRAFT_NAME_VARIABLE)}
+    return inherited | {"PYTHONPATH": str(folder)}
 
 
 @cache
