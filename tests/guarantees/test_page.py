@@ -1,0 +1,93 @@
+"""Each line of docs/guarantees.md has a test, listed in attacks.toml, in which the other side tries to break it."""
+
+from __future__ import annotations
+
+import ast
+import re
+import tomllib
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).resolve().parents[1]
+PAGE = (TESTS.parent / "docs" / "guarantees.md").read_text("utf-8")
+ATTACKS = {
+    line["guarantee"]: line["tests"]
+    for line in tomllib.loads(Path(__file__).with_name("attacks.toml").read_text("utf-8"))["line"]
+}
+WITHOUT_PROMISES = ("What everything assumes", "What you cannot rely on")
+LINK = re.compile(r"\[([^]]*)]\([^)]*\)")
+NOT_ALWAYS_RUN = re.compile(r"(?<!marks=)pytest\.mark\.(skip|skipif|xfail|slow)\b|\bpytest\.(skip|xfail)\(")
+
+
+def list_guarantees(page: str) -> Iterator[str]:
+    """Yield what the page promises, without links: the first cell of each row, and any text beside the tables."""
+    for section in page.split("\n## ")[1:]:
+        title, *lines = filter(None, section.splitlines())
+        if title in WITHOUT_PROMISES:
+            continue
+        for line in lines:
+            text = line.split("|")[1].strip() if line.startswith("|") else line
+            if text not in ("guarantee", "---"):
+                yield LINK.sub(r"\1", text)
+
+
+@cache
+def list_running_tests(file: str) -> set[str]:
+    """Return the tests of a file that every run of CI includes."""
+    path = TESTS / file
+    if not path.exists():
+        return set()
+    statements = ast.parse(path.read_text("utf-8")).body
+    sources = (ast.unparse(statement) for statement in statements if isinstance(statement, ast.Assign))
+    if any(source.startswith("pytestmark") and NOT_ALWAYS_RUN.search(source) for source in sources):
+        return set()
+    functions = (statement for statement in statements if isinstance(statement, ast.FunctionDef))
+    running = (function.name for function in functions if not NOT_ALWAYS_RUN.search(ast.unparse(function)))
+    return {name for name in running if name.startswith("test_")}
+
+
+def find_gaps(page: str, attacks: Mapping[str, Sequence[str]]) -> list[str]:
+    guarantees = list(list_guarantees(page))
+    gaps = [f"no test tries to break: {text}" for text in guarantees if not attacks.get(text)]
+    gaps += [f"the page no longer says: {text}" for text in attacks if text not in guarantees]
+    for tests in attacks.values():
+        for test in tests:
+            file, _, name = test.partition("::")
+            if name not in list_running_tests(file):
+                gaps.append(f"missing, slow or skipped: {test}")
+    return gaps
+
+
+def test_every_guarantee_has_a_test_that_tries_to_break_it() -> None:
+    gaps = find_gaps(PAGE, ATTACKS)
+    assert not gaps, "\n".join([*gaps, "Write the test, or check that it fits the new words, and update attacks.toml."])
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("\n| A true claim", "\n| Nothing ever fails. | Nothing. | the same |\n| A true claim"),
+        ("\n## As a worker\n", "\n## As a worker\n\n- Nothing ever fails.\n"),
+        ("\n## As a worker\n", "\n## As a holder\n\n| Nothing ever fails. | Nothing. |\n\n## As a worker\n"),
+        ("wins its dispute.", "wins its dispute at once."),
+    ],
+    ids=["a row", "a bullet", "a section", "other words"],
+)
+def test_a_new_promise_is_noticed(old: str, new: str) -> None:
+    new_gaps = set(find_gaps(PAGE.replace(old, new), ATTACKS)) - set(find_gaps(PAGE, ATTACKS))
+    assert any(gap.startswith("no test tries to break") for gap in new_gaps)
+
+
+@pytest.mark.parametrize(
+    "test",
+    [
+        "guarantees/test_worker.py::test_that_was_removed",
+        "guarantees/test_removed.py::test_anything",
+        "proxies/test_theft.py::test_so_it_is_in_many_more_games",
+    ],
+)
+def test_a_test_that_does_not_run_is_noticed(test: str) -> None:
+    assert f"missing, slow or skipped: {test}" in find_gaps(PAGE, ATTACKS | {"A true claim wins its dispute.": [test]})
