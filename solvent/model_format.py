@@ -23,13 +23,16 @@ from solvent.runtime.vm.program import Named, Node, Program
 
 Value = TypeVar("Value")
 MODEL_FILE, ADAPTER_FILE = "model.safetensors", "adapter_model.safetensors"
-CONFIG_FILES = ("adapter_config.json", "config.json", "generation_config.json")
+MODEL_CONFIG = "config.json"
+CONFIG_FILES = ("adapter_config.json", MODEL_CONFIG, "generation_config.json")
 PREFIX, DIGITS = "saved as ", 4
 """A metric's name is the prefix, its number, and a piece of the encoded format."""
 PIECE = MAX_NAME - len(PREFIX) - DIGITS
 MAX_ENCODED, MAX_JSON = 64 * 1024, 4 * 1024 * 1024
 """The most characters of an encoded format, and the most bytes that it may expand to."""
 MAX_COMPANIONS = 64
+MAX_UNFIXED = 128
+"""The most unfixed files that a format names. Any one of them keeps a folder from being verified."""
 COMPANION_PATH = re.compile(
     r"(?:\w[\w-]{0,63}/){0,2}\w[\w.-]{0,63}\.(?:json|txt|jinja|model|spm|tiktoken|codes|bpe|tokenizer)", re.ASCII
 )
@@ -43,8 +46,8 @@ MODULE_FOLDER = r"\d{1,3}_\w{1,59}"
 MODULE_TENSOR = re.compile(rf"({MODULE_FOLDER})/(.+)", re.ASCII | re.DOTALL)
 """The saved name of a tensor that a Sentence Transformer's module keeps in its own folder: ``2_Dense/linear.bias``."""
 MODULE_WEIGHTS = re.compile(rf"{MODULE_FOLDER}/{re.escape(MODEL_FILE)}", re.ASCII)
-RUNNING_STATISTICS = (".running_mean", ".running_var", ".num_batches_tracked")
-"""How the names of the buffers of batch normalization end."""
+ADAPTER_NAME = "default"
+"""The adapter that PEFT saves at the top of a folder. This is a part of its tensors' names in the model."""
 HASH_HEX = re.compile(r"[0-9a-f]{64}")
 
 
@@ -62,9 +65,22 @@ class ModelFormat:
     """The text of each configuration file."""
     companions: dict[str, str] = field(default_factory=dict)
     """The SHA-256, in hex, of each file of the tokenizer, the processor or a Sentence Transformer, by its relative
-    POSIX path. Empty if the task fixed none, as private tasks and those of release 0.4.0."""
+    POSIX path. Empty if the task fixed none, as private tasks and those of release 0.4.0. A `MODEL_CONFIG` that is too
+    large for ``files`` is here too."""
     companions_blob: str = ""
     """The root, in hex, of a blob with those files. Nodes may evict it once the task has ended."""
+    unfixed: list[str] = field(default_factory=list)
+    """The files that a library needs to load the model, and that the task could not fix, such as a tokenizer's code."""
+
+    @property
+    def has_configuration(self) -> bool:
+        """Whether the task fixed a configuration, as text or by its digest."""
+        return bool(self.files) or MODEL_CONFIG in self.companions
+
+    @property
+    def preprocessing_files(self) -> dict[str, str]:
+        """The ``companions`` besides the model's configuration."""
+        return {path: digest for path, digest in self.companions.items() if path != MODEL_CONFIG}
 
     def select_state_dict(self, tensors: Mapping[str, Value]) -> dict[str, Value]:
         """Return those of a model's tensors that are in its ``state_dict``."""
@@ -98,8 +114,10 @@ class ModelFormat:
         """Return the format as printable ASCII."""
         fields = asdict(self)
         added = {name: fields.pop(name) for name in ("companions", "companions_blob")}
+        if unfixed := fields.pop("unfixed"):
+            added["unfixed"] = unfixed
         # Release 0.4.0 refuses a field that it does not know, but ignores whatever follows the first zlib stream.
-        streams = [fields, added] if self.companions else [fields]
+        streams = [fields, added] if self.companions or unfixed else [fields]
         compressed = (zlib.compress(json.dumps(stream, sort_keys=True).encode(), 9) for stream in streams)
         return b85encode(b"".join(compressed)).decode()
 
@@ -124,11 +142,15 @@ def is_companion_path(path: str) -> bool:
     return bool(COMPANION_PATH.fullmatch(path)) and not RESERVED_PATH.fullmatch(path)
 
 
-def are_valid_companions(companions: Mapping[str, str]) -> bool:
-    """Return whether a task may fix these digests: their files can be written safely, on any file system."""
+def _has_valid_companions(model_format: ModelFormat) -> bool:
+    """Return whether a task may fix a format's digests: their files can be written safely, on any file system."""
+    companions = model_format.companions
     if len(companions) > MAX_COMPANIONS or len({path.lower() for path in companions}) < len(companions):
         return False
-    return all(is_companion_path(path) and HASH_HEX.fullmatch(digest) for path, digest in companions.items())
+    if MODEL_CONFIG in companions and (MODEL_CONFIG in model_format.files or model_format.weights_file != MODEL_FILE):
+        return False
+    has_safe_paths = all(map(is_companion_path, model_format.preprocessing_files))
+    return has_safe_paths and all(map(HASH_HEX.fullmatch, companions.values()))
 
 
 def decode_format(text: str) -> ModelFormat | None:
@@ -137,12 +159,16 @@ def decode_format(text: str) -> ModelFormat | None:
         fields, rest = _read_stream(b85decode(text))
         added = {**_read_stream(rest)[0]} if rest else {}
         decoded = ModelFormat(
-            **fields, companions=added.get("companions", {}), companions_blob=added.get("companions_blob", "")
+            **fields,
+            companions=added.get("companions", {}),
+            companions_blob=added.get("companions_blob", ""),
+            unfixed=added.get("unfixed", []),
         )
         mappings = (decoded.saved, decoded.files, decoded.companions)
-        if type(decoded.transient) is not list or any(type(mapping) is not dict for mapping in mappings):
+        has_lists = type(decoded.transient) is list and type(decoded.unfixed) is list
+        if not has_lists or any(type(mapping) is not dict for mapping in mappings):
             return None
-        texts = [decoded.model, decoded.companions_blob, *decoded.transient]
+        texts = [decoded.model, decoded.companions_blob, *decoded.transient, *decoded.unfixed]
         for mapping in mappings:
             texts += [*mapping, *mapping.values()]
         "".join(texts).encode()  # raises unless all are valid strings
@@ -150,8 +176,16 @@ def decode_format(text: str) -> ModelFormat | None:
         return None
     if decoded.companions_blob and not HASH_HEX.fullmatch(decoded.companions_blob):
         return None
+    if len(decoded.unfixed) > MAX_UNFIXED:
+        return None
     is_known = decoded.weights_file in (MODEL_FILE, ADAPTER_FILE) and decoded.files.keys() <= set(CONFIG_FILES)
-    return decoded if is_known and are_valid_companions(decoded.companions) else None
+    return decoded if is_known and _has_valid_companions(decoded) else None
+
+
+def is_storable(model_format: ModelFormat) -> bool:
+    """Return whether a format fits into an init program, and is read from it unchanged."""
+    text = model_format.encode()
+    return len(text) <= MAX_ENCODED and decode_format(text) == model_format
 
 
 def _read_stream(data: bytes) -> tuple[Any, bytes]:

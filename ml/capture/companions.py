@@ -18,9 +18,10 @@ from unittest import mock
 
 from torch import nn
 
-from solvent.ml.capture.saving import find_saver, list_modules
+from solvent.certificates.statement import CARD_FILE
+from solvent.ml.capture.saving import find_saver, list_modules, list_own_code
 from solvent.ml.training.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
-from solvent.model_format import MAX_ENCODED, ModelFormat, are_valid_companions, digest_names, is_companion_path
+from solvent.model_format import MAX_UNFIXED, MODEL_CONFIG, ModelFormat, digest_names, is_companion_path, is_storable
 from solvent.runtime.commitments import tensor_root
 
 SIDES = ("padding_side", "truncation_side")
@@ -35,7 +36,7 @@ def fix_companions(
 ) -> ModelFormat | None:
     """Save a model's companions to ``folder``, and return its format with their digests.
 
-    Files that a task may not fix, such as a tokenizer's own code, are saved without a digest.
+    Files that a task may not fix, such as a tokenizer's own code, are saved without a digest, and listed as unfixed.
 
     :param processor: the trainer's tokenizer or processor, or None.
     :param names: the names of the task's tensors.
@@ -46,17 +47,60 @@ def fix_companions(
     except Exception as error:  # the user's own class may raise anything, and training does not need these files
         shutil.rmtree(folder, ignore_errors=True)
         warnings.warn(f"the tokenizer or processor cannot be saved, so the result has none: {error!r}", stacklevel=2)
-    files = {path: data for path, data in read_companions(folder).items() if is_companion_path(path)}
+    files = read_companions(folder)
+    if model_format is None and not files:
+        return None
+    model_format = model_format or ModelFormat(digest_names(names))
+    fixable = {path: data for path, data in files.items() if is_companion_path(path)}
+    unfixed = files.keys() - {*fixable, *model_format.files, CARD_FILE}
+    if files and not any(path.endswith(".py") for path in unfixed):
+        unfixed.update(list_own_code(_list_processors(model, processor)))
+    variants = _list_variants(_with_unfixed(model_format, unfixed), fixable, folder)
+    return next(filter(is_storable, variants))
+
+
+def _list_variants(model_format: ModelFormat, files: dict[str, bytes], folder: Path) -> Iterator[ModelFormat]:
+    """Yield formats that fix less and less, since an init program has little room. Each lists what it leaves out."""
+    yield _with_companions(model_format, files)
+    if MODEL_CONFIG in model_format.files:  # as with thousands of labels
+        texts = dict(model_format.files)
+        configuration = texts.pop(MODEL_CONFIG).encode()
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / MODEL_CONFIG).write_bytes(configuration)
+        yield _with_companions(replace(model_format, files=texts), files | {MODEL_CONFIG: configuration})
+    without_companions = _with_unfixed(model_format, files)
+    yield without_companions
+    without_files = _with_unfixed(replace(without_companions, files={}), model_format.files)
+    yield without_files
+    yield ModelFormat(model_format.model, model_format.transient, unfixed=without_files.unfixed)
+    yield ModelFormat(model_format.model, unfixed=without_files.unfixed)
+
+
+def _with_companions(model_format: ModelFormat, files: dict[str, bytes]) -> ModelFormat:
     if not files:
         return model_format
     blob = pack_companions(files)
-    complete = replace(
-        model_format or ModelFormat(digest_names(names)),
-        companions={path: sha256_of(data) for path, data in files.items()},
-        companions_blob=tensor_root(blob).hex(),
-    )
-    is_within_limits = len(blob) <= MAX_COMPANION_BYTES and len(complete.encode()) <= MAX_ENCODED
-    return complete if is_within_limits and are_valid_companions(complete.companions) else model_format
+    if len(blob) > MAX_COMPANION_BYTES:
+        return _with_unfixed(model_format, files)
+    digests = {path: sha256_of(data) for path, data in files.items()}
+    return replace(model_format, companions=digests, companions_blob=tensor_root(blob).hex())
+
+
+def _with_unfixed(model_format: ModelFormat, paths: Iterable[str]) -> ModelFormat:
+    return replace(model_format, unfixed=sorted({*model_format.unfixed, *paths})[:MAX_UNFIXED])
+
+
+def _list_processors(model: nn.Module, processor: Any) -> list[Any]:
+    """Return the tokenizers and processors of a trainer or of a Sentence Transformer's modules, with their parts."""
+    outer = [processor, *(value for module in list_modules(model).values() for value in vars(module).values())]
+    inner = [value for candidate in outer for value in getattr(candidate, "__dict__", {}).values()]
+    candidates = {id(candidate): candidate for candidate in (*outer, *inner)}.values()
+    return [candidate for candidate in candidates if _is_processor(candidate)]
+
+
+def _is_processor(candidate: Any) -> bool:
+    """Return whether an object saves itself, and is not a model's configuration."""
+    return hasattr(type(candidate), "save_pretrained") and not hasattr(type(candidate), "model_type")
 
 
 def _save(model: nn.Module, processor: Any, model_format: ModelFormat | None, folder: Path) -> None:
@@ -65,7 +109,7 @@ def _save(model: nn.Module, processor: Any, model_format: ModelFormat | None, fo
         for file in model_format.module_files:  # these are the weights before training
             (folder / file).unlink()
     elif processor is not None:
-        with _stating_sides([processor]):
+        with _stating_sides(_list_processors(model, processor)):
             processor.save_pretrained(str(folder))
     for path in folder.rglob("*.json"):
         if path.name == "tokenizer.json":
@@ -77,11 +121,10 @@ def _save(model: nn.Module, processor: Any, model_format: ModelFormat | None, fo
 def _save_wrapper(model: Any, folder: Path) -> None:
     """Write what a Sentence Transformer saves besides its inner model."""
     modules = list_modules(model)
-    processors = [value for module in modules.values() for value in vars(module).values()]
     with (
         mock.patch.object(find_saver(model, set()), "save_pretrained"),
         mock.patch.dict(vars(model), _modules=modules),
-        _stating_sides(processors),
+        _stating_sides(_list_processors(model, None)),
     ):
         model.save_pretrained(str(folder), create_model_card=False)
 
@@ -92,11 +135,10 @@ def _stating_sides(processors: Iterable[Any]) -> Iterator[None]:
     saved only as part of the last call's state, which `_forget_last_call` removes."""
     with ExitStack() as stack:
         for processor in processors:
-            for candidate in (processor, *getattr(processor, "__dict__", {}).values()):
-                attributes = getattr(candidate, "__dict__", {})
-                if "init_kwargs" in attributes and all(side in attributes for side in SIDES):
-                    sides = {side: attributes[side] for side in SIDES}
-                    stack.enter_context(mock.patch.dict(candidate.init_kwargs, sides))
+            attributes = getattr(processor, "__dict__", {})
+            if "init_kwargs" in attributes and all(side in attributes for side in SIDES):
+                sides = {side: attributes[side] for side in SIDES}
+                stack.enter_context(mock.patch.dict(processor.init_kwargs, sides))
         yield
 
 

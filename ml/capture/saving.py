@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import warnings
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, redirect_stderr, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -21,19 +22,21 @@ from torch import Tensor, nn
 
 from solvent.certificates.folder import MAX_FILE_BYTES
 from solvent.certificates.parsing import MAX_JSON_BYTES
+from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE
 from solvent.model_format import (
     ADAPTER_FILE,
+    ADAPTER_NAME,
     CONFIG_FILES,
-    MAX_ENCODED,
+    MODEL_CONFIG,
     MODEL_FILE,
     MODULE_WEIGHTS,
-    RUNNING_STATISTICS,
     ModelFormat,
     digest_names,
 )
 
 SAVERS = ("PreTrainedModel", "PeftModel")
 """The base classes whose ``save_pretrained`` takes a ``state_dict``."""
+LIBRARIES = ("transformers", "peft", "sentence_transformers")
 WRAPPERS = ("SentenceTransformer", "CrossEncoder", "SparseEncoder", "MultiVectorEncoder")
 """The classes that save their own files around those of an inner Transformers model."""
 MAX_MODULE_ELEMENTS = (MAX_FILE_BYTES - MAX_JSON_BYTES) // 4
@@ -53,6 +56,8 @@ FIRST_MARKER = 2**20
 def describe_format(model: nn.Module, names: Collection[str], updated: Collection[str] = ()) -> ModelFormat | None:
     """Return the format of a model whose task has the tensors ``names``; None if it saves all under these names.
 
+    The format may be too large for a task: `solvent.ml.capture.companions.fix_companions` makes it fit.
+
     :param updated: the names of the tensors that a training step changes.
     """
     own = {id(one): name for name, one in (*model.named_parameters(), *model.named_buffers())}
@@ -60,15 +65,36 @@ def describe_format(model: nn.Module, names: Collection[str], updated: Collectio
     plain = ModelFormat(digest_names(names), sorted(own[key] for key in own.keys() - persistent))
     in_modules = _name_module_tensors(model)
     inner = persistent - set(in_modules.values())
-    saver = find_saver(model, inner) if set(own.values()) == set(names) else None
-    found = None if saver is None else _watch_saving(saver, own, plain)
-    if found is not None and found.weights_file == ADAPTER_FILE:
-        found = _with_updated_buffers(found, saver, own, updated)
-    if found is not None:
-        found = replace(found, saved=found.saved | {name: own[key] for name, key in in_modules.items()})
-    candidates = (found, replace(found, files={})) if found else ()
-    fitting = (one for one in (*candidates, plain) if len(one.encode()) <= MAX_ENCODED)
-    return next(fitting, None) if found or plain.transient else None
+    saver = find_saver(model, inner)
+    saved = None
+    if saver is not None and set(own.values()) == set(names):
+        saved = _watch_saving(saver, own, plain)
+    if saved is None:
+        plain = replace(plain, unfixed=_list_loader_files(model, saver))
+        return plain if plain.transient or plain.unfixed else None
+    if saved.weights_file == ADAPTER_FILE:
+        saved = _with_base_buffers(saved, saver, own, updated)
+    module_tensors = {name: own[key] for name, key in in_modules.items()}
+    return replace(saved, saved=saved.saved | module_tensors, unfixed=list_own_code([saver]))
+
+
+def _list_loader_files(model: nn.Module, saver: Any) -> list[str]:
+    """Return the file by which a model's library would load it, and which a plain ``state_dict`` lacks."""
+    if list_modules(model):
+        return [MODULES_FILE]
+    if saver is None:
+        return []
+    return [ADAPTER_CONFIG if _is_adapted(saver) else MODEL_CONFIG]
+
+
+def _is_adapted(saver: Any) -> bool:
+    return any(kind.__name__ == "PeftModel" for kind in type(saver).__mro__)
+
+
+def list_own_code(objects: Iterable[Any]) -> list[str]:
+    """Name a source file for each object whose class is not a library's. A loader would silently take another class."""
+    classes = {type(instance) for instance in objects}
+    return sorted(f"{kind.__name__}.py" for kind in classes if kind.__module__.partition(".")[0] not in LIBRARIES)
 
 
 def _list_persistent(module: nn.Module) -> Iterator[Tensor]:
@@ -120,6 +146,8 @@ def find_saver(model: nn.Module, persistent: set[int]) -> Any:
 def _watch_saving(saver: Any, own: dict[int, str], plain: ModelFormat) -> ModelFormat | None:
     """Return the format that ``save_pretrained`` writes; None unless it only selects and renames tensors, and keeps
     all that are trained. Checkpoint conversions that join or split tensors are left out: loading accepts both forms."""
+    if _is_adapted(saver) and saver.active_adapters != [ADAPTER_NAME]:
+        return None  # a loader activates only that adapter
     trained = {own[id(one)] for one in saver.parameters() if one.requires_grad} - {*plain.transient}
     for options in ({}, {"save_original_format": False}):
         with TemporaryDirectory(prefix="solvent-") as folder, suppress(Exception):  # whatever markers make it raise
@@ -130,16 +158,14 @@ def _watch_saving(saver: Any, own: dict[int, str], plain: ModelFormat) -> ModelF
     return None
 
 
-def _with_updated_buffers(
-    adapter: ModelFormat, saver: Any, own: dict[int, str], updated: Collection[str]
-) -> ModelFormat:
-    """Add the base model's buffers that training changes, such as the statistics of batch normalization.
+def _with_base_buffers(adapter: ModelFormat, saver: Any, own: dict[int, str], updated: Collection[str]) -> ModelFormat:
+    """Add the base model's buffers, such as the statistics of batch normalization.
 
-    PEFT does not save them, so its adapter loads as another model. It does load them. Statistics are saved even if
-    this task leaves them alone, since an earlier training of the same model may have changed them.
+    PEFT does not save them, so its adapter loads as another model. It does load them. They are saved even if this
+    task leaves them alone, since an earlier training of the same model may have changed them.
     """
-    statistics = {name for name in own.values() if name.endswith(RUNNING_STATISTICS) and MODULE_COPY not in name}
-    unsaved = {*updated, *statistics} - {*adapter.transient, *adapter.saved.values()}
+    of_base = {name for name in own.values() if ADAPTER_NAME not in name.split(".") and MODULE_COPY not in name}
+    unsaved = {*updated, *of_base} - {*adapter.transient, *adapter.saved.values()}
     buffers = {
         ADAPTER_PREFIX + name.removeprefix(ADAPTER_PREFIX): own[id(buffer)]
         for name, buffer in saver.named_buffers()
@@ -169,7 +195,7 @@ def _save_markers(
         return own[key]
 
     saved = {name: identify(marker) for name, marker in load_file(folder / weights_file).items()}
-    files = {name: _normalise((folder / name).read_text("utf-8")) for name in CONFIG_FILES if (folder / name).exists()}
+    files = {name: _read_settings(folder / name, saver) for name in CONFIG_FILES if (folder / name).exists()}
     return replace(plain, weights_file=weights_file, saved=saved, files=files)
 
 
@@ -186,10 +212,35 @@ def _keeping_configuration(saver: Any) -> Iterator[None]:
             held.update(entries)
 
 
-def _normalise(text: str) -> str:
+def _read_settings(path: Path, saver: Any) -> str:
     """Return a configuration file that is the same in every process, and shows no local path: it becomes public."""
-    entries = json.loads(text)
+    entries = json.loads(path.read_text("utf-8"))
     entries |= {key: sorted(entries[key]) for key in SETS if isinstance(entries.get(key), list)}
     paths = {key: Path(entries[key]) for key in PATHS if entries.get(key)}
-    entries |= {key: path.name for key, path in paths.items() if path.is_absolute()}
-    return json.dumps(entries, indent=2, sort_keys=True) + "\n"
+    entries |= {key: location.name for key, location in paths.items() if location.is_absolute()}
+    entries = json.loads(json.dumps(entries, sort_keys=True))
+    if path.name == ADAPTER_CONFIG:
+        entries |= _restore_pattern_order(entries, saver)
+    return json.dumps(entries, indent=2) + "\n"
+
+
+def _restore_pattern_order(entries: dict[str, Any], saver: Any) -> dict[str, Any]:
+    """Return those of an adapter's sorted tables of patterns whose order matters, in the model's own order.
+
+    A layer takes the first pattern that matches it. The other tables stay sorted, as release 0.4.0 certified them.
+    """
+    base = saver.get_base_model() if _is_adapted(saver) else saver
+    layers = {name.replace(".base_layer", "") for name, _ in (*base.named_modules(), *base.named_parameters())}
+    restored = {}
+    for key, table in entries.items():
+        own_table = getattr(saver.peft_config[ADAPTER_NAME], key, None)
+        if not key.endswith("_pattern") or not isinstance(own_table, dict) or own_table.keys() != table.keys():
+            continue
+        if any(_find_pattern(table, layer) != _find_pattern(own_table, layer) for layer in layers):
+            restored[key] = {pattern: table[pattern] for pattern in own_table}
+    return restored
+
+
+def _find_pattern(patterns: Iterable[str], layer: str) -> str | None:
+    """Return the first pattern that matches a layer's whole name, or the rest of it after a dot, as in PEFT."""
+    return next((pattern for pattern in patterns if re.fullmatch(rf"(.*\.)?({pattern})", layer)), None)

@@ -17,18 +17,14 @@ from solvent.certificates.findings import NO_TOKENIZER, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
-from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, is_configuration
+from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, TOKENIZER_CONFIG, is_configuration
+from solvent.certificates.stamps import VERSION_STAMPS, drop_stamps
 from solvent.ml.training.bundle import COMPANIONS, Bundle
-from solvent.ml.training.start_weights import find_untouched
-from solvent.model_format import ADAPTER_FILE, PLAIN, RUNNING_STATISTICS, ModelFormat, with_format
+from solvent.model_format import ADAPTER_FILE, ADAPTER_NAME, MODEL_CONFIG, PLAIN, ModelFormat, with_format
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
 
-VERSION_STAMPS = ("transformers_version", "peft_version", "__version__")
-"""The keys under which Transformers, PEFT and Sentence Transformers note their own versions."""
 ADAPTED_ATTENTION = ".base_layer.out_proj.lora_B."
 """A part of the names of the tensors that PEFT doubles on loading, if an adapter's stamp is before 0.22."""
-TOKENIZER_CONFIG = "tokenizer_config.json"
 MISTRAL_FIX = b"fix_mistral_regex"
 """A tokenizer's setting that Transformers applies only if the model's stamp is before 5.0."""
 
@@ -39,12 +35,14 @@ def confirm_format(verified: Verified, bundle: Bundle) -> bool:
     :returns: Whether all are confirmed. Otherwise the findings say what is not.
     :raises InvalidCertificate: One of them differs.
     """
+    fixed = verified.weights.model_format
     expected = bundle.model_format
     doubts = [
-        _compare_names(verified.weights.model_format, _without_constant_statistics(verified, bundle)),
-        _compare_configuration(verified, expected),
+        _compare_names(fixed, _without_omitted_buffers(expected, fixed)),
+        _compare_configuration(verified, bundle),
         _compare_companions(verified, bundle),
         _compare_stamps(verified, bundle),
+        _compare_unfixed(verified, expected),
     ]
     verified.findings.unconfirmed += filter(None, doubts)
     return verified.weights.is_format_known and not any(doubts)
@@ -58,24 +56,33 @@ def is_same_init(certified: Certified, spec: TaskSpec, init: bytes) -> bool:
     return certified_init is not None and with_format(certified_init, None) == with_format(init, None)
 
 
-def _without_constant_statistics(verified: Verified, bundle: Bundle) -> ModelFormat:
-    """Return the task file's format, less the statistics that an adapter omits and that no task changed.
+def _without_omitted_buffers(expected: ModelFormat, fixed: ModelFormat) -> ModelFormat:
+    """Return the task file's format, less the base model's buffers that an adapter omits.
 
-    Release 0.4.0 saved no statistics with an adapter.
+    Release 0.4.0 saved none with an adapter. If training changed one, the folder is not confirmed anyway.
     """
-    expected = bundle.model_format
-    programs = {task.spec.program for task in verified.certified.lineage.values()}
-    if expected.weights_file != ADAPTER_FILE or len(programs) > 1:
+    if expected.weights_file != ADAPTER_FILE:
         return expected
-    untouched = find_untouched(check_bytes(bundle.record.train))
-    constant = {tensor.name for tensor in bundle.record.model_tensors if tensor.state in untouched}
-    omitted = expected.saved.keys() - verified.weights.model_format.saved.keys()
-    needless = {name for name in omitted if name.endswith(RUNNING_STATISTICS) and expected.saved[name] in constant}
-    return replace(expected, saved={name: source for name, source in expected.saved.items() if name not in needless})
+    sources = set(expected.saved.values())
+    saved = {
+        name: source
+        for name, source in expected.saved.items()
+        if name in fixed.saved or _is_saved_by_peft(source, sources)
+    }
+    return replace(expected, saved=saved)
+
+
+def _is_saved_by_peft(name: str, all_names: set[str]) -> bool:
+    """Return whether a tensor of an adapter's file is the adapter's own, or a layer's that PEFT saves with it."""
+    if ADAPTER_NAME in name.split("."):
+        return True
+    layer, _, attribute = name.rpartition(".")
+    # A frozen batch normalization, as in DETR, keeps its weight and bias as buffers.
+    return attribute in ("weight", "bias") and f"{layer}.running_mean" not in all_names
 
 
 def _compare_names(fixed: ModelFormat, expected: ModelFormat) -> str:
-    """Raise if the tensors are saved in another way. Return what cannot be confirmed, as the next three do."""
+    """Raise if the tensors are saved in another way. Return what cannot be confirmed, as the next four do."""
     is_same_file = fixed.weights_file == expected.weights_file
     # Release 0.4.0 saved a model with weights in its modules as one state_dict.
     if fixed == PLAIN or (expected.module_files and not fixed.saved):
@@ -90,23 +97,37 @@ def _compare_names(fixed: ModelFormat, expected: ModelFormat) -> str:
     return ""
 
 
-def _compare_configuration(verified: Verified, expected: ModelFormat) -> str:
+def _compare_configuration(verified: Verified, bundle: Bundle) -> str:
     """A private task fixes no configuration. What its folder has must still be the task file's."""
-    if fixed := verified.weights.model_format.files:
-        differing = sorted(fixed.keys() ^ expected.files.keys())
+    expected = _name_configuration(bundle.model_format)
+    if fixed := _name_configuration(verified.weights.model_format):
+        differing = sorted(fixed ^ expected)
         require(not differing, f"only one of the task and the task file has {show_some(differing)}")
+    texts = _read_configuration(bundle)
     absent = []
-    for name, text in sorted(expected.files.items()):
-        if os.path.lexists(verified.folder / name):
-            _require_same_settings(name, read_file(verified.folder, name), text.encode())
+    for name in sorted(expected):
+        if name in texts and os.path.lexists(verified.folder / name):
+            _require_same_settings(name, read_file(verified.folder, name), texts[name])
         else:
             absent.append(name)
     return f"The task file's model has a configuration that the folder lacks: {show_some(absent)}." if absent else ""
 
 
+def _name_configuration(model_format: ModelFormat) -> set[str]:
+    return {*model_format.files} | ({MODEL_CONFIG} & model_format.companions.keys())
+
+
+def _read_configuration(bundle: Bundle) -> dict[str, bytes]:
+    """Return a compiled task's configuration files, also one that it fixes by digest."""
+    texts = {name: text.encode() for name, text in bundle.model_format.files.items()}
+    if MODEL_CONFIG in bundle.model_format.companions and (bundle.folder / COMPANIONS / MODEL_CONFIG).is_file():
+        texts[MODEL_CONFIG] = read_file(bundle.folder / COMPANIONS, MODEL_CONFIG)
+    return texts
+
+
 def _compare_companions(verified: Verified, bundle: Bundle) -> str:
-    fixed = verified.weights.model_format.companions
-    expected = bundle.model_format.companions
+    fixed = verified.weights.model_format.preprocessing_files
+    expected = bundle.model_format.preprocessing_files
     if not fixed:
         if expected and NO_TOKENIZER not in verified.findings.warnings:
             verified.findings.warnings.append(NO_TOKENIZER)
@@ -135,12 +156,13 @@ def _compare_stamps(verified: Verified, bundle: Bundle) -> str:
     if any(ADAPTED_ATTENTION in name for name in expected.saved):
         name = ADAPTER_CONFIG
     elif any(MISTRAL_FIX in read_file(path.parent, path.name) for path in copies if path.is_file()):
-        name = "config.json"
+        name = MODEL_CONFIG
     else:
         return ""
-    if name not in expected.files or not os.path.lexists(verified.folder / name):
+    texts = _read_configuration(bundle)
+    if name not in texts or not os.path.lexists(verified.folder / name):
         return ""
-    if parse_json(read_file(verified.folder, name), name) == json.loads(expected.files[name]):
+    if parse_json(read_file(verified.folder, name), name) == json.loads(texts[name]):
         return ""
     return (
         f"{quote(name)} names another version of its library than the task file gives, and that changes how this "
@@ -148,11 +170,18 @@ def _compare_stamps(verified: Verified, bundle: Bundle) -> str:
     )
 
 
+def _compare_unfixed(verified: Verified, expected: ModelFormat) -> str:
+    """A submitter may leave out of its format what the model needs, and release 0.4.0 listed nothing."""
+    fixed = verified.weights.model_format
+    absent = sorted({*expected.unfixed} - {*fixed.unfixed, *fixed.files, *fixed.companions, *verified.uncovered})
+    return f"The task file's model needs files that the task did not fix: {show_some(absent)}." if absent else ""
+
+
 def _require_same_settings(name: str, certified_text: bytes, expected_text: bytes) -> None:
     certified = parse_json(certified_text, name)
     expected = parse_json(expected_text, f"the task file's {name}")
     # Text is compared, because order and type count: PEFT takes the first pattern that matches, and 1 is not true.
-    if json.dumps(_drop_stamps(certified)) == json.dumps(_drop_stamps(expected)):
+    if json.dumps(drop_stamps(certified)) == json.dumps(drop_stamps(expected)):
         return
     cause = f"{quote(name)} is not the task file's configuration"
     if isinstance(certified, dict) and isinstance(expected, dict):
@@ -164,19 +193,4 @@ def _require_same_settings(name: str, certified_text: bytes, expected_text: byte
 
 
 def _list_settings(settings: dict[str, Any]) -> set[tuple[str, str]]:
-    return {(key, json.dumps(value)) for key, value in _drop_stamps(settings).items()}
-
-
-def _drop_stamps(settings: Any) -> Any:
-    """Remove the stamps of a file, and of the configurations of a composite model's parts.
-
-    Anywhere else such a key is a setting: among a tokenizer's special tokens, it would add one.
-    """
-    if not isinstance(settings, dict):
-        return settings
-    kept = {}
-    for key, value in settings.items():
-        if key not in VERSION_STAMPS:
-            is_part = isinstance(value, dict) and "model_type" in value
-            kept[key] = _drop_stamps(value) if is_part else value
-    return kept
+    return {(key, json.dumps(value)) for key, value in drop_stamps(settings).items()}

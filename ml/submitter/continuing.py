@@ -142,7 +142,7 @@ def without_configuration(bundle: Bundle) -> Bundle:
     model_format = read_format(bundle.record.init)
     if model_format is None:
         return bundle
-    public = replace(model_format, files={}, companions={}, companions_blob="")
+    public = replace(model_format, files={}, companions={}, companions_blob="", unfixed=[])
     return with_init(bundle, with_format(bundle.record.init, public))
 
 

@@ -332,12 +332,12 @@ class Wanted:
 
     def _as_first_sent(self) -> Bundle:
         """Return the call's bundle. If an earlier call that fixed no tokenizer was interrupted while it sent its task,
-        this fixes none either: that task may still arrive, and a second one with another id would be paid too."""
+        this keeps its format: that task may still arrive, and a second one with another id would be paid too."""
         given, known = self.call.given, self.known
-        if known is None or not given.model_format.companions or self.client.read(tasks.TASKS, known.task) is not None:
+        if known is None or self.client.read(tasks.TASKS, known.task) is not None:
             return given
         kept = kept_bundle(known.task)
-        if kept is None or kept.model_format.companions:
+        if kept is None or kept.model_format.companions or kept.model_format == given.model_format:
             return given
         return with_init(given, with_format(given.record.init, read_format(kept.record.init)))
 

@@ -38,7 +38,7 @@ from solvent.ml.training.folder_update import (
 )
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
-from solvent.model_format import CONFIG_FILES, ModelFormat, read_format
+from solvent.model_format import CONFIG_FILES, MODEL_CONFIG, ModelFormat, read_format
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
@@ -200,11 +200,14 @@ def _gather_uncovered(certified: Certified, model_format: ModelFormat, bundle: B
     local = bundle.model_format
     if local.weights_file != model_format.weights_file or local.module_files != model_format.module_files:
         return {}
-    files = {path: text.encode() for path, text in local.files.items() if path not in model_format.files}
+    fixed = {*model_format.files, *model_format.companions}
+    files = {path: text.encode() for path, text in local.files.items() if path not in fixed}
     # A tokenizer that an earlier task did not fix would keep an otherwise complete folder from being verified.
     if files or certified.last.is_private or local.companions == model_format.companions:
-        companions = read_companions(bundle.folder / COMPANIONS)
-        files |= {path: data for path, data in companions.items() if path not in (*OWN_FILES, *model_format.companions)}
+        # A configuration that was too large for the init program is kept with the companions.
+        reserved = {*OWN_FILES} - ({MODEL_CONFIG} & {*local.companions, *local.unfixed})
+        taken = reserved | fixed
+        files |= {path: data for path, data in read_companions(bundle.folder / COMPANIONS).items() if path not in taken}
     return files
 
 

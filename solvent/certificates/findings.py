@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field
 from itertools import groupby
 
 from solvent.amounts import show_amount
 from solvent.certificates.evidence import quote, show_hash
+from solvent.certificates.pools import describe_pool, is_narrow
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
 from solvent.certificates.weights import Weights, is_partly_local
@@ -29,6 +30,7 @@ NO_TOKENIZER = (
     "The task fixed no tokenizer or processor. Use the one that the model was trained with: from this folder, a "
     "library may silently build an empty one."
 )
+OWN_CODE = "You build the model with the code that it was trained with: the task fixed no configuration for a loader."
 STATED_FORMAT = (
     "The configuration, the tensors' names and any tokenizer describe the model that was trained. They are the "
     "submitter's statement, which the chain fixes but cannot check; --task compares them with a task file."
@@ -101,6 +103,11 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
     if known := [one for one in lineage if one.replays is not None]:
         replayed, total = sum(len(one.replayed) for one in known), sum(len(one.segments) for one in known)
         yield f"Verifiers vouched for {replayed:,} of {count(total, 'segment')}, and no dispute refuted the result."
+    pools = [(task.drawn.pool, task) for task in lineage if task.drawn]
+    if pools:
+        pool, task = min(pools, key=lambda pair: pair[0].share)
+        where = f"For task {show_hash(task.id)}, whose pool was the narrowest recorded: " if len(lineage) > 1 else ""
+        yield where + describe_pool(pool, task.spec, task.task.estimate)
 
 
 def _list_base_models(certified: Certified) -> list[str]:
@@ -159,7 +166,10 @@ def _assume_about_format(weights: Weights) -> Iterator[str]:
         base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
         named = f" Its configuration names {quote(base)}, whose files this check does not read." if base else ""
         yield f"You load the adapter onto the base model that it was trained on. That base is not in the folder.{named}"
-    elif weights.omitted:
+        return
+    if not model_format.has_configuration:
+        yield OWN_CODE
+    if weights.omitted:
         yield f"The model's code rebuilds the {count(len(weights.omitted), 'tensor')} that the file leaves out."
 
 
@@ -169,10 +179,29 @@ def _list_unconfirmed(certified: Certified, weights: Weights) -> Iterator[str]:
             "The certificate lacks the init program, which fixes the tensors' names, the configuration and the "
             "tokenizer. Write the folder again on the submitter's machine, or from an archive node."
         )
+    if weights.omitted:
+        yield from _check_omitted(certified, weights.omitted.keys())
     if weights.uncertified:
         yield f"Uncertified tensors, which the submitter made or converted locally: {show_some(weights.uncertified)}."
     elif is_partly_local(certified):
         yield "The model was trained on samples that the submitter converted locally. That conversion is not certified."
+
+
+def _check_omitted(certified: Certified, omitted: Set[str]) -> Iterator[str]:
+    """Yield a doubt unless training left alone the tensors that a loader takes from a base model, or computes."""
+    roots = {task.spec.program for task in certified.lineage.values()}
+    changed: set[str] = set()
+    for root in roots & certified.programs.keys():
+        program = decode_program(certified.programs[root])
+        read = {source.name: value for value, source in enumerate(program.inputs) if source.kind == "state"}
+        changed.update(output.name for output in program.state if read.get(output.name) != output.value)
+    if lost := sorted(omitted & changed):
+        yield f"Training changed tensors that the folder leaves out, so a loader has other values: {show_some(lost)}."
+    elif roots - certified.programs.keys():
+        yield (
+            "The certificate lacks a training program, so it does not show that the tensors which the folder leaves "
+            "out were not trained. Write the folder again on the submitter's machine, or from an archive node."
+        )
 
 
 def describe_trust_in_workers(certified: Certified) -> Iterator[str]:
@@ -202,10 +231,16 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
 
     if certified.chain.is_development:
         yield "This is a development chain. One party controls it, so it proves nothing about independence."
-    if weights.model_format.files and not weights.model_format.companions:
+    if weights.model_format.has_configuration and not weights.model_format.preprocessing_files:
         yield NO_TOKENIZER
     if unaudited := [one for one in lineage if not one.is_audited]:
         yield f"No verifier audited {which(unaudited)}."
+    if unknown := [task for task in lineage if task.is_audited and task.drawn is None]:
+        yield (
+            f"The pool of verifiers is unknown for {which(unknown)}, and may have had under half of all verifier "
+            "stake. Runtime versions before 5 do not record it, and a certificate can leave it out."
+        )
+    yield from warn_of_pools(lineage)
     if own := [one for one in lineage if one.task.submitter in {one.task.solver, *(x[0] for x in one.replays or ())}]:
         yield f"The submitter's own account trained or audited {which(own)}."
     if mixed := [one for one in lineage if one.origins and not is_fully_traced(certified, one)]:
@@ -214,6 +249,23 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
         lacking = {part for one in reduced for part in certified.list_lacking(one)}
         named = "; ".join(words for part, words in LACKING.items() if part in lacking)
         yield f"Reduced certificate. For {which(reduced)} it lacks: {named}."
+
+
+def warn_of_pools(lineage: Iterable[SettledTask]) -> Iterator[str]:
+    """Yield a warning for each task whose pool had under half of the stake, or less than it required."""
+    for task in lineage:
+        if task.drawn is None:
+            continue
+        if is_narrow(task.drawn.pool):
+            yield (
+                f"Under half of all verifier stake could audit task {show_hash(task.id)}, so a small stake may have "
+                f"supplied its verifiers. {describe_pool(task.drawn.pool, task.spec, task.task.estimate)}"
+            )
+        if task.drawn.waited_out:
+            yield (
+                f"Task {show_hash(task.id)} required a pool with {show_amount(task.drawn.required, 'up')} of verifier "
+                "stake. It waited in vain, and was then audited by the verifiers that were there."
+            )
 
 
 def is_fully_traced(certified: Certified, one: SettledTask) -> bool:

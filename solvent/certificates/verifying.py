@@ -17,15 +17,18 @@ from solvent.certificates.evidence import InvalidCertificate, quote, require
 from solvent.certificates.findings import Findings, describe_training, show_some
 from solvent.certificates.folder import MAX_FILE_BYTES, Listing, list_others, read_file, require_file, scan_folder
 from solvent.certificates.folder import hash_file as hash_file
-from solvent.certificates.parsing import MAX_JSON_BYTES
+from solvent.certificates.parsing import MAX_JSON_BYTES, parse_json
 from solvent.certificates.records import Certified, verify_evidence
 from solvent.certificates.redirects import (
     ADAPTER_CONFIG,
     MODULES_FILE,
+    TOKENIZER_FILE,
     find_redirects,
+    has_vocabulary_path,
     is_configuration,
     read_base_name,
 )
+from solvent.certificates.stamps import find_malformed_stamps
 from solvent.certificates.statement import (
     CARD_FILE,
     CERTIFICATE_FILE,
@@ -39,11 +42,13 @@ from solvent.certificates.statement import (
 from solvent.certificates.trust import anchor_offline, renew, validate_origin
 from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, verify_weights
 from solvent.client import Client
-from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_FILE, PLAIN, ModelFormat
+from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_CONFIG, MODEL_FILE, PLAIN, ModelFormat
 from solvent.runtime.commitments import tensor_root
 
 FIRST_MODULE = re.compile(r"(model\.)?0\.(auto_)?model\.")
 """How the names of a Sentence Transformer's tensors begin. Without its modules, a loader guesses the pooling."""
+FIRST_EMBEDDING = re.compile(FIRST_MODULE.pattern + r"(embeddings\.word_embeddings|embed_tokens)\.")
+"""What tells a Sentence Transformer's plain ``state_dict`` from that of any other ``Sequential``."""
 TRANSFORMER_SETTINGS = "sentence_bert_config.json"
 """The file of a Transformer module. A `Router` keeps that module in a subfolder, and looks for its weights there."""
 
@@ -176,7 +181,7 @@ def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certifie
             f"{show_some(missing)}. Get them from the submitter."
         )
     _report_others(others, allowed, findings)
-    for name, doubt in _list_doubts(folder, certified, model_format, set(others.harmless)):
+    for name, doubt in _list_doubts(folder, certified, weights, others.uncovered):
         if name in allowed:
             findings.warnings.append(f"{doubt} You allowed {quote(name)}.")
         else:
@@ -227,28 +232,19 @@ def _report_others(others: Listing, allowed: set[str], findings: Findings) -> No
 
 
 def _list_doubts(
-    folder: Path, certified: Certified, model_format: ModelFormat, harmless: Collection[str]
+    folder: Path, certified: Certified, weights: Weights, uncovered: Collection[str]
 ) -> Iterator[tuple[str, str]]:
     """Yield why a loader might not build the certified model from the covered files, each with the file concerned."""
-    for name in filter(is_configuration, (*model_format.files, *model_format.companions)):
-        if not os.path.lexists(folder / name):
-            continue
-        try:
-            keys = find_redirects(name, read_file(folder, name, MAX_JSON_BYTES), harmless)
-        except InvalidCertificate as error:
-            yield name, f"Cannot tell what {quote(name)} makes a loader do: {quote(str(error))}."
-            continue
-        if keys:
-            yield name, f"{quote(name)} points a loader to files or code that are not certified: {show_some(keys)}."
+    model_format = weights.model_format
+    fixed = [*model_format.files, *model_format.companions]
+    for name in fixed:
+        if os.path.lexists(folder / name):  # a missing one is reported as such
+            yield from ((name, doubt) for doubt in _inspect_settings(folder, name))
 
     # Removing a file that the task did not fix must not turn a folder into a verified one.
-    for name in _list_needed(certified, model_format):
-        is_fixed = name in model_format.files or name in model_format.companions
-        if not is_fixed and not os.path.lexists(folder / name):
-            yield (
-                name,
-                f"The task fixed no {quote(name)}, and the folder has none. A loader may need it for this model.",
-            )
+    absent = sorted({*_list_needed(certified, weights)} - {*fixed, *uncovered})
+    for name in absent:
+        yield name, f"The task fixed no {quote(name)}, and the folder has none. A loader may need it for this model."
 
     base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
     name = posixpath.normpath(base)
@@ -256,15 +252,36 @@ def _list_doubts(
         yield name, f"A loader that runs in this folder takes its entry {quote(name)} for the adapter's base model."
 
 
-def _list_needed(certified: Certified, model_format: ModelFormat) -> Iterator[str]:
-    """Yield the files without which a loader would build another model, as far as a format shows its library."""
+def _inspect_settings(folder: Path, name: str) -> Iterator[str]:
+    """Yield why a covered file might make a loader fail, or read what is not covered."""
+    keys: list[str] = []
+    if posixpath.basename(name).lower() == TOKENIZER_FILE and has_vocabulary_path(read_file(folder, name)):
+        keys = ["vocab"]
+    elif is_configuration(name):
+        try:
+            document = parse_json(read_file(folder, name, MAX_JSON_BYTES), name)
+            keys = find_redirects(name, document)
+        except InvalidCertificate as error:
+            yield f"Cannot tell what {quote(name)} makes a loader do: {quote(str(error))}."
+            return
+        if stamps := find_malformed_stamps(document):
+            yield f"{quote(name)} has a malformed version, which a loader may refuse: {show_some(stamps)}."
+    if keys:
+        yield f"{quote(name)} may point a loader to files or code that are not certified: {show_some(keys)}."
+
+
+def _list_needed(certified: Certified, weights: Weights) -> Iterator[str]:
+    """Yield the files without which a loader would build another model, as far as the chain shows its library."""
+    model_format = weights.model_format
+    yield from model_format.unfixed
     # The chain does not show whether a private task's format had a configuration.
     is_hidden = certified.last.is_private and model_format != PLAIN
     if model_format.weights_file == ADAPTER_FILE:
         yield ADAPTER_CONFIG
-    elif model_format.saved or is_hidden:
-        yield "config.json"
-    if any(map(FIRST_MODULE.match, model_format.saved.values())):
+    elif model_format.saved or model_format.files or is_hidden:
+        yield MODEL_CONFIG
+    # A format of release 0.4.0 lists no unfixed files, so only the tensors' names show the library.
+    if any(map(FIRST_MODULE.match, model_format.saved.values())) or any(map(FIRST_EMBEDDING.match, weights.certified)):
         yield MODULES_FILE
     for name in model_format.companions:
         if name.endswith(f"/{TRANSFORMER_SETTINGS}"):

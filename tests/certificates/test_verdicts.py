@@ -16,12 +16,15 @@ from click.testing import CliRunner
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder, verifying
 from solvent.certificates.findings import NO_TOKENIZER, STATED_FORMAT, describe_training
 from solvent.certificates.folder import MAX_FILE_BYTES
-from solvent.certificates.redirects import find_redirects
+from solvent.certificates.records import Certified
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
+from solvent.certificates.weights import Leaf
 from solvent.cli.verify import command
+from solvent.ml.certificates import formats
 from solvent.ml.training.bundle import COMPANIONS, FEATURES_FIELD, FORMAT_FILE
 from solvent.model_format import ADAPTER_FILE, ModelFormat, digest_names
 from solvent.runtime import codec
+from solvent.runtime.pallets.proofs import Origin
 from tests.certificates.chains import PLAN, SOLVER, VERIFIER, forge_certificate, read_evidence, rewrite_digests
 from tests.certificates.conftest import Settled
 from tests.certificates.test_command import verify
@@ -182,9 +185,42 @@ def test_a_private_model_without_its_configuration_is_unconfirmed(dev: Settled, 
 
 
 def test_a_sentence_transformer_needs_its_modules_also_if_the_task_fixed_none(dev: Settled) -> None:
-    certified = verify_folder(dev.original, dev.site.genesis).certified
+    verified = verify_folder(dev.original, dev.site.genesis)
+
+    def list_needed(**changes: Any) -> list[str]:
+        return list(verifying._list_needed(verified.certified, verified.weights._replace(**changes)))
+
     embedder = ModelFormat("", saved={"pooler.bias": "0.model.pooler.bias"})
-    assert list(verifying._list_needed(certified, embedder)) == ["config.json", "modules.json"]
+    assert list_needed(model_format=embedder) == ["config.json", "modules.json"]
+    assert list_needed(certified={"0.model.embed_tokens.weight": "w"}) == ["modules.json"]
+    assert list_needed(certified={"0.model.weight": "w"}) == []
+
+
+def test_a_trained_tensor_that_the_folder_leaves_out_is_unconfirmed(dev: Settled) -> None:
+    verified = verify_folder(dev.original, dev.site.genesis)
+    leaf = Leaf("f32", (), b"")
+
+    def list_doubts(name: str, certified: Certified = verified.certified) -> list[str]:
+        return describe_training(certified, verified.weights._replace(omitted={name: leaf})).unconfirmed
+
+    assert list_doubts("frozen") == []
+    assert "a loader has other values: `w`" in list_doubts("w")[0]
+    assert "lacks a training program" in list_doubts("w", replace(verified.certified, programs={}))[0]
+
+    # A shard trains too, although it starts from a merge.
+    last = verified.certified.last
+    shard = replace(last, origins=(Origin(last.id, last.task.final_root, 1, 0),))
+    assert "`w`" in list_doubts("w", replace(verified.certified, lineage={last.id: shard}))[0]
+
+
+@pytest.mark.parametrize(
+    ("left_out", "is_confirmed"),
+    [(["norm.average"], True), (["frozen.weight", "frozen.running_mean"], True), (["embedding.weight"], False)],
+)
+def test_an_earlier_adapter_may_lack_only_its_bases_buffers(left_out: list[str], is_confirmed: bool) -> None:
+    fixed = ModelFormat("", weights_file=ADAPTER_FILE, saved={"q.lora_A.weight": "q.lora_A.default.weight"})
+    expected = replace(fixed, saved=fixed.saved | {name: name for name in left_out})
+    assert (formats._without_omitted_buffers(expected, fixed) == fixed) == is_confirmed
 
 
 def test_a_model_with_a_local_part_is_unconfirmed_also_without_its_local_tensors(dev: Settled) -> None:
@@ -211,34 +247,29 @@ def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, 
     assert "for the adapter's base model" in verify(dev.site, folder)["unconfirmed"][-1]
 
 
-@pytest.mark.parametrize(
-    ("name", "settings", "keys"),
-    [
-        ("config.json", {"transformers_weights": ".git/w"}, ["transformers_weights"]),
-        ("config.json", {"configuration_files": ["config.4.json"]}, ["configuration_files"]),
-        ("config.json", {"text_config": {"attn_implementation": "owner/kernel"}}, ["attn_implementation"]),
-        ("config.json", {"base_model_name_or_path": "other"}, ["base_model_name_or_path"]),
-        ("config.json", {"_name_or_path": "a/b", "label2id": {"a_file": "1"}, "auto_map": {"A": "m.C"}}, []),
-        ("tokenizer_config.json", {"auto_map": {"A": [None, "o/r--m.C"]}, "vocab_file": None}, ["auto_map"]),
-        ("tokenizer_config.json", {"tokenizer_file": "LICENSE"}, ["tokenizer_file"]),
-        ("sentence_bert_config.json", {"model_args": {"subfolder": ".git"}}, ["subfolder"]),
-        ("modules.json", [{"path": "", "type": "sentence_transformers.models.Transformer"}], []),
-        ("modules.json", [{"path": "../other", "type": "mine.Module"}], ["path", "type"]),
-    ],
-)
-def test_settings_that_point_elsewhere_are_found(name: str, settings: object, keys: list[str]) -> None:
-    assert find_redirects(name, json.dumps(settings).encode()) == keys
-
-
-def test_no_setting_may_name_a_file_that_the_publisher_can_edit(dev: Settled, tmp_path: Path) -> None:
-    companions = {"special_tokens_map.json": '{"vocab": "./NOTICE"}'}
+def test_doubtful_settings_stay_unconfirmed_whichever_files_are_there(dev: Settled, tmp_path: Path) -> None:
+    companions = {
+        "special_tokens_map.json": '{"vocab": "model/NOTICE"}',
+        "tokenizer.json": '{"model": {"vocab": "model/NOTICE"}}',
+    }
     write_texts(tmp_path / "model-task" / COMPANIONS, companions)
-    stated = replace(FORMAT, files=configure(id2label={"0": "LICENSE"}), companions=digest_texts(companions))
+    files = configure(transformers_version="new")
+    stated = replace(FORMAT, files=files, companions=digest_texts(companions), unfixed=["code.py"])
     folder = dev.site.certify(dev.site.settle_with(stated, PLAN._replace(salt=36)), tmp_path / "model")
-    (folder / "LICENSE").touch()
-    assert verify(dev.site, folder)["ok"]
-    (folder / "NOTICE").touch()
-    assert "not certified: `vocab`" in verify(dev.site, folder)["unconfirmed"][0]
+    stamp, special_tokens, tokenizer, code = verify(dev.site, folder)["unconfirmed"]
+    assert "malformed version" in stamp
+    assert all("not certified: `vocab`" in doubt for doubt in (special_tokens, tokenizer))
+    assert "fixed no `code.py`" in code
+    write_texts(folder, {"NOTICE": "", "code.py": ""})
+    assert len(verify(dev.site, folder)["unconfirmed"]) == 4
+    assert verify_folder(folder, dev.site.genesis, allow=[*files, *companions, "code.py"]).ok
+
+
+def test_a_submitter_cannot_hide_from_the_task_file_what_the_model_needs(complete: Settled, tmp_path: Path) -> None:
+    complete.site.compile(complete.task, tmp_path)
+    (tmp_path / FORMAT_FILE).write_text(replace(FORMAT, unfixed=["code.py"]).encode())
+    (doubt,) = verify(complete.site, complete.original, "--task", tmp_path)["unconfirmed"]
+    assert "did not fix: `code.py`" in doubt
 
 
 @pytest.mark.parametrize(

@@ -15,11 +15,13 @@ from solvent.model_format import (
     ADAPTER_FILE,
     MAX_COMPANIONS,
     MAX_JSON,
+    MAX_UNFIXED,
     PLAIN,
     ModelFormat,
     decode_format,
     digest_names,
     find_format,
+    is_storable,
     read_format,
     with_format,
 )
@@ -152,3 +154,17 @@ def test_a_format_with_malformed_companions_is_ignored(companions: Any) -> None:
 @pytest.mark.parametrize("root", ["ab", "xy" * 32, 1])
 def test_a_format_with_a_malformed_blob_root_is_ignored(root: Any) -> None:
     assert decode_format(replace(ADAPTER, companions={"vocab.txt": DIGEST}, companions_blob=root).encode()) is None
+
+
+def test_unfixed_files_survive_and_release_0_4_0_reads_the_rest() -> None:
+    incomplete = replace(ADAPTER, unfixed=["code.py"])
+    assert decode_format(incomplete.encode()) == incomplete
+    assert json.loads(zlib.decompressobj().decompress(b85decode(incomplete.encode()))) == list_released_fields(ADAPTER)
+    assert decode_format(replace(ADAPTER, unfixed=["a"] * (MAX_UNFIXED + 1)).encode()) is None
+
+
+def test_a_configuration_is_fixed_either_as_text_or_by_its_digest() -> None:
+    by_digest = ModelFormat(ADAPTER.model, companions={"config.json": DIGEST})
+    assert is_storable(by_digest)
+    assert not is_storable(replace(by_digest, files={"config.json": "{}"}))
+    assert not is_storable(ModelFormat(ADAPTER.model, files={"config.json": " " * MAX_JSON}))
