@@ -32,15 +32,15 @@ __getattr__ = forward(__name__)
 def capture_file(  # noqa: PLR0913 - one for each option of the program
     path: Path, folder: Path, steps: int | None = None, batch_size: int | None = None, settings: Settings | None = None,
     shards: int = 1, figures: Mapping[str, Any] | None = None, on_warning: Callable[[str], None] | None = None,
-    is_released: bool = False, as_script: bool = False,
+    is_released: bool = False, as_script: bool = False, for_verification: bool = False,
 ) -> None:  # fmt: skip
     """Run a task file, capture its model, and write the bundle to ``folder``.
 
     ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
     (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
     go to ``on_warning``, or are logged. If it ``is_released``, a loader is read as release 0.2.0 did. With
-    ``as_script``, random initial weights are kept where `solvent.train` keeps them. Raises `TaskFileError` or the
-    errors of the capture.
+    ``as_script``, random initial weights are kept where `solvent.train` keeps them. With ``for_verification``, a
+    trainer may stop early or pick its best checkpoint. Raises `TaskFileError` or the errors of the capture.
     """
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
@@ -53,7 +53,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
                 f"{path} defines its own loss, optimizer and data; these options apply only to .pt2 and .onnx archives"
             )
         else:
-            config = from_task_file(path, on_warning, steps, batch_size, constants, is_released)
+            config = from_task_file(path, on_warning, steps, batch_size, constants, is_released, for_verification)
         if as_script:
             forget_origins()
         compile_task(config, folder, shards)
@@ -85,6 +85,7 @@ def main() -> None:
     )
     parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
     parser.add_argument("--as-script", action="store_true", help="keep random initial weights, as solvent.train does")
+    parser.add_argument("--for-verification", action="store_true", help="accept a trainer that picks its result")
     given = parser.parse_args()
     sys.path.append(str(given.file.resolve().parent))  # for the user's modules beside it
     try:
@@ -102,6 +103,7 @@ def main() -> None:
                 warn_parent,
                 given.released,
                 given.as_script,
+                given.for_verification,
             )
     except SolventError as error:
         fail(str(error))

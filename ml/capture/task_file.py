@@ -54,10 +54,11 @@ NO_DATA_WARNING = (
 @naming_untested_versions()
 def from_task_file(
     path: Path, warn: Callable[[str], None], steps: int | None = None, batch_size: int | None = None,
-    constants: Mapping[str, Any] | None = None, is_released: bool = False,
+    constants: Mapping[str, Any] | None = None, is_released: bool = False, for_verification: bool = False,
 ) -> TrainingConfig:  # fmt: skip
     """Run a task file, load its data and build its model. ``steps``, ``batch_size`` and ``constants`` replace the
-    file's own; ``is_released`` is as in `from_settings`. Raises `TaskFileError`, and whatever the file raises."""
+    file's own; ``is_released`` is as in `from_settings`, and ``for_verification`` as in `from_loop`. Raises
+    `TaskFileError`, and whatever the file raises."""
     constants = {**(constants or {}), **({"STEPS": steps} if steps else {})}
     with stage(f"running {path.name}"), seeing_through():
         namespace = run_with(path, constants) if constants else runpy.run_path(str(path))
@@ -65,7 +66,7 @@ def from_task_file(
     if not callable(file.names.get("build")):
         raise TaskFileError(f"{path} has no function build() -> (model, loss, optimizer); see examples/mnist.py")
     may_loop = may_build_trainer(path) and not callable(file.names.get("step", namespace.get("step")))
-    if may_loop and not is_released and (config := _from_trainer(file, warn, steps, batch_size)):
+    if may_loop and not is_released and (config := _from_trainer(file, warn, steps, batch_size, for_verification)):
         return config
     if "DATA" not in file.names:
         warn(NO_DATA_WARNING)
@@ -73,7 +74,7 @@ def from_task_file(
 
 
 def _from_trainer(
-    file: TaskFile, warn: Callable[[str], None], steps: int | None, batch_size: int | None
+    file: TaskFile, warn: Callable[[str], None], steps: int | None, batch_size: int | None, for_verification: bool
 ) -> TrainingConfig | None:
     """Describe the training of the trainer that ``build`` returns, if it does. Neither it nor ``DATA`` runs twice."""
     names = file.names
@@ -86,7 +87,8 @@ def _from_trainer(
     if loop is None:
         return None
     config = from_loop(
-        loop, file.read_built(loop.model, []), warn, initial=names.get("INITIAL"), source_file=names.get("__file__"),
+        loop, file.read_built(loop.model, []), warn, for_verification,
+        initial=names.get("INITIAL"), source_file=names.get("__file__"),
         quick_gelu=is_set(names, "QUICK_GELU"), compare=bool(names.get("COMPARE", True)),
         matmul=names.get("SOLVENT_MATMUL", "float32"),
     )  # fmt: skip

@@ -89,7 +89,9 @@ def _list_uploaded_draws(certified: Certified, spec: TaskSpec, bundle: Bundle) -
 
 def _compile_closest(file: Path, scratch: Path, spec: TaskSpec, halves: Formats, as_script: bool = False) -> Bundle:
     bundles = []
-    for compiled in _compile_variants(partial(capture, file, as_script=as_script), scratch, spec):
+    for compiled in _compile_variants(
+        partial(capture, file, as_script=as_script, for_verification=True), scratch, spec
+    ):
         bundle = compiled.with_halves(halves)
         if _is_same_training(bundle, spec) and bundle.record.data_root == spec.data.root:
             return bundle
@@ -188,7 +190,7 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
         # A compiled folder only repeats what its author stated: it has no code that builds the model.
         if source.is_file():
             findings.assumed.remove(STATED_FORMAT)
-            if bundle.model_format.files:
+            if bundle.model_format.has_configuration:
                 findings.assumed.append(UNALTERED_MODEL)
     if not first.origins:
         _confirm_program(verified, bundle, first, init)

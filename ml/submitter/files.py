@@ -116,11 +116,12 @@ def tasks_folder() -> Path:
 def capture(  # noqa: PLR0913 - one for each option of the subprocess
     file: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
     archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (), is_released: bool = False,
-    as_script: bool = False,
+    as_script: bool = False, for_verification: bool = False,
 ) -> Bundle:  # fmt: skip
     """Compile a task file or archive (with its `Settings`, ``archive``) in a subprocess, for one of ``shards`` shards.
     ``figures`` are overrides such as lr=0.001. If it ``is_released``, a loader is read as release 0.2.0 did. With
-    ``as_script``, random initial weights are kept where `solvent.train` keeps them. Raises `CaptureFailed`."""
+    ``as_script``, random initial weights are kept where `solvent.train` keeps them. With ``for_verification``, a
+    trainer may stop early or pick its best checkpoint. Raises `CaptureFailed`."""
     for library in ("torch", "numpy"):
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
@@ -132,6 +133,7 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     command += [word for figure in figures for word in ("--set", figure)]
     command += ["--released"] if is_released else []
     command += ["--as-script"] if as_script else []
+    command += ["--for-verification"] if for_verification else []
     said = {name: value for name, value in (archive or {}).items() if value is not None}
     command += ["--archive", json.dumps(said)] if said else []
     if (reason := run_capture(file, command)) is not None:

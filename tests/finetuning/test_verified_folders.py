@@ -84,6 +84,26 @@ def build():
     return SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model))
 """,
 }
+PICKING = """
+from transformers import EarlyStoppingCallback
+
+OPTIONS |= {"max_steps": 4, "eval_strategy": "steps", "eval_steps": 2, "save_strategy": "steps", "save_steps": 2}
+OPTIONS |= {"load_best_model_at_end": True, "metric_for_best_model": "loss", "greater_is_better": True}
+
+def build():
+    rows = [{"input_ids": row, "labels": row} for row in TOKENS.tolist()]
+    model = AutoModelForCausalLM.from_pretrained("llama")
+    callbacks = [EarlyStoppingCallback()]
+    return Trainer(model, TrainingArguments(**OPTIONS), train_dataset=rows, eval_dataset=rows, callbacks=callbacks)
+"""
+LABELLED = """
+from random import Random
+
+def build():
+    random = Random(0)
+    labels = {number: random.randbytes(5).hex() for number in range(22_000)}
+    return build_trainer(AutoModelForCausalLM.from_pretrained("llama", id2label=labels))
+"""
 
 
 def run_plain(folder: Path) -> torch.Tensor:
@@ -121,7 +141,9 @@ def capture_here(file: Path, arguments: list[str]) -> None:
     """Stand in for the subprocess that compiles a task file, which would import the libraries again each time."""
     steps = int(arguments[arguments.index("--steps") + 1]) if "--steps" in arguments else None
     assert "--batch-size" not in arguments
-    capture_file(file, Path(arguments[0]), steps, as_script="--as-script" in arguments)
+    as_script = "--as-script" in arguments
+    for_verification = "--for-verification" in arguments
+    capture_file(file, Path(arguments[0]), steps, as_script=as_script, for_verification=for_verification)
 
 
 def certify(notebook: Notebook, text: str, folder: Path, steps: int | None = None) -> Path:
@@ -357,3 +379,26 @@ def test_a_dishonest_configuration_fails_against_the_innocent_task_file(
     document = verify(gallery.notebook.site, folder, "--task", innocent, "--replay", "all")
     assert document["verdict"] == "failed"
     assert f"differs in `{key}`" in document["error"]
+
+
+def test_a_trainer_that_picks_its_best_part_is_confirmed(gallery: Gallery, tmp_path: Path) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(COMMON + PICKING)
+    solvent.train(runpy.run_path(str(file))["build"](), certify=tmp_path / "model", **gallery.notebook.terms)
+    document = verify(gallery.notebook.site, tmp_path / "model", "--task", file, "--replay", "all")
+    assert document["ok"], document
+    assert "Of the schedule's 4 steps, the training ran 0 to 2." in document["warnings"]
+
+
+def test_a_configuration_with_22000_labels_is_certified(gallery: Gallery, tmp_path: Path) -> None:
+    folder = certify(gallery.notebook, LABELLED, tmp_path / "model")
+    file = folder.with_suffix(".py")
+    document = verify(gallery.notebook.site, folder, "--task", file)
+    assert document["ok"], document
+    assert len(AutoModelForCausalLM.from_pretrained(folder).config.id2label) == 22_000
+    file.write_text(file.read_text().replace("Random(0)", "Random(1)"))
+    assert "differs in `id2label`" in verify(gallery.notebook.site, folder, "--task", file)["error"]
+    (folder / "config.json").write_text("{}")
+    assert verify(gallery.notebook.site, folder)["verdict"] == "failed"
+    (folder / "config.json").unlink()
+    assert verify(gallery.notebook.site, folder)["missing"] == ["config.json"]

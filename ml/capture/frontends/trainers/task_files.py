@@ -37,13 +37,19 @@ def find_built_loop(built: Any, data: Any, steps: int | None, epochs: int | None
 
 
 def from_loop(
-    loop: LibraryLoop, names: Mapping[str, Any], warn: Callable[[str], None], **settings: Any
+    loop: LibraryLoop,
+    names: Mapping[str, Any],
+    warn: Callable[[str], None],
+    for_verification: bool = False,
+    **settings: Any,
 ) -> TrainingConfig:
     """Record a task file's trainer. A task has no replay, so callbacks and evaluation do not run.
 
+    :param for_verification: the task is only compared with a certified one. That may be any part of the schedule, so
+        it does not matter what would choose the part.
     :raises UnsupportedTrainer: if they would decide about the result, or a setting contradicts the trainer.
     """
-    local = loop.list_local()
+    local = {} if for_verification else loop.list_local()
     if deciding := [name for name, decides in local.items() if decides]:
         raise UnsupportedTrainer(f"{', '.join(deciding)} cannot run in a task file: remove it, or {SCRIPT}")
     if local:
