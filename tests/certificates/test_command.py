@@ -12,12 +12,15 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
+from solvent.bench.market.harness.accounts import seed
 from solvent.cli.verify import command
+from solvent.ml.submitter.verifying import verify_task
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, START_FILE
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.runtime.codec import encode, replace
+from solvent.runtime.pallets import proofs
 from solvent.runtime.vm.program import Node
-from tests.certificates.chains import PLAN, Site, start_development
+from tests.certificates.chains import PLAN, SUBMITTER, Site, start_development
 from tests.certificates.conftest import Settled
 
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
@@ -108,3 +111,23 @@ def test_a_start_from_another_training_is_confirmed_only_by_its_state(dev: Settl
     assert "initial weights were not used" in verify(dev.site, folder, *options)["unconfirmed"][0]
     write_tensors(tmp_path / "base.safetensors", dev.site.ends[dev.task])
     assert verify(dev.site, folder, *options, "--replay", "all", "--base", tmp_path / "base.safetensors")["ok"]
+
+
+@pytest.mark.extended
+def test_task_verify_counts_segments_as_a_certificate_does(
+    dev: Settled, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    site = dev.site
+    client: Any = site.market.connection(SUBMITTER)
+    # A task that continues another one has no initialization. `task verify` can replay it only until it settles.
+    unsettled = site.submit(PLAN._replace(salt=13, base=dev.task))
+    site.market.run(lambda: client.read(proofs.PROOFS, unsettled) is not None)
+    checks = [verify_task(client, seed(SUBMITTER), task_id) for task_id in (dev.task, unsettled)]
+    assert [check.segments for check in checks] == [len(check.replayed) for check in checks] == [5, 4]
+    site.market.run_to_status(unsettled, "settled")
+
+    folder = site.certify(site.settle(PLAN._replace(salt=14, base=dev.task)), tmp_path / "model")
+    document = verify(site, folder, "--replay", "all", "--data", tmp_path / "model-task" / DATA_FILE)
+    assert document["replayed"] == 5 + 4
+    assert "all 9 segments" in " ".join(document["established"])
