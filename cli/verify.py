@@ -14,6 +14,7 @@ import click
 from solvent.certificates import Unconfirmed, Verified, verify_folder
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings
+from solvent.certificates.pools import render_drawn
 from solvent.cli.output import BlockHashType, print_json, say
 from solvent.cli.paths import UserPath
 from solvent.client import Client
@@ -167,6 +168,9 @@ def build_document(verified: Verified) -> dict[str, Any]:
         "block": {"number": chain.number, "hash": show_hash(chain.block)},
         "development": chain.is_development,
         "lacks": sorted({part for task in certified.lineage.values() for part in certified.list_lacking(task)}),
+        "pools": {
+            show_hash(task.id): render_drawn(task.drawn) if task.drawn else None for task in certified.lineage.values()
+        },
         "uncertified": verified.weights.uncertified,
         "uncovered": verified.uncovered,
         "harmless": verified.harmless,

@@ -6,7 +6,7 @@ import math
 
 from solvent.certificates.collecting import prove_lineage
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash, verify_entries
-from solvent.certificates.findings import Findings
+from solvent.certificates.findings import Findings, warn_of_pools
 from solvent.certificates.records import Certified, read_lineage
 from solvent.client import Client
 from solvent.errors import BadAnswer
@@ -85,6 +85,7 @@ def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: f
         ]  # fmt: skip
         details = [(one.replays, one.checkpoints, one.stake) for one in (old, new)]
         is_same = lasting[0] == lasting[1] and (None in (old.replays, new.replays) or details[0] == details[1])
+        is_same = is_same and old.drawn in (None, new.drawn)
         require(is_same, f"block {head.number} shows another settlement of task {show_hash(old.id)}")
         unconfirmed |= old.replays is not None and new.replays is None and old.record is None
     findings = Findings()
@@ -94,6 +95,8 @@ def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: f
         if checkpoint
         else f"The node at {client.url} follows the network that you mean.",
     )
+    left_out = [fresh[task.id] for task in certified.lineage.values() if task.drawn is None]
+    findings.warnings += warn_of_pools(left_out)
     if unconfirmed:
         findings.warnings.append("The chain has pruned the audits and checkpoints, so the node cannot confirm them.")
     return findings
