@@ -91,7 +91,9 @@ def test_a_friend_that_wins_another_segment_by_silence_leaves_half_to_the_honest
 def test_whoever_commits_to_a_segment_by_chance_pays_for_it_where_the_solver_answers() -> None:
     court = Court(clock_blocks=200)
     lazy, honest = court.open_all((BOB, 1), (ALICE, 2))
-    bob, bond = court.owned(BOB), court.dispute(lazy).bond
+    bob = court.owned(BOB)
+    bond = balances.held(court.state, account(BOB), disputes.bond_reason(lazy))  # it has paid for the reveal already
+    assert bond > court.dispute(lazy).bond * 99 // 100
     court.play(honest)
     tracer = court.defender_of(1)
     while court.dispute(lazy).status == "open" and court.dispute(lazy).waits_for == "defender":

@@ -22,15 +22,20 @@ from tests.market.market import VERIFIERS, Market, init_program, secret_of, trai
 def test_a_verdict_of_more_segments_than_were_drawn_is_refused_before_it_is_looked_through() -> None:
     market = Market().to_opened()
     verifier = market.auditors("opened")[0]
-    failed = tuple(range(100_000))
+    vast = proofs.SubmitVerdict(market.task, secret_of(verifier), tuple(range(100_000)), ())
+    market.refuse(market.sign(verifier, vast), "malformed")
+    failed = tuple(range(10_000))
     receipt = market.reject(verifier, proofs.SubmitVerdict(market.task, secret_of(verifier), failed, ()), "BadVerdict")
-    assert "100000 failed segments" in receipt.error.message
+    assert "10000 failed segments" in receipt.error.message
     assert market.audit(verifier).status == "opened"
 
 
 def test_the_message_of_a_failure_does_not_repeat_the_arguments_at_length() -> None:
     market = Market()
-    receipt = market.reject(VERIFIERS[0], workers.Register("x" * 200_000, 1, 1, 1), "UnknownRole")
+    with pytest.raises(InvalidExtrinsic) as refusal:
+        market.author((VERIFIERS[0], workers.Register("x" * 200_000, 1, 1, 1)))
+    assert len(str(refusal.value)) < 1_100
+    receipt = market.reject(VERIFIERS[0], workers.Register("x" * 30_000, 1, 1, 1), "UnknownRole")
     assert len(receipt.error.message) < 1_100
 
 
