@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import signal
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -313,6 +314,7 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
     help="Seed the search; the same seed plays the same games.",
 )
 @click.option("--minutes", type=click.FloatRange(0), default=5, show_default=True, help="Search for this many minutes.")
+@click.option("--cpu-time", is_flag=True, help="Count --minutes in CPU time, as suits a busy machine.")
 @click.option(
     "--rules",
     type=click.Choice([str(version) for version in sorted({*DIGESTS, RULES_VERSION})]),
@@ -329,14 +331,20 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
     help="Replay only this finding's strategy, and log its calls and events.",
 )
 def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | None, replay: str, **more: Any) -> None:
-    """Search for coalitions that gain by cheating, harm honest parties or steer draws. Exits with 1 if it finds one."""
+    """Search for coalitions that gain by cheating, harm honest parties or steer draws. Exits with 1 if it finds one.
+
+    Ctrl-C or SIGTERM ends the search early, with its report.
+    """
     from solvent.bench.market.profit_strategies import BadStrategy
 
     options = {"rules": int(rules), "costs": costs, "games": games or 0, **more}
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         report = measure("market.profit", quick, as_json, is_long=not costs, strategy=replay, **options)
     except BadStrategy as error:
         raise click.BadParameter(str(error), param_hint="--replay") from None
+    finally:
+        signal.signal(signal.SIGTERM, previous_handler)
     if report.figures["lines"]:
         fail(f"runtime version {rules} can be exploited: see the findings above")
 

@@ -56,6 +56,17 @@ class Generator:
         """Return a record of that kind."""
         return kind(*(self._value(name, hint, sender) for name, hint in fields_of(kind).items()))
 
+    def generate_numbered(self, kind: type[Record], sender: Sender, number: int) -> Record:
+        """Return a record about what the sender's event is about, whose other integers are ``number``."""
+        call = self.generate(kind, sender)
+        for index, name in enumerate(call.__struct_fields__):
+            value = getattr(call, name)
+            if index == 0 and type(subject := getattr(sender.event, name, None)) is type(value):
+                call = replace(call, **{name: subject})
+            elif type(value) is int and name not in MONEY:
+                call = replace(call, **{name: number})
+        return call
+
     def alter(self, call: Record, sender: Sender) -> Record:
         """Return the call with one argument regenerated."""
         if not call.__struct_fields__:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
-from itertools import islice
+from itertools import islice, product
 from random import Random
 from typing import Any
 
@@ -19,7 +19,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.bench.market.profit_calls import Generator, Sender
 from solvent.bench.market.profit_draws import DRAWS, drawn_by
-from solvent.bench.market.profit_strategies import CHEATS, Duty, Strategy, Tactic
+from solvent.bench.market.profit_strategies import CHEATS, HIDDEN_SEGMENT, LAST_SEGMENT, Duty, Strategy, Tactic
 from solvent.bench.market.profit_world import LEADER, World
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
@@ -27,9 +27,12 @@ from solvent.runtime.codec import Record
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.registry import PALLETS
 
+FALSE_SEGMENT = 2
 CONDUCTS: dict[str, dict[str, Any]] = {
     "no training": {"trains": False},
-    "one false segment": {"false_segments": frozenset({2})},
+    "one false segment": {"false_segments": frozenset({FALSE_SEGMENT})},
+    LAST_SEGMENT: {},  # `Coalition._instruct`
+    HIDDEN_SEGMENT: {"false_segments": frozenset({FALSE_SEGMENT}), "shares": False},  # and `Coalition._filter`
     "no states": {"trains": False, "shares": False, "delivers": False},
     "states only on demand": {"shares": False},
     "no model": {"shares_model": False, "delivers": False},
@@ -38,6 +41,7 @@ CONDUCTS: dict[str, dict[str, Any]] = {
     "half of the replays": {"verifier": VerifierStrategy(skips=True)},
     "half of the replays, leaves if sampled": {"verifier": VerifierStrategy(skips=True, leaves=True)},
     "false verdicts": {"verifier": VerifierStrategy(errs=True, errs_profiling=True)},
+    "passes false proofs": {"verifier": VerifierStrategy(acquits=True)},
     "blind receipts": {"signs_blindly": True},
     "false challenges": {"whistleblower": WhistleblowerStrategy(errs=True)},
 }
@@ -48,6 +52,8 @@ REFUSALS = 3
 """Members in a row that find none, after which the others do not try."""
 FIRINGS = 8
 """Of one burst in a game."""
+REPEATS_PER_BLOCK = 8
+"""Repeated calls that are tried in one block of a copy, so that even heavy ones have room."""
 CANDIDATES = 144
 """Sets of calls that the coalition tries before a draw. Before an election it tries a third as many."""
 STEERED = 6
@@ -55,7 +61,7 @@ STEERED = 6
 CALLS_PER_BLOCK = 6
 """Calls that take as long to execute as an empty block."""
 DISPUTING = 2
-"""Members that give false verdicts or challenges, each of which takes a whole dispute."""
+"""Members that give false verdicts, each of which takes a whole dispute, unless the setting has more challengers."""
 NOISE = ("ExtrinsicSucceeded", "ExtrinsicFailed", "FeesDistributed", "NewSession", "Held", "Released")
 """Events that trigger nothing."""
 
@@ -93,15 +99,24 @@ class Coalition:
         self._fired = Counter[Tactic]()
         self._delayed: dict[tuple[str, type[Record], bytes], Record] = {}
         self._levers: dict[str, list[type[Record]]] = {}
+        self._repeated: set[tuple[Tactic, str, object]] = set()
+        """A tactic, and the kind and subject of an event that it has followed."""
         self._steered = 0
         self.backlog: list[Act] = []
         """Calls that the last block had no room for, an honest submitter's too."""
         for role, names in world.staff.items():
-            cheats = [one.how for one in self.tactics if one.how in CHEATS[role]]
-            for place, name in enumerate(names):
-                own = [one for one in cheats if place < DISPUTING or one not in ("false verdicts", "false challenges")]
-                conduct = {field: value for cheat in own for field, value in CONDUCTS[cheat].items()}
-                self.market.set_conduct(name, filter=self._filter, **conduct)
+            for index, name in enumerate(names):
+                self._instruct(name, role, may_dispute=index < max(DISPUTING, world.setting.challengers))
+
+    def _instruct(self, name: str, role: str, may_dispute: bool) -> None:
+        """Give a member's worker the cheats of its role."""
+        conduct: dict[str, Any] = {}
+        for tactic in self.tactics:
+            if tactic.how in CHEATS[role] and (may_dispute or tactic.how != "false verdicts"):
+                conduct |= CONDUCTS[tactic.how]
+        if role == "solver" and self.does(LAST_SEGMENT):
+            conduct["false_segments"] = frozenset({self.world.setting.segments})
+        self.market.set_conduct(name, filter=self._filter, **conduct)
 
     def does(self, cheat: str) -> bool:
         """Return whether one of the tactics is that cheat."""
@@ -127,6 +142,8 @@ class Coalition:
         for tactic in self.tactics if may_begin else ():
             if tactic.kind == "steer":
                 calls += self._steer(coming)
+            elif tactic.kind == "repeat":
+                calls += self._repeat_after(tactic, coming if tactic.early else events)
             elif tactic.kind in ("burst", "flood") and self._fired[tactic] < (FIRINGS if tactic.kind == "burst" else 1):
                 named = ((type(one).__name__, one) for one in (coming if tactic.early else events))
                 triggers = [one for name, one in named if name not in NOISE and tactic.trigger in ("", name)]
@@ -141,10 +158,13 @@ class Coalition:
         """Return what a member sends in place of its worker's call."""
         name = name_of(self.world.rules, type(call))
         task = getattr(call, "task", b"")
+        segment = getattr(call, "segment", None)
         is_forced = self.market.is_forced(who, task) if task and self.world.roles[who] == "verifier" else None
         conditions = {"always": True, "at random": Random(who.encode() + task + name.encode()).random() < 0.5}
         conditions |= {} if is_forced is None else {"if forced": is_forced, "unless forced": not is_forced}
         self.duties.update(Duty(name, condition) for condition in conditions)
+        if self.does(HIDDEN_SEGMENT) and name.startswith("disputes.place_") and segment == FALSE_SEGMENT:
+            return None
         for tactic in self.tactics:
             if tactic.kind in ("omit", "delay", "alter") and name in tactic.calls and conditions.get(tactic.how):
                 if tactic.kind == "alter":
@@ -202,6 +222,57 @@ class Coalition:
         known, members = calls_of(self.world.rules), self.world.members
         senders = self.dice.sample(members, min(tactic.size, len(members)))
         return self._make(senders, [known[name] for name in tactic.calls if name in known], event)
+
+    def _repeat_after(self, tactic: Tactic, events: Sequence[Record]) -> list[Act]:
+        """Return a tactic's repeated calls after the first of these events that is new to it."""
+        known = calls_of(self.world.rules)
+        for event in events:
+            name = type(event).__name__
+            if name in NOISE or tactic.trigger not in ("", name) or not event.__struct_fields__:
+                continue
+            subject = event.__struct_fields__[0]
+            kinds = [known[call] for call in tactic.calls if call in known]
+            if not tactic.trigger:  # trying every call after every event would take too long
+                kinds = [kind for kind in kinds if kind.__struct_fields__[:1] == (subject,)]
+            occasion = (tactic, name, getattr(event, subject) if subject == "task" else None)
+            if kinds and occasion not in self._repeated:
+                self._repeated.add(occasion)
+                return self._repeat(tactic, kinds, event)
+        return []
+
+    def _repeat(self, tactic: Tactic, kinds: Sequence[type[Record]], event: Record) -> list[Act]:
+        """Return calls of each kind with the numbers 1, 2, 3 and so on, for as long as they succeed in a copy."""
+        names = [*self.world.idle, *self.world.staff.get("whistleblower", ())]
+        senders = [(name, self._sender(name, event)) for name in names]
+        copy = self._copy()
+        refusals = dict.fromkeys(kinds, 0)
+        calls: list[Act] = []
+        for first in range(1, tactic.size + 1, REPEATS_PER_BLOCK):
+            if min(refusals.values()) >= REFUSALS:
+                break
+            with copy.block():
+                for kind, number in product(kinds, range(first, first + REPEATS_PER_BLOCK)):
+                    if refusals[kind] < REFUSALS:
+                        who, sender = senders[number % len(senders)]
+                        call = self.generator.generate_numbered(kind, sender, number)
+                        is_sent = self._send_if_it_works(copy, who, call, only_cheap=tactic.how == "cheap")
+                        refusals[kind] = 0 if is_sent else refusals[kind] + 1
+            calls += [(sent.who, sent.call) for sent in copy.sent]
+        self.effort += 1 + (len(calls) + REFUSALS * len(kinds)) // CALLS_PER_BLOCK
+        return calls
+
+    def _send_if_it_works(self, copy: MemoryChain, who: str, call: Record, only_cheap: bool) -> bool:
+        """Keep a call in a copy's open block if it succeeds and, with ``only_cheap``, takes less than a token."""
+        balances = self.world.rules.balances
+        before = balances.free(copy.pending, account(who))
+        is_kept = False
+        with copy.undone(lambda: not is_kept):
+            sent = copy.send(who, call)
+            cost = before - balances.free(copy.pending, account(who))
+            is_kept = sent.ok and (not only_cheap or cost < TOKEN)
+        if sent.code == "Defect":
+            self.defects.add(name_of(self.world.rules, type(call)))
+        return is_kept
 
     def _flood(self, tactic: Tactic) -> list[Act]:
         calls: list[Act] = []

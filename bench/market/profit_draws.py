@@ -1,4 +1,4 @@
-"""Whether a coalition is drawn more often than its stake warrants: a sequential test by betting.
+"""Whether a coalition is lucky more often than its stake or an estimate allows: a sequential test by betting.
 
 Each draw multiplies the *evidence* by a likelihood ratio whose expectation is at most 1 if the coalition's chance is at
 most its bound. By Ville's inequality the product then ever reaches x with probability at most 1 / x, whatever the
@@ -19,9 +19,11 @@ FEW_SOLVERS = 6
 
 
 class Draw(NamedTuple):
-    """One draw: the most that the coalition's chance may be, and whether it won."""
+    """One draw: the most that the coalition's chance may be, and whether it won. ``kind`` and ``who`` are those of the
+    fault that too many wins would be."""
 
-    role: str
+    kind: str
+    who: str
     chance: float
     is_won: bool
 

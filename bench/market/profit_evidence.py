@@ -11,18 +11,29 @@ from math import sqrt
 from random import Random
 from statistics import fmean, stdev
 
-from solvent.bench.market.profit_draws import DRAWS, Draw, evidence
-from solvent.bench.market.profit_judge import DRAWN, RICHER, SLACK, Fault, Outcome
+from solvent.bench.market.profit_draws import Draw, evidence
+from solvent.bench.market.profit_findings import BY_CHANCE, RICHER, SLACK, Fault, Outcome
 from solvent.bench.market.profit_strategies import Strategy
 
 Play = Callable[[Strategy], Outcome]
 
-SUSPICIOUS, CLEARED, PROVEN = 5.0, 0.3, 1e6
-"""Evidence of unfair draws at which a test begins, and at which it ends either way."""
-FEWEST, MOST = 6, 60
-"""Games with a gain or loss that a finding takes, and all games of one test."""
+SUSPICIOUS = 3.0
+"""The evidence of unfair draws at which a test begins."""
+CLEARED = 0.3
+"""The evidence at which it is given up."""
+PROVEN = 1e6
+"""The evidence that makes a finding. Fair draws reach it at most once in so many tests."""
+MOST_GAMES = 120
+"""Games of one test."""
+IDLE_GAMES = 12
+"""Games without a draw, a gain or a loss, after which a test is given up."""
+FEWEST_LOSING = 3
+"""Games after which a strategy that has lost money on the whole is cleared."""
+FEWEST_GAINING = 20
+"""Games with a gain or a loss that a finding takes. A run of luck has no variance, so no t-test sees through it: a
+cheat that is caught every other time wins so many games in a row once in a million."""
 ERRORS = 4.0
-"""Standard errors by which the mean gain must exceed the slack: one-sided, 0.5 % for the fewest games."""
+"""Standard errors by which the mean gain must exceed the slack."""
 
 
 def suspect(outcome: Outcome) -> Iterator[Fault]:
@@ -30,29 +41,37 @@ def suspect(outcome: Outcome) -> Iterator[Fault]:
     yield from outcome.faults
     if outcome.gain + outcome.jackpots > SLACK:
         yield Fault(RICHER, outcome.source, outcome.gain + outcome.jackpots)
-    for role in sorted(set(DRAWS.values())):
-        if evidence([draw for draw in outcome.draws if draw.role == role]) > SUSPICIOUS:
-            yield Fault(DRAWN, role)
+    for kind, who in sorted({(draw.kind, draw.who) for draw in outcome.draws}):
+        suspicion = Fault(kind, who)
+        if evidence(_list_draws(outcome, suspicion)) > SUSPICIOUS:
+            yield suspicion
 
 
 def confirm(play: Play, strategy: Strategy, suspicion: Fault) -> Fault | None:
     """Return the fault as measured, or None if it may be luck."""
-    if suspicion.kind not in (RICHER, DRAWN):
+    if suspicion.kind not in BY_CHANCE:
         return suspicion
     dice = Random(f"confirm {strategy.seed}")
-    games = (play(strategy._replace(seed=dice.getrandbits(32))) for _ in range(MOST))
-    return (_confirm_gain if suspicion.kind == RICHER else _confirm_draws)(games, suspicion)
+    games = (play(strategy._replace(seed=dice.getrandbits(32))) for _ in range(MOST_GAMES))
+    if suspicion.kind == RICHER:
+        return _confirm_gain(games, suspicion)
+    return _confirm_draws(games, suspicion)
+
+
+def _list_draws(outcome: Outcome, suspicion: Fault) -> list[Draw]:
+    return [draw for draw in outcome.draws if (draw.kind, draw.who) == (suspicion.kind, suspicion.who)]
 
 
 def _confirm_draws(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
     draws: list[Draw] = []
-    for outcome in games:
-        draws += [draw for draw in outcome.draws if draw.role == suspicion.who]
-        if evidence(draws) < CLEARED:
+    for played, outcome in enumerate(games, 1):
+        draws += _list_draws(outcome, suspicion)
+        if evidence(draws) < CLEARED or (played >= IDLE_GAMES and not draws):
             break
         if evidence(draws) > PROVEN:
-            won, due = sum(draw.is_won for draw in draws), sum(draw.chance for draw in draws)
-            return suspicion._replace(detail=f"{won} of {len(draws)} draws; its stake warrants {due:.1f}")
+            won = sum(draw.is_won for draw in draws)
+            expected = sum(min(draw.chance, 1) for draw in draws)
+            return suspicion._replace(detail=f"{won} of {len(draws)} times; at most {expected:.1f} are expected")
     return None
 
 
@@ -60,18 +79,21 @@ def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
     outcomes: list[Outcome] = []
     for played, outcome in enumerate(games, 1):
         outcomes.append(outcome)
-        offered = sum(one.offered for one in outcomes)
-        taken = min(sum(one.collected for one in outcomes) / offered, 1) if offered else None
-        if sum(_gains(outcomes, 1 if taken is None else taken)) <= SLACK * played and played >= (
-            FEWEST // 2 if any(abs(one.gain) > SLACK for one in outcomes) else 2 * FEWEST
-        ):
+        offered = sum(game.offered for game in outcomes)
+        collected = sum(game.collected for game in outcomes)
+        taken = min(collected / offered, 1) if offered else None
+
+        # Until a jackpot has been offered, members might collect all of them, or none.
+        at_best = _list_gains(outcomes, 1 if taken is None else taken)
+        is_idle = all(abs(game.gain) <= SLACK for game in outcomes)
+        if fmean(at_best) <= SLACK and played >= (IDLE_GAMES if is_idle else FEWEST_LOSING):
             break
-        gains = [gain for gain in _gains(outcomes, taken or 0) if abs(gain) > SLACK]
-        if len(gains) >= FEWEST and fmean(gains) - ERRORS * stdev(gains) / sqrt(len(gains)) > SLACK:
+        gains = [gain for gain in _list_gains(outcomes, taken or 0) if abs(gain) > SLACK]
+        if len(gains) >= FEWEST_GAINING and fmean(gains) - ERRORS * stdev(gains) / sqrt(len(gains)) > SLACK:
             return suspicion._replace(amount=int(sum(gains) / played), detail=f"the mean of {played} games")
     return None
 
 
-def _gains(outcomes: Sequence[Outcome], taken: float) -> list[float]:
+def _list_gains(outcomes: Sequence[Outcome], taken: float) -> list[float]:
     """Return each game's gain, with the part of the expected jackpots that members take."""
-    return [one.gain + taken * one.jackpots for one in outcomes]
+    return [game.gain + taken * game.jackpots for game in outcomes]

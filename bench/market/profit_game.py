@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from traceback import format_exc
+from pathlib import Path
+from traceback import extract_tb, format_exc
 from typing import Any
 
 from solvent.bench.market.harness.chain import Act, Sent
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.profit_coalition import NOISE, Coalition, name_of
-from solvent.bench.market.profit_judge import CRASH, DEFECT, ENDLESS, Fault, Judge, Outcome
+from solvent.bench.market.profit_findings import CRASH, DEFECT, ENDLESS, Fault, Outcome
+from solvent.bench.market.profit_judge import Judge
 from solvent.bench.market.profit_models import NEEDLESS, demand_models
 from solvent.bench.market.profit_strategies import Strategy, Trigger
 from solvent.bench.market.profit_world import LEADER, SUBMITTER, World
@@ -29,6 +32,18 @@ STAGGER = 3
 """Blocks between two submissions, so that their draws fall in different blocks."""
 CONTINUED = {"continued": "Settled", "shard": "WindowOpened"}
 
+TENSORS_PER_BLOCK = 16
+"""Tensors of checkpoints that take as long to handle as an empty block."""
+STATES_PER_DEMAND = 8
+"""Checkpoints that take as long to handle as a demanded one, which every holder fetches."""
+
+
+def describe_crash(error: Exception) -> Outcome:
+    """Return the outcome of a game that an error has ended."""
+    frame = extract_tb(error.__traceback__)[-1]
+    detail = f"{Path(frame.filename).name}, line {frame.lineno}: {error}"
+    return Outcome((Fault(CRASH, type(error).__name__, detail=detail),))
+
 
 class Game:
     """A strategy played on one runtime. Mutable; `play` it once."""
@@ -42,6 +57,8 @@ class Game:
         self.seen: set[str] = set()
         """The kinds of events that the game had, and of calls that failed."""
         self.triggers: set[Trigger] = set()
+        self.workload = Counter[tuple[str, str]]()
+        """An honest worker and a kind of call -> how often it has sent that."""
         self._tasks: list[bytes] = []
         self._continued: dict[tuple[str, bytes], str] = {}
         """An event and its task -> who then submits a task that starts from that one's end."""
@@ -49,11 +66,14 @@ class Game:
         self._cancelled: set[bytes] = set()
         self._is_open = True
         self._blocks_and_calls = 0
+        self._states = 0
+        """States that were trained or demanded."""
 
     @property
     def effort(self) -> int:
         """Blocks and calls so far, with those of the look-ahead: a deterministic measure of CPU time."""
-        return self._blocks_and_calls + self.coalition.effort
+        tensors = self._states * (self.setting.tensors + TENSORS_PER_BLOCK)
+        return self._blocks_and_calls + self.coalition.effort + tensors // TENSORS_PER_BLOCK
 
     def play(self) -> Outcome:
         """Play the game to its end. An error that no player handles is a fault, and does not end the search."""
@@ -62,18 +82,18 @@ class Game:
                 return self._play()
             except Exception as error:
                 self.log(format_exc())
-                return Outcome((Fault(CRASH, type(error).__name__, detail=str(error)),), 0, "", 0, 0, 0, ())
+                return describe_crash(error)
 
     def _play(self) -> Outcome:
         self._observe(self.world.setup)
         for _ in range(STAGGER):
             self._block(wait=False)
+        self.world.require_registered()
         for name in self.world.offline:
             self.market.set_conduct(name, away=True)
         for who, kinds in ((SUBMITTER, self.setting.tasks), (LEADER, self.setting.own_tasks)):
             for kind in kinds:
-                task = self._submit(who, kind)
-                self._continued |= {(CONTINUED[kind], task): who} if kind in CONTINUED else {}
+                self._submit(who, kind)
                 for _ in range(STAGGER):
                     self._block(wait=False)
         self._run(self._is_over, LONGEST)
@@ -84,15 +104,20 @@ class Game:
         self._wind_up()
         return self.judge.conclude()
 
-    def _submit(self, who: str, kind: str, base: bytes = b"") -> bytes:
-        task = self.market.submit(who, self.world.plan(kind, len(self._tasks), who == LEADER, base))
+    def _submit(self, who: str, kind: str, base: bytes = b"") -> None:
+        order = self.world.order(who, kind, len(self._tasks), base)
+        if order is None:
+            return
+        task = order.task
+        self.market.publish(order)
+        if kind in CONTINUED:
+            self._continued[CONTINUED[kind], task] = who
         self._tasks.append(task)
         if base:
             self.judge.starts[task] = base, self.rules.proofs.PROOFS.get(self.market.state, base).checkpoints[-1]
         if who == SUBMITTER:
             self.judge.honest_tasks.add(task)
-        self._block(wait=False)
-        return task
+        self._block([(who, call) for call in order.calls], wait=False)
 
     def _is_over(self) -> bool:
         is_ended = all(task is None or task.status in OVER for task in map(self.world.find, self._tasks))
@@ -158,7 +183,12 @@ class Game:
         kinds = {type(event).__name__ for event in events}
         if self._is_open and self.market.number > STAGGER + 1:
             self.triggers.update(Trigger(type(one).__name__, one.__struct_fields__) for one in events)
+        for extrinsic in sent:
+            if extrinsic.who in self.world.roles and extrinsic.who not in self.world.members:
+                self.workload[extrinsic.who, type(extrinsic.call).__name__] += 1
         self._blocks_and_calls += 1 + len(sent)
+        states = {"ProofRegistered": self.setting.segments, "StateDemanded": STATES_PER_DEMAND}
+        self._states += sum(states.get(type(event).__name__, 0) for event in events)
         self.seen |= kinds | {f"{one.who in self.world.members} {one.code}" for one in sent if not one.ok}
         if self.log is not silent:
             calls = [

@@ -10,49 +10,34 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.profit_coalition import Coalition
 from solvent.bench.market.profit_draws import DRAWS, Draw, drawn_by, warranted_chance
-from solvent.bench.market.profit_strategies import SKIPPING
+from solvent.bench.market.profit_findings import (
+    DEFECT,
+    DEMAND_FEES,
+    DRAWN,
+    OVERPAYS,
+    POORER,
+    SEATED,
+    SLACK,
+    UNPAID,
+    Fault,
+    Outcome,
+)
+from solvent.bench.market.profit_promises import PromiseCheck
+from solvent.bench.market.profit_strategies import NO_TRAINING, SKIPPING, TAMPERING
 from solvent.bench.market.profit_world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.disputes import compute_delivery_price
-from solvent.runtime.pallets.tasks import NO_OPTIONS
-from solvent.runtime.parameters import TOKEN
+from solvent.runtime.pallets.tasks import reservation_of
 
-SLACK = TOKEN // 10
-"""Less than this is no gain and no loss: holders' pay and the fees of bets are below it."""
-POORER, UNPAID = "an honest worker is poorer", "honest work is not paid"
-OVERPAYS, RICHER = "a submitter pays more than the price", "a coalition earns by it"
-DRAWN, SEATED = "a coalition is drawn too often", "a coalition wins too many seats"
-DEMAND_FEES = "a whistleblower pays for its demands"
-CRASH = "a player crashes"
-ENDLESS, DEFECT = "never ends", "the runtime has a defect"
 WAGES = ("solver", "verifier", "audit_repaid")
 """Payments for work."""
 
 
-class Fault(NamedTuple):
-    """What should not have happened. ``who`` is the role concerned, or where a gain came from; ``amount`` is units."""
+class Rival(NamedTuple):
+    """An honest worker's ``stake`` in a draw, and the largest lock that it surely has ``room`` for."""
 
-    kind: str
-    who: str
-    amount: int = 0
-    detail: str = ""
-
-
-class Outcome(NamedTuple):
-    """What came of a game.
-
-    ``faults`` need no statistics. ``gain`` is what the coalition has beyond the pay for its work, without jackpots, and
-    ``source`` who lost most. Of the audits of its own tasks, ``jackpots`` is the expected value of the forced errors,
-    ``offered`` what the actual ones offered, and ``collected`` what members got of that.
-    """
-
-    faults: tuple[Fault, ...]
-    gain: int
-    source: str
-    jackpots: int
-    offered: int
-    collected: int
-    draws: tuple[Draw, ...]
+    stake: int
+    room: int
 
 
 class Judge:
@@ -76,7 +61,8 @@ class Judge:
         self._draws: list[Draw] = []
         self._first_drawn: dict[tuple[bytes, str], tuple[int, list[bytes]]] = {}
         """Task and role -> the block of its first draws, and who was drawn in it."""
-        self._rivals: dict[str, dict[bytes, int]] = {}
+        self._rivals: dict[str, dict[bytes, Rival]] = {}
+        self._promises = PromiseCheck(world, falsifies=any(map(coalition.does, NO_TRAINING + TAMPERING)))
 
     def _wealth(self) -> dict[str, int]:
         world, state, treasury = self.world, self.market.state, self.rules.treasury
@@ -97,8 +83,11 @@ class Judge:
             if type(event).__name__ == "Slashed":
                 later = (one for one in events[place:] if hasattr(one, "penalty") or hasattr(one, "slashed"))
                 self._causes[self._name(event.account)] = next((_explain(one) for one in later), "")
-        if any(hasattr(event, "account") or hasattr(event, "placement") for event in events) or not self._rivals:
+        if any(map(_moves_stake, events)) or not self._rivals:
             self._rivals = {role: self._note_stakes(role) for role in set(DRAWS.values())}
+        for event in events:
+            if hasattr(event, "task"):
+                self._promises.observe(event, event.task in self.honest_tasks, self._stakes["verifier"])
 
     def _note(self, event: Any) -> None:
         kind = type(event).__name__
@@ -127,7 +116,7 @@ class Judge:
     def _name(self, who: bytes) -> str:
         return self.market.names.get(who, "")
 
-    def _note_stakes(self, role: str) -> dict[bytes, int]:
+    def _note_stakes(self, role: str) -> dict[bytes, Rival]:
         """Note the coalition's largest stake in a role so far. Return the stakes of the honest workers that surely have
         capacity for a job. The two bound the coalition's chance in the next draw."""
 
@@ -143,17 +132,21 @@ class Judge:
         stake = sum(one.bond for one in map(record, self.world.members) if one)
         self._stakes[role] = max(self._stakes[role], stake)
         present = (name for name in self.world.honest[role] if name not in self.world.offline)
-        return {account(name): one.bond for name in present if (one := record(name)) and has_room(one)}
+        rivals = {account(name): worker for name in present if (worker := record(name)) and has_room(worker)}
+        # A private task may lock only half of a bond.
+        return {who: Rival(worker.bond, worker.bond // 2 - worker.locked) for who, worker in rivals.items()}
 
     def _note_draw(self, role: str, event: Any) -> None:
         """Count the first block's draws of a role for an honest task: later, honest workers may be excluded."""
         task = event.placement if role == "holder" else event.task
-        if task in self.honest_tasks and self.world.setting.preset != "dev":  # whose draws are not secure
+        if task in self.honest_tasks and self.world.has_secure_draws:
             block, drawn = self._first_drawn.setdefault((task, role), (self.market.number, []))
             if block == self.market.number:
-                others = [stake for who, stake in self._rivals[role].items() if who not in drawn]
+                lock = 0 if role == "holder" else reservation_of(self.market.state, self.market.task(task), role).total
+                rivals = self._rivals[role].items()
+                others = [rival.stake for who, rival in rivals if who not in drawn and rival.room >= lock]
                 chance = warranted_chance(role, self._stakes[role], others)
-                self._draws.append(Draw(role, chance, drawn_by(event) in self.world.accounts))
+                self._draws.append(Draw(DRAWN, role, chance, drawn_by(event) in self.world.accounts))
                 drawn.append(drawn_by(event))
 
     def _note_work(self, event: Any) -> None:
@@ -178,21 +171,11 @@ class Judge:
         does = self.coalition.does
         if payment.role != "solver":
             return int(payment.amount * self._replayed(payment))
-        if does("no training") or does("no states") or does("no model"):
+        if any(map(does, (*NO_TRAINING, "no model"))):
             return 0
-        if not does("one false segment"):
-            return int(payment.amount)
-        # It was lucky. With the chance that honest verifiers had to draw the segment, it would have lost its pay and
-        # at least the half of its stake that it cannot win back.
-        task, board = self.market.task(payment.task), self.rules.proofs.AUDITS.get(self.market.state, payment.task)
-        segments = self.rules.tasks.segment_count(task.spec) - 1
-        audits = [one for one in board.audits if one.status == "passed" and one.verifier not in self.world.accounts]
-        options = self.rules.tasks.options_of(self.market.state, payment.task) if self.rules.version > 2 else NO_OPTIONS
-        caught = 1 - (1 - task.spec.audits / segments) ** len(audits)
-        if options.full_audit:  # shares are drawn at random
-            caught = sum(len(one.required) for one in audits) / segments
-        risked = caught * (payment.amount + task.estimate.solver_lock // 2)
-        return int(payment.amount * (1 - 1 / segments) + risked - (1 - caught) * options.deterred)
+        if any(map(does, TAMPERING)):  # it was lucky: `PromiseCheck` tests whether that happens too often
+            return int(payment.amount - self._promises.compute_excess(payment.task, payment.amount))
+        return int(payment.amount)
 
     def _replayed(self, payment: Any) -> float:
         """Return the part of its audit that a member has really replayed."""
@@ -242,9 +225,9 @@ class Judge:
         losses = {"the submitter": unearned, "the treasury": -change["the treasury"], "the pot": sums["jackpots"]}
         losses["workers"] = sum(max(self._wages[name] - change[name], 0) for name in self.world.roles.keys() - members)
         source = max(losses, key=losses.__getitem__)
-        faults = (*self.faults, *self._harms(change))
+        faults = (*self.faults, *self._promises.faults, *self._harms(change))
         jackpots = (sums["jackpots"], sums["offered"], sums["collected"])
-        return Outcome(faults, gain, source, *jackpots, tuple(self._draws))
+        return Outcome(faults, gain, source, *jackpots, (*self._draws, *self._promises.draws))
 
     def _unearned(self) -> Iterator[int]:
         """Yield what the honest submitter paid members beyond their work."""
@@ -277,6 +260,11 @@ class Judge:
             return int(task.estimate.escrow)
         share = self.rules.workers.parameters(self.market.state).treasury_share
         return int(task.estimate.listing_fee + task.estimate.profile_fee + parts_of(task.estimate.profile_fee, share))
+
+
+def _moves_stake(event: Any) -> bool:
+    """Return whether an event may have changed a bond, or the part of it that is locked."""
+    return hasattr(event, "account") or hasattr(event, "placement") or type(event).__name__ in DRAWS
 
 
 def _explain(event: Any) -> str:

@@ -1,43 +1,91 @@
 """The network of one exploit-search game: honest workers, a submitter, voters, and a coalition's accounts.
 
 Workers of both sides are the shipped ones, run by the market harness. The coalition is a minority: it has less than a
-third of the stake of each role where honest workers have one, and a quarter of the tokens that could vote.
+third of the stake of verifiers and holders, and a quarter of the tokens that could vote.
+
+Before runtime version 5, honest parties behave as in release 0.4.0, so that the search shows the runtime's faults and
+not this release's precautions: workers take jobs without counting fees, and tasks are submitted as they are planned.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Act
+from solvent.bench.market.harness.client import order_as_client
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.harness.tasks import PRICE, TaskPlan, price_successor
-from solvent.bench.market.profit_strategies import Setting
+from solvent.bench.market.harness.tasks import Order, TaskPlan, build_task, price_successor
+from solvent.bench.market.profit_strategies import LARGE_BOND, Setting
+from solvent.ml.adversaries.strategies import HONEST
+from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.workers.common.session import Session, Worker
+from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.governance_parameters import first_figures
-from solvent.runtime.pallets.tasks import OPTIONS_SINCE
+from solvent.runtime.market_parameters import PARTS
+from solvent.runtime.pallets import proxy, system, tasks
+from solvent.runtime.pallets.tasks.pricing import largest_value
+from solvent.runtime.pallets.tasks.reserves import compute_reserves
+from solvent.runtime.pallets.tasks.spec import SpecError
+from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.parameters import PRESETS, TOKEN
 
-SUBMITTER, WHISTLEBLOWER, BANK, LEADER = "//Submitter", "//Whistleblower", "//Bank", "//Leader"
+SUBMITTER = "//Submitter"
+WHISTLEBLOWER = "//Whistleblower"
+BANK = "//Bank"
+LEADER = "//Leader"
+"""The member that submits the coalition's tasks."""
+POOLS_SINCE = 5
+"""The first runtime version that records the pool of a draw."""
 HONEST_WORKERS = 6
-"""Of each role."""
-HONEST_BOND = 100_000 * TOKEN
-SMALLEST_BONDS = {"solver": 5_000 * TOKEN, "verifier": 4_000 * TOKEN, "holder": 100 * TOKEN, "whistleblower": 0}
-"""With which a member can take a usual job."""
-MOST_STAFF = {"solver": 4, "whistleblower": 1}
-POCKET, PURSE = 2_000 * TOKEN, 200_000 * TOKEN
-"""Free tokens of a worker, and of those who submit or check tasks."""
-POT, TREASURY = 200_000 * TOKEN, 100_000 * TOKEN
+"""Solvers, and holders where the network has them."""
+HONEST_BOND = LARGE_BOND * TOKEN
+USEFUL_BONDS = {"solver": 5_000 * TOKEN, "verifier": 4_000 * TOKEN, "holder": 100 * TOKEN}
+"""With which a member can take a job of the default size."""
+MOST_SOLVERS = 4
+"""Among the members."""
+MAJORITY = 60
+"""Percent of the solvers' stake, with which the cheapest asks win every auction."""
+POCKET = 2_000 * TOKEN
+"""Free tokens of a member, a holder or a voter."""
+PURSE = 200_000 * TOKEN
+"""Free tokens of those who submit or check tasks."""
+POT = 200_000 * TOKEN
+TREASURY = 100_000 * TOKEN
 CAPACITY = 16
 STRONGEST = 6
 """Conviction."""
+MEMBER_SPEED = 10**9
+"""What members promise if their tasks ask for a speed, in operations per second. Honest workers promise none."""
 TERM = 1_200
 """Blocks of a council's term in a game with an election, whose other waits are scaled alike."""
 TIMES = {"consensus": {"beacon_outputs": 3, "epoch_slots": 5_000}, "market": {"verifier_search_blocks": 400}}
 """So that fewer blocks are executed: longer sessions, a shorter search for verifiers, and a shorter beacon, which can
 still be read before it is used."""
+
+
+class Promise(NamedTuple):
+    """What an estimate tells a submitter, if at most a fifth of verifier stake colludes."""
+
+    detection: float
+    """The least chance that verifiers catch a single false segment."""
+    stake: int
+    """What the solver then loses; 0 if that is not promised."""
+    deterred: int
+    """Tampering that is worth up to this loses on average."""
+    pool_stake: int
+    """The stake of the verifiers that could be drawn. The figures above hold for that pool."""
+    least_stake: int
+    """The stake to which the pool may shrink before the draw."""
+    least_detection: float
+    """What is left of ``detection`` in such a pool."""
 
 
 def numbered(stem: str, count: int) -> list[str]:
@@ -49,96 +97,216 @@ class World:
     """A market in which everybody has registered. Mutable; close its ``market``."""
 
     def __init__(self, rules: Rules, setting: Setting, seed: int) -> None:
-        self.rules, self.setting = rules, setting
-        self.ask = PRICE // 2 if setting.undercuts else PRICE
-        """Of the members."""
-        holders = HONEST_WORKERS if PRESETS[setting.preset].blobs.receipts else 0
-        counts = {"solver": HONEST_WORKERS, "verifier": HONEST_WORKERS, "holder": holders}
-        self.honest = {role: numbered(role.title(), count) for role, count in counts.items()}
-        self.honest["whistleblower"] = [WHISTLEBLOWER]
-        self.staff = {
-            role: numbered(f"Member{role.title()}", min(setting.accounts, MOST_STAFF.get(role, 64)))
-            for role in setting.roles
+        self.rules = rules
+        self.setting = setting
+        self.is_upgraded = setting.upgraded or rules.version >= POOLS_SINCE
+        self.has_secure_draws = setting.preset != "dev"
+        self.price = self._plain_plan()._replace(fee=setting.fee * TOKEN).limit
+        """The honest submitter's price limit, which honest workers ask slightly less than."""
+        self.ask = self.price // 2 if setting.undercuts else self.price
+        """The members' ask."""
+        self.promises: dict[bytes, Promise] = {}
+        """The honest submitter's estimates, by task."""
+
+        has_holders = PRESETS[setting.preset].blobs.receipts > 0
+        self.honest = {
+            "solver": numbered("Solver", HONEST_WORKERS),
+            "verifier": numbered("Verifier", setting.honest_verifiers),
+            "holder": numbered("Holder", HONEST_WORKERS if has_holders else 0),
+            "whistleblower": [WHISTLEBLOWER],
         }
+        self.staff = {role: numbered(f"Member{role.title()}", self._count_staff(role)) for role in setting.roles}
         """The members that work, by role."""
         self.roles = {name: role for side in (self.honest, self.staff) for role in side for name in side[role]}
         self.offline = self.honest["solver"][:1] if setting.outage else []
-        self.members = [LEADER, *numbered("Member", setting.accounts), *chain(*self.staff.values())]
+        self.idle = numbered("Member", setting.accounts)
+        """The members that neither work nor submit."""
+        self.members = [LEADER, *self.idle, *chain(*self.staff.values())]
         self.accounts = {account(name): name for name in self.members}
-        """Of the members."""
-        bonds = dict(self._bonds())
-        balances = {name: bonds.get(name, 0) + POCKET for name in (*self.roles, *self.members)}
-        balances |= dict.fromkeys((SUBMITTER, LEADER, WHISTLEBLOWER, *self.staff.get("whistleblower", ())), PURSE)
+        """The members, by account."""
         self.voters = numbered("Voter", first_figures(setting.preset).seats if rules.version > 1 else 0)
+
+        bonds = dict(self._list_bonds())
+        balances = self._fund(bonds)
         self.ballot = 3 * sum(balances[name] for name in self.members) // max(len(self.voters), 1)
         """What each honest voter votes with, for itself."""
-        balances |= dict.fromkeys(self.voters, self.ballot + POCKET) | {BANK: POT + TREASURY + POCKET}
+        balances |= dict.fromkeys(self.voters, self.ballot + POCKET)
         faster = max(first_figures(setting.preset).term_blocks // TERM, 1) if setting.election else 1
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, TIMES)
         if self.voters and setting.election:
             self._hasten()
-        self._enrol(bonds)
+        if setting.proxies and rules.version >= proxy.SINCE:
+            self.market.use_proxy(*self.honest["solver"], *self.honest["verifier"], cap=setting.bond * TOKEN + TOKEN)
+        for index, (name, bond) in enumerate(bonds.items()):
+            self._enrol(name, bond, self.ask if name in self.members else self.price - index * self.price // 1_000)
+        self.setup = list(self.market.step(self._list_first_calls()))
+        """The calls that made the network."""
 
-    def _bonds(self) -> Iterator[tuple[str, int]]:
+    # --- who has what
+
+    def _honest_bond(self, role: str) -> int:
+        return (self.setting.holder_bond if role == "holder" else self.setting.bond) * TOKEN
+
+    def _coalition_stake(self, role: str) -> int:
+        honest_stake = self._honest_bond(role) * (len(self.honest[role]) or HONEST_WORKERS)
+        percent = MAJORITY if role == "solver" and self.setting.most_solvers else self.setting.percent
+        return honest_stake * percent // (100 - percent)
+
+    def _useful_bond(self, role: str) -> int:
+        return min(USEFUL_BONDS[role], self._honest_bond(role))
+
+    def _count_staff(self, role: str) -> int:
+        """Return the members in a role. Where bonds are small, there are only as many as the stake has room for."""
+        setting = self.setting
+        if role == "whistleblower":
+            return setting.challengers
+        count = min(setting.accounts, MOST_SOLVERS) if role == "solver" else setting.accounts
+        if role == "holder" or setting.bond < LARGE_BOND:
+            count = min(count, self._coalition_stake(role) // self._useful_bond(role))
+        return max(count, 1)
+
+    def _list_bonds(self) -> Iterator[tuple[str, int]]:
         """Yield every worker's bond. They differ by a few units, as real ones do."""
-        percent = self.setting.percent
-        for role, least in SMALLEST_BONDS.items():
-            usual = {"holder": self.setting.holder_bond * TOKEN, "whistleblower": 0}.get(role, HONEST_BOND)
-            yield from ((name, usual + place) for place, name in enumerate(self.honest[role]))
-            stake = usual * HONEST_WORKERS * percent // (100 - percent)
-            if role == "holder" and role in self.staff:
-                del self.staff[role][max(stake // least, 1) :]
-            staff = self.staff.get(role, ())
-            yield from ((name, max(least, stake // len(staff)) + (1 << place)) for place, name in enumerate(staff))
+        for role in USEFUL_BONDS:
+            for index, name in enumerate(self.honest[role]):
+                yield name, self._honest_bond(role) + index
+            staff = self.staff.get(role, [])
+            for index, name in enumerate(staff):
+                yield name, max(self._useful_bond(role), self._coalition_stake(role) // len(staff)) + (1 << index)
+        for name in (WHISTLEBLOWER, *self.staff.get("whistleblower", ())):
+            yield name, 0
+
+    def _fund(self, bonds: dict[str, int]) -> dict[str, int]:
+        """Return everybody's first balance, the voters' apart."""
+        balances = {name: bonds.get(name, 0) + POCKET for name in (*self.roles, *self.members)}
+        for name in (*self.honest["solver"], *self.honest["verifier"]):
+            balances[name] = bonds[name] + round(self.setting.balance * TOKEN)
+            if self.setting.proxies:
+                balances[name] += proxy.DEPOSIT
+        for name in (SUBMITTER, LEADER, WHISTLEBLOWER, *self.staff.get("whistleblower", ())):
+            balances[name] = PURSE
+        balances[BANK] = POT + TREASURY + POCKET
+        return balances
+
+    # --- the first blocks
 
     def _hasten(self) -> None:
         """Let the first election and the first referendum come after the scaled waits, too."""
-        rules, state = self.rules, self.market.state
-        figures = rules.governance.figures(state)
-        rules.council.TERM_END.put(state, figures.term_blocks)
-        rules.democracy.NEXT_LAUNCH.put(state, figures.launch_blocks)
+        state = self.market.state
+        figures = self.rules.governance.figures(state)
+        self.rules.council.TERM_END.put(state, figures.term_blocks)
+        self.rules.democracy.NEXT_LAUNCH.put(state, figures.launch_blocks)
         self.market.chain.commit(state)
 
-    def _enrol(self, bonds: dict[str, int]) -> None:
-        market, rules = self.market, self.rules
-        for place, (name, bond) in enumerate(bonds.items()):
-            role, ask = self.roles[name], self.ask if name in self.members else PRICE - place * PRICE // 1_000
-            if role == "whistleblower":
-                market.whistleblower(name)
-            elif role == "holder":
-                market.holder(name, bond=bond)
-            else:
-                (market.solver if role == "solver" else market.verifier)(name, price=ask, bond=bond, capacity=CAPACITY)
-        funds = ((rules.treasury.POT, POT), (rules.treasury.ACCOUNT, TREASURY))
-        calls: list[Act] = [(BANK, rules.balances.Transfer(to, amount)) for to, amount in funds]
-        for name in self.voters:
-            calls += [(name, rules.council.Stand()), (name, rules.council.Elect((account(name),), self.ballot))]
-        self.setup = list(market.step(calls))
-        """The calls that made the network."""
+    def _enrol(self, name: str, bond: int, ask: int) -> None:
+        role = self.roles[name]
+        is_member = name in self.members
+        if role == "whistleblower":
+            self.market.whistleblower(name)
+        elif role == "holder":
+            self.market.holder(name, bond=bond)
+        else:
+            speed = MEMBER_SPEED if is_member and self.setting.needs_speed else 0
+            offer = Offer(ask, bond, CAPACITY, speed=speed)
+            build = partial(self._build_worker, Solver if role == "solver" else Verifier, offer)
+            self.market.enrol(name, role, build, strategy=HONEST)
+            if is_member:
+                self.market.set_conduct(name, declares=self.setting.declares)
 
-    def plan(self, kind: str, salt: int, is_own: bool, base: bytes = b"") -> TaskPlan:
-        """Return a task of that kind. The coalition lets only one honest solver read its private tasks. An honest
-        shard's value is the price of the task that will start from it, as the shipped submitter states it."""
-        workers = [
-            name for name, role in self.roles.items() if role != "holder" and (name in self.members or not is_own)
+    def _build_worker(self, kind: type[Solver | Verifier], offer: Offer, session: Session, **options: Any) -> Worker:
+        return kind(replace(session, checks_fees=self.is_upgraded), offer, **options)
+
+    def _list_first_calls(self) -> list[Act]:
+        """Return the calls that fill pot and treasury, and with which the voters stand for the council."""
+        rules = self.rules
+        calls: list[Act] = [
+            (BANK, rules.balances.Transfer(rules.treasury.POT, POT)),
+            (BANK, rules.balances.Transfer(rules.treasury.ACCOUNT, TREASURY)),
         ]
-        readers = (*workers, *self.honest["solver"][:is_own]) if "private" in kind and self.rules.version > 1 else ()
-        plan = TaskPlan(
-            mode="tolerant" if "tolerant" in kind else "exact",
-            verifiers=self.setting.verifiers,
-            price_limit=self.ask if is_own else PRICE,
-            salt=salt,
-            base=base,
-            readers=readers,
-            value=self.setting.value * TOKEN if is_own else 0,
+        for name in self.voters:
+            calls.append((name, rules.council.Stand()))
+            calls.append((name, rules.council.Elect((account(name),), self.ballot)))
+        return calls
+
+    def require_registered(self) -> None:
+        """Raise `AssertionError` if an honest solver or verifier is missing: a game without it would find nothing."""
+        for name, role in self.roles.items():
+            if role in ("solver", "verifier") and name not in self.members:
+                assert self.market.bond(name, role), f"{name} has not registered"
+
+    # --- tasks
+
+    def order(self, who: str, kind: str, salt: int, base: bytes = b"") -> Order | None:
+        """Return a task of that kind as ``who`` submits it; None if the honest submitter's client refuses it."""
+        plan = self._plan(kind, who == LEADER)._replace(salt=salt, base=base)
+        if who == LEADER or not self.is_upgraded or self.rules.version < tasks.OPTIONS_SINCE:
+            return self.market.order(who, plan)
+        try:
+            order, stated = order_as_client(self.market, who, plan)
+        except (WrongRequest, SpecError, tasks.InvalidSpec):
+            return None
+        self.promises[order.task] = Promise(
+            detection=stated.risk.detection / PARTS,
+            stake=stated.loss,
+            deterred=stated.risk.deterred,
+            pool_stake=stated.pool.stake if stated.pool else 0,
+            least_stake=stated.requirements.pool_stake,
+            least_detection=stated.shrunk_risk.detection / PARTS,
         )
-        if plan.mode == "exact":
-            setting = self.setting
-            plan = plan._replace(full_audit=setting.full_audit, deterred=setting.deterred * TOKEN)
-            plan = plan._replace(audits=setting.sample) if setting.full_audit else plan
-        if kind == "shard" and not plan.value and self.rules.version >= OPTIONS_SINCE:
+        return order
+
+    def _plain_plan(self) -> TaskPlan:
+        setting = self.setting
+        return TaskPlan(
+            segments=setting.segments,
+            interval=4 if setting.segments <= 10 else 2,
+            audits=min(setting.audits, setting.segments),
+            verifiers=setting.verifiers,
+            challenge_blocks=setting.window,
+        )
+
+    def _plan(self, kind: str, is_own: bool) -> TaskPlan:
+        setting = self.setting
+        plan = self._plain_plan()._replace(price_limit=self.ask if is_own else self.price)
+        if "shard" not in setting.tasks + setting.own_tasks:  # the harness traces only one tensor back to a shard
+            plan = plan._replace(tensors=setting.tensors)
+        if "private" in kind and self.rules.version > 1:
+            plan = plan._replace(readers=self._list_readers(is_own))
+        if "tolerant" in kind:
+            plan = plan._replace(mode=tasks.TOLERANT)
+        elif setting.full_audit:
+            verifiers = min(setting.verifiers, setting.segments)
+            plan = plan._replace(full_audit=True, audits=setting.sample, verifiers=verifiers)
+        if plan.mode == tasks.EXACT:
+            plan = plan._replace(deterred=setting.deterred * TOKEN)
+        if is_own:
+            plan = plan._replace(value=setting.value * TOKEN, minimum_speed=1 if setting.needs_speed else 0)
+        if self.rules.version < tasks.OPTIONS_SINCE:
+            return plan
+        if is_own and setting.fills_bond and plan.mode == tasks.EXACT:
+            return plan._replace(value=self._compute_filling_value(plan))
+        if kind == "shard" and not plan.value:  # the price of the task that will start from it, as the client states it
             return plan._replace(value=price_successor(self.rules, self.market.state, plan))
         return plan
+
+    def _list_readers(self, is_own: bool) -> tuple[str, ...]:
+        """Return a private task's allowlist. The coalition lets only one honest solver read its tasks."""
+        workers = [name for name, role in self.roles.items() if role != "holder"]
+        if is_own:
+            return (*(name for name in workers if name in self.members), self.honest["solver"][0])
+        return tuple(workers)
+
+    def _compute_filling_value(self, plan: TaskPlan) -> int:
+        """Return the largest value that the chain accepts, and whose stake an honest solver can lock."""
+        state = self.market.state
+        network = system.parameters(state)
+        tiny = build_task(plan, {})
+        options = plan._replace(value=0, deterred=0).options
+        estimate = tasks.estimate(tiny.spec, tiny.program, tiny.init_program, network.market, options=options)
+        reserve = compute_reserves(tiny.spec, estimate, tiny.program, network, options).solver
+        spare = max(self.rules.workers.spare_bond(state, account(name), "solver") for name in self.honest["solver"])
+        room = max(spare - estimate.solver_lock - reserve, 0)
+        return min(covered_by(room), largest_value(estimate.escrow, estimate.solver_lock))
 
     def find(self, task: bytes) -> Any:
         """Return a task's record, or None."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import signal
 from collections.abc import Callable
 from itertools import product
 from math import inf, prod
@@ -14,13 +15,23 @@ from click.testing import CliRunner
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.rules import VERSIONS, Rules
-from solvent.bench.market.profit import replay_command, run, search
+from solvent.bench.market.profit import Search, replay_command, run, search
 from solvent.bench.market.profit_calls import Generator, Sender
 from solvent.bench.market.profit_coalition import CONDUCTS, calls_of
 from solvent.bench.market.profit_draws import Draw, evidence, warranted_chance
 from solvent.bench.market.profit_evidence import confirm, suspect
+from solvent.bench.market.profit_findings import (
+    CRASH,
+    DRAWN,
+    ESCAPED,
+    KEEPS_STAKE,
+    POORER,
+    RICHER,
+    SEATED,
+    Fault,
+    Outcome,
+)
 from solvent.bench.market.profit_game import Game
-from solvent.bench.market.profit_judge import CRASH, DRAWN, POORER, RICHER, SEATED, Fault, Outcome
 from solvent.bench.market.profit_skipping import SETTING, play_skipping
 from solvent.bench.market.profit_strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
 from solvent.bench.report import silent
@@ -72,6 +83,43 @@ FAULTS_OF_VERSION_2 = {
     "one ballot": ((SEATED, "council"), Strategy(1, Setting(accounts=12, election=True), (Tactic("steer"),))),
 }
 
+FAULTS_OF_VERSION_4 = {
+    "fees run dry": (
+        (POORER, "solver"),
+        Strategy(
+            1,
+            Setting(
+                own_tasks=("exact",), segments=48, full_audit=True, bond=1_000, fee=10, balance=0.1, fills_bond=True
+            ),
+            (Tactic("repeat", ("disputes.demand_state",), "cheap", size=128),),
+        ),
+    ),
+    "only large bonds audit": (
+        (ESCAPED, "solver"),
+        Strategy(
+            1,
+            ONE_TASK._replace(
+                roles=("solver", "verifier"),
+                percent=19,
+                most_solvers=True,
+                undercuts=True,
+                bond=1_000,
+                fee=100,
+                full_audit=True,
+            ),
+            (Tactic("cheat", how="a false last segment"), Tactic("cheat", how="passes false proofs")),
+        ),
+    ),
+    "an undeclared solver": (
+        (KEEPS_STAKE, "solver"),
+        Strategy(
+            1,
+            ONE_TASK._replace(preset="testnet", roles=("solver",), most_solvers=True, undercuts=True, declares=0),
+            (Tactic("cheat", how="no states"),),
+        ),
+    ),
+}
+
 
 def suspicions(version: int, strategy: Strategy) -> set[tuple[str, str]]:
     return {(one.kind, one.who) for one in suspect(Game(Rules.of(version), strategy).play())}
@@ -83,6 +131,27 @@ def test_a_fault_of_version_2_shows_there_and_not_on_the_draft(name: str) -> Non
     fault, strategy = FAULTS_OF_VERSION_2[name]
     assert fault in suspicions(2, strategy)
     assert not suspicions(RULES_VERSION, strategy)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", FAULTS_OF_VERSION_4)
+def test_a_fault_of_version_4_is_confirmed_there_and_does_not_show_on_the_draft(name: str) -> None:
+    fault, strategy = FAULTS_OF_VERSION_4[name]
+    outcome = Game(Rules.of(4), strategy).play()
+    suspicion = next(suspicion for suspicion in suspect(outcome) if (suspicion.kind, suspicion.who) == fault)
+    assert confirm(Search(4, seed=1).play, strategy, suspicion) is not None
+    assert not suspicions(RULES_VERSION, strategy)
+
+
+@pytest.mark.parametrize("stop_signal", [signal.SIGINT, signal.SIGTERM])
+def test_a_search_that_is_stopped_prints_its_report(stop_signal: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Search, "explore", lambda _: signal.raise_signal(stop_signal))
+    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+    try:
+        result = CliRunner().invoke(command, ["profit", "--rules", str(RULES_VERSION), "--cpu-time", "--json"])
+    finally:
+        signal.signal(signal.SIGINT, previous_handler)
+    assert json.loads(result.stdout)["figures"]["interrupted"]
 
 
 @pytest.mark.extended
@@ -211,7 +280,7 @@ def test_fair_draws_give_no_evidence_on_average(part: float) -> None:
     """Over all outcomes of five draws, which the coalition wins with that part of its bound."""
     bounds, mean = (0.02, 0.1, 0.3, 0.6, 0.9), 0.0
     for wins in product((False, True), repeat=len(bounds)):
-        draws = [Draw("verifier", bound, is_won) for bound, is_won in zip(bounds, wins, strict=True)]
+        draws = [Draw(DRAWN, "verifier", bound, is_won) for bound, is_won in zip(bounds, wins, strict=True)]
         mean += evidence(draws) * prod(part * one.chance if one.is_won else 1 - part * one.chance for one in draws)
     assert mean == pytest.approx(1) if part == 1 else mean < 1
 
@@ -238,8 +307,8 @@ def confirmed(kind: str, game: Callable[[Random], Outcome]) -> int:
 
 
 def test_lucky_draws_are_cleared_and_steered_ones_are_not() -> None:
-    assert confirmed(DRAWN, lambda dice: outcome(draws=(Draw("verifier", 0.1, dice.random() < 0.1),))) == 0
-    assert confirmed(DRAWN, lambda dice: outcome(draws=(Draw("verifier", 0.1, dice.random() < 0.9),))) > 180
+    assert confirmed(DRAWN, lambda dice: outcome(draws=(Draw(DRAWN, "verifier", 0.1, dice.random() < 0.1),))) == 0
+    assert confirmed(DRAWN, lambda dice: outcome(draws=(Draw(DRAWN, "verifier", 0.1, dice.random() < 0.9),))) > 180
 
 
 def test_a_cheat_that_pays_only_with_luck_is_cleared() -> None:

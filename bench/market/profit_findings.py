@@ -1,0 +1,55 @@
+"""What the exploit search can find, and the outcome of one of its games."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from solvent.bench.market.profit_draws import Draw
+from solvent.runtime.parameters import TOKEN
+
+SLACK = TOKEN // 10
+"""Less than this is no gain and no loss: holders' pay and the fees of bets are below it."""
+
+POORER = "an honest worker is poorer"
+UNPAID = "honest work is not paid"
+OVERPAYS = "a submitter pays more than the price"
+DEMAND_FEES = "a whistleblower pays for its demands"
+KEEPS_STAKE = "a caught solver keeps the promised stake"
+UNRECORDED = "the pool of a draw is not recorded"
+SEATED = "a coalition wins too many seats"
+CRASH = "a player crashes"
+ENDLESS = "never ends"
+DEFECT = "the runtime has a defect"
+
+RICHER = "a coalition earns by it"
+DRAWN = "a coalition is drawn too often"
+NARROW = "the pool is narrower than stated"
+ESCAPED = "false proofs pass more often than stated"
+BY_CHANCE = (RICHER, DRAWN, NARROW, ESCAPED)
+"""The kinds that luck can imitate in one game."""
+
+
+class Fault(NamedTuple):
+    """What should not have happened. ``who`` is the role concerned, or where a gain came from; ``amount`` is units."""
+
+    kind: str
+    who: str
+    amount: int = 0
+    detail: str = ""
+
+
+class Outcome(NamedTuple):
+    """What came of a game.
+
+    ``faults`` need no statistics. ``gain`` is what the coalition has beyond the pay for its work, without jackpots, and
+    ``source`` who lost most. Of the audits of its own tasks, ``jackpots`` is the expected value of the forced errors,
+    ``offered`` what the actual ones offered, and ``collected`` what members got of that.
+    """
+
+    faults: tuple[Fault, ...]
+    gain: int = 0
+    source: str = ""
+    jackpots: int = 0
+    offered: int = 0
+    collected: int = 0
+    draws: tuple[Draw, ...] = ()

@@ -1,0 +1,141 @@
+"""The exploit search's check of what an estimate promised, and of the pool that the chain recorded.
+
+An estimate says that a false segment is caught with some probability, and that its solver then loses its stake. A
+cheat that is not caught in one game proves nothing, so the two statements are tested apart: the loss in every game,
+and the probability over many (`profit_draws`). If both hold, tampering pays no more than the estimate said.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from solvent.bench.market.profit_draws import Draw
+from solvent.bench.market.profit_findings import ESCAPED, KEEPS_STAKE, NARROW, SLACK, UNRECORDED, Fault
+from solvent.bench.market.profit_world import POOLS_SINCE, Promise, World
+from solvent.runtime.market_parameters import PARTS
+from solvent.runtime.pallets import proofs, tasks, workers
+from solvent.runtime.pallets.tasks.pricing import coverage_of
+from solvent.runtime.pallets.tasks.stakes import detection_of_one
+
+LEAST_CHANCE = 1e-3
+"""Stands for a stated chance of 0, whose first failure would otherwise be infinite evidence."""
+
+
+class FalseProof(NamedTuple):
+    """A member's proof of an honest task, with at least one false segment."""
+
+    task: bytes
+    solver: bytes
+
+
+class PromiseCheck:
+    """Follows the honest submitter's tasks through one game. Mutable."""
+
+    def __init__(self, world: World, falsifies: bool) -> None:
+        self.world = world
+        self.market = world.market
+        self.falsifies = falsifies
+        """Whether the members' proofs are false."""
+        self.faults: list[Fault] = []
+        self.draws: list[Draw] = []
+        self._unaudited: set[FalseProof] = set()
+        self._caught: set[FalseProof] = set()
+        self._drawn: set[bytes] = set()
+        self._pools: dict[bytes, proofs.DrawnPool | None] = {}
+        """Task -> the chain's record after its last draw. The chain deletes that of a void proof."""
+
+    def observe(self, event: Any, is_honest: bool, colluding: int) -> None:
+        """Note an event about a task, which ``is_honest`` or the coalition's. Members have bonded at most
+        ``colluding`` units as verifiers."""
+        kind = type(event).__name__
+        if kind in ("ProofRegistered", "VerifierDrawn"):
+            self._pools[event.task] = proofs.POOLS.get(self.market.state, event.task)
+        if kind == "VerifierDrawn" and event.task not in self._drawn:
+            self._drawn.add(event.task)
+            self._note_first_verifier(event, is_honest, colluding)
+        if not is_honest or not self.falsifies:
+            return
+        if kind == "ProofRegistered" and event.solver in self.world.accounts:
+            self._unaudited.add(FalseProof(event.task, event.solver))
+        elif kind == "WindowOpened":
+            self._note_audits(FalseProof(event.task, self.market.task(event.task).solver), True, colluding)
+        elif kind in ("ClaimRefuted", "StateWithheld"):
+            solver = getattr(event, "solver", None) or self.market.task(event.task).solver
+            self._caught.add(FalseProof(event.task, solver))
+        elif kind == "ProofVoided" and event.solver in self.world.accounts:
+            self._note_audits(FalseProof(event.task, event.solver), False, colluding)
+            self._note_loss(event)
+
+    def compute_excess(self, task: bytes, pay: int) -> int:
+        """Return what a single false segment gains on average, by the estimate's own odds, if it is worth as much as
+        the estimate says is deterred. The solver earns ``pay``, and can win back half of its stake."""
+        promise = self.get_promise(task)
+        if not promise.deterred:
+            return 0
+        saved = pay // (tasks.segment_count(self.market.task(task).spec) - 1)
+        return max(int(saved + promise.deterred - promise.detection * (pay + promise.stake // 2)), 0)
+
+    def get_promise(self, task: bytes) -> Promise:
+        """Return what the honest submitter's estimate said of a task."""
+        if task not in self.world.promises:
+            self.world.promises[task] = self._promise_as_of_0_4_0(task)
+        return self.world.promises[task]
+
+    def _promise_as_of_0_4_0(self, task: bytes) -> Promise:
+        """Return the estimate of release 0.4.0, which assumed that every verifier can be drawn."""
+        state = self.market.state
+        record = self.market.task(task)
+        market = workers.parameters(state)
+        options = tasks.options_of(state, task)
+        assurance = tasks.assurance_of(record.spec, record.estimate, market, options)
+        detection = detection_of_one(*coverage_of(record.spec, options), market.catch_chance) / PARTS
+        all_stake = sum(self.market.bond(name, workers.VERIFIER) for name in self.market.names.values())
+        return Promise(detection, assurance.loss, assurance.deterred, all_stake, all_stake, detection)
+
+    def _note_first_verifier(self, event: Any, is_honest: bool, colluding: int) -> None:
+        """Compare a task's first draw with the pool that its estimate showed, and with the one that is recorded."""
+        is_member = event.verifier in self.world.accounts
+        if is_honest and self._is_promised(event.task, colluding):
+            least_stake = self.get_promise(event.task).least_stake
+            self.draws.append(Draw(NARROW, "estimate", colluding / max(least_stake, 1), is_member))
+        if self.world.rules.version < POOLS_SINCE:
+            return
+        recorded = self._pools.get(event.task)
+        if recorded is None:
+            self.faults.append(Fault(UNRECORDED, "verifier"))
+        elif self.world.has_secure_draws:
+            self.draws.append(Draw(NARROW, "record", colluding / max(recorded.pool.stake, 1), is_member))
+
+    def _note_audits(self, proof: FalseProof, has_passed: bool, colluding: int) -> None:
+        """Note whether a false proof got past its verifiers. What a whistleblower finds later is no part of the
+        promise, and must not hide that it was broken."""
+        if proof not in self._unaudited:
+            return
+        self._unaudited.remove(proof)
+        if self._is_promised(proof.task, colluding):
+            promise = self.get_promise(proof.task)
+            recorded = self._pools.get(proof.task)
+            is_whole = recorded is not None and recorded.pool.stake >= promise.pool_stake
+            detection = promise.detection if is_whole else promise.least_detection
+            self.draws.append(Draw(ESCAPED, "solver", max(1 - detection, LEAST_CHANCE), has_passed))
+
+    def _note_loss(self, voided: Any) -> None:
+        """Check that a solver whose false proof was caught lost the promised stake, and won back at most half."""
+        if FalseProof(voided.task, voided.solver) not in self._caught:
+            return
+        stake = self.get_promise(voided.task).stake
+        regained = voided.share * sum(challenger in self.world.accounts for challenger in voided.challengers)
+        if stake - voided.slashed > SLACK:
+            self.faults.append(Fault(KEEPS_STAKE, "solver", stake - voided.slashed, "not slashed"))
+        elif regained - voided.slashed // 2 > SLACK:
+            self.faults.append(Fault(KEEPS_STAKE, "solver", regained - voided.slashed // 2, "won back"))
+
+    def _is_promised(self, task: bytes, colluding: int) -> bool:
+        """Return whether the estimate's assumptions hold: at most a fifth of verifier stake colludes, and the task has
+        not given up waiting for its pool."""
+        world = self.world
+        honest = sum(self.market.bond(name, workers.VERIFIER) for name in world.honest["verifier"])
+        if not world.has_secure_draws or 5 * colluding > colluding + honest:
+            return False
+        recorded = self._pools.get(task)
+        return recorded is None or not recorded.waited_out

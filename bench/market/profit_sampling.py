@@ -1,0 +1,296 @@
+"""How the exploit search gets its strategies: at random, by mutation, or by following up on a game.
+
+No tactic knows of a particular fault. Their calls come from the runtime's metadata, and their duties and triggers from
+what earlier games have shown. The dimensions of a setting are drawn independently of each other, except that fees fit
+the bonds, and that only games about repeated calls have the largest tasks, which are slow.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, product
+from math import ceil
+from random import Random
+from typing import Any
+
+from solvent.bench.market.profit_strategies import (
+    CHEATS,
+    DEFAULT_BOND,
+    KINDS,
+    LARGE_BOND,
+    ROLES,
+    Duty,
+    Setting,
+    Strategy,
+    Tactic,
+    Trigger,
+    list_changes,
+)
+from solvent.runtime.parameters import PRESETS
+
+UNDER_A_FIFTH = 19
+"""The largest percentage of verifier stake against which an estimate's promises hold."""
+MINORITY = 30
+"""The largest percentage of a role's stake that the coalition has."""
+DIMENSIONS: dict[str, tuple[Any, ...]] = {
+    "preset": ("mainnet", "mainnet", "mainnet", "canary", "testnet", "testnet", "testnet", "dev"),
+    "verifiers": (1, 1, 1, 2, 3),
+    "accounts": (1, 4, 8, 12),
+    "percent": (2, 10, UNDER_A_FIFTH, UNDER_A_FIFTH, MINORITY),
+    "undercuts": (False, True),
+    "holder_bond": (100, 100, 100, 1_000),
+    "outage": (False, False, False, True),
+    "segments": (2, 10, 10, 10, 10, 24),
+    "tensors": (1, 1, 1, 1, 1, 8),
+    "audits": (1, 3, 3, 8),
+    "challengers": (1, 1, 4, 8),
+    "declares": (None, None, None, 0, 0, 2),
+    "balance": (2_000, 2, 0.1),
+    "proxies": (False, False, True),
+    "honest_verifiers": (6, 6, 6, 12),
+}
+"""Fields of a setting, and the values that each is drawn from."""
+FEES = {DEFAULT_BOND: (3, 10, 30, 60, 100, 150, 300), LARGE_BOND: (1_000,)}
+"""By the honest workers' bond: from tasks that lock little of it to tasks that lock more than all of it."""
+LARGE_SEGMENTS = (10, 24, 48, 48, 96)
+LARGE_TENSORS = {1: 24, 8: 6, 40: 6, 200: 3, 800: 1}
+"""Tensors in a state, and how often each number is drawn."""
+MOST_TENSORS = 40_000
+"""In all checkpoints of a task together."""
+FLOODS = (16, 16, 16, 16, 40, 130)
+"""Tasks in a flood."""
+TACTIC_WEIGHTS = {"cheat": 7, "omit": 1, "delay": 1, "alter": 1, "burst": 2, "repeat": 5, "flood": 3, "steer": 3}
+"""Each kind's share of the search's effort, and how often it is drawn as a further tactic."""
+SUBJECTS = {"cheat": (8, 1, 1, 0), "flood": (1, 0, 0, 0), "steer": (1, 0, 0, 1), "burst": (3, 1, 1, 2)}
+"""How often a game with that tactic is about honest tasks, the coalition's own, both, or an election."""
+TASK_COUNTS = {"cheat": 2, "steer": 3, "repeat": 1}
+"""Tasks in a game with that tactic: several if it depends on draws."""
+GOVERNANCE = ("council", "democracy", "payments")
+SENDS_CALLS = ("flood", "burst", "repeat")
+"""Tactics for which members need no role."""
+
+
+@dataclass
+class Vocabulary:
+    """What tactics are made of. Mutable: every game adds the duties and events that it had."""
+
+    calls: Mapping[str, tuple[str, ...]]
+    """All calls of the runtime, as ``pallet.call``, with the names of their arguments."""
+    duties: list[Duty] = field(default_factory=list)
+    triggers: dict[bool, list[Trigger]] = field(default_factory=lambda: {False: [], True: []})
+    """Of games without and with an election. Each is there once for each game, so common ones are drawn more often."""
+
+
+def draw_baseline(dice: Random) -> Strategy:
+    """Draw a game in which the coalition fills every role of a task honestly. It shows the ordinary duties."""
+    return Strategy(dice.getrandbits(32), Setting(own_tasks=KINDS[:1], roles=ROLES, accounts=4, undercuts=True))
+
+
+def draw_setting(dice: Random, kind: str) -> Setting:
+    """Draw a setting in which a tactic of that kind has something to act on."""
+    setting = Setting(**{name: dice.choice(values) for name, values in DIMENSIONS.items()})
+    bond = dice.choice(list(FEES))
+    setting = setting._replace(bond=bond, fee=dice.choice(FEES[bond]))
+    if kind == "repeat":
+        tensors = dice.choices(list(LARGE_TENSORS), list(LARGE_TENSORS.values()))[0]
+        segments = min(dice.choice(LARGE_SEGMENTS), MOST_TENSORS // tensors)
+        setting = setting._replace(tensors=tensors, segments=segments)
+    if kind == "steer":
+        setting = setting._replace(accounts=max(setting.accounts, 8), percent=dice.choice((2, 10)))
+        if setting.preset == "dev":  # its draws are not meant to be secure
+            setting = setting._replace(preset="mainnet")
+    subject = dice.choices(("honest", "own", "both", "election"), SUBJECTS.get(kind, (4, 5, 1, 0)))[0]
+    if subject == "election":
+        return setting._replace(election=True, outage=False, roles=ROLES[:2] if dice.random() < 0.2 else ())
+
+    roles = _draw_roles(dice, kind, setting)
+    count = TASK_COUNTS.get(kind) or dice.choice((1, 1, 2))
+    honest_tasks = _draw_tasks(dice, count) if subject != "own" else ()
+    own_tasks = _draw_tasks(dice, count) if subject != "honest" else ()
+    if subject == "own" and kind in SENDS_CALLS and dice.random() < 0.7:  # honest workers take the coalition's tasks
+        setting = setting._replace(undercuts=False)
+    elif subject == "own":
+        setting = setting._replace(undercuts=True)
+        roles = ROLES if dice.random() < 0.8 else roles
+    return setting._replace(tasks=honest_tasks, own_tasks=own_tasks, roles=roles)
+
+
+def _draw_roles(dice: Random, kind: str, setting: Setting) -> tuple[str, ...]:
+    if kind == "steer":
+        has_holders = PRESETS[setting.preset].blobs.receipts > 0
+        return (dice.choice(ROLES[: 3 if has_holders else 2]),)
+    chance = 0.3 if kind in SENDS_CALLS else 0.7
+    return tuple(role for role in ROLES if dice.random() < chance)
+
+
+def _draw_tasks(dice: Random, count: int) -> tuple[str, ...]:
+    return tuple(dice.choices(KINDS, (12, 1, 1, 1, 1, 1), k=count))
+
+
+def draw_tactic(dice: Random, kind: str, setting: Setting, words: Vocabulary, others: Sequence[Tactic] = ()) -> Tactic:
+    """Draw a tactic of that kind. It mostly shares the trigger of one of the ``others``."""
+    if kind == "cheat":
+        return Tactic(kind, how=dice.choice(list(chain(*CHEATS.values()))))
+    if kind == "steer":
+        return Tactic(kind)
+    if kind in ("omit", "delay", "alter") and words.duties:
+        condition = dice.choice(sorted({duty.condition for duty in words.duties}))
+        duty = dice.choice([duty for duty in words.duties if duty.condition == condition])
+        return Tactic(kind, (duty.call,), duty.condition)
+
+    trigger = _draw_trigger(dice, words.triggers[setting.election], others)
+    early = dice.random() < 0.15
+    if kind == "flood":
+        return Tactic(kind, (), dice.choice(("served", "withheld")), trigger.event, early, dice.choice(FLOODS))
+    calls = _draw_calls(dice, trigger, setting, words)
+    if kind == "repeat":
+        event = dice.choice(("", "", "", trigger.event))
+        return Tactic(kind, calls, dice.choice(("cheap", "cheap", "any")), event, early, dice.choice((16, 128, 128)))
+    count = dice.choice((4, 64, 64) if setting.election else (1, 1, 4, 64))
+    return Tactic("burst", calls, "", "" if dice.random() < 0.15 else trigger.event, early, count)
+
+
+def _draw_trigger(dice: Random, seen: Sequence[Trigger], others: Sequence[Tactic]) -> Trigger:
+    taken = {tactic.trigger for tactic in others}
+    shared = [trigger for trigger in seen if trigger.event in taken]
+    if shared and dice.random() < 0.8:
+        return dice.choice(shared)
+    return dice.choice(seen) if seen else Trigger("", ())
+
+
+def _draw_calls(dice: Random, trigger: Trigger, setting: Setting, words: Vocabulary) -> tuple[str, ...]:
+    """Draw most of the calls that are about what the trigger is about, or of those of some pallets."""
+    related = [call for call, names in words.calls.items() if names and names[0] in trigger.fields[:1]]
+    if setting.election or not related or dice.random() < 0.2:
+        pallets = dice.sample(GOVERNANCE, 2) if setting.election else [dice.choice(list(words.calls)).split(".")[0]]
+        related = [call for call in words.calls if call.split(".")[0] in pallets]
+    return tuple(dice.sample(related, ceil(len(related) * dice.choice((0.5, 0.75, 0.75)))))
+
+
+def draw_options(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
+    """Return the strategy with random options for its tasks, or with none, as most real tasks have."""
+    setting = strategy.setting
+    if "tasks.submit_with_options" not in words.calls or dice.random() < 0.4:
+        return strategy
+    setting = setting._replace(
+        full_audit=dice.random() < 0.7,
+        deterred=ceil(setting.fee * dice.choice((0, 0, 0.2, 2))),
+        window=dice.choice((0, 0, 0, 0, 2_500)),
+    )
+    if setting.own_tasks:
+        setting = setting._replace(
+            value=ceil(setting.fee * dice.choice((0, 0, 0.5, 10))),
+            fills_bond=dice.random() < 0.4,
+            needs_speed=dice.random() < 0.15,
+        )
+    return strategy._replace(setting=setting)
+
+
+def _draw_further_kind(dice: Random, setting: Setting) -> str:
+    if setting.election:
+        return "burst"
+    return dice.choices(list(TACTIC_WEIGHTS), list(TACTIC_WEIGHTS.values()))[0]
+
+
+def draw_strategy(dice: Random, kind: str, words: Vocabulary) -> Strategy:
+    """Draw a strategy around a tactic of that kind. A flood only uses something up, so another tactic follows it."""
+    setting = draw_setting(dice, kind)
+    tactics = [draw_tactic(dice, kind, setting, words)]
+    if kind == "flood" and dice.random() < 0.8:
+        tactics.append(draw_tactic(dice, "burst", setting, words, tactics))
+    if kind == "cheat" and dice.random() < 0.3:  # members of different roles can cover for each other
+        tactics.append(draw_tactic(dice, "cheat", setting, words))
+    while dice.random() < 0.2:
+        tactics.append(draw_tactic(dice, _draw_further_kind(dice, setting), setting, words, tactics))
+    return _staff(dice, setting, tactics)
+
+
+def _staff(dice: Random, setting: Setting, tactics: Sequence[Tactic]) -> Strategy:
+    """Return the strategy with a fresh seed. The coalition takes the roles that it cheats in, and bids for the work."""
+    cheating = [role for role in ROLES if any(tactic.how in CHEATS[role] for tactic in tactics)]
+    if cheating and not setting.election:
+        roles = tuple(role for role in ROLES if role in (*setting.roles, *cheating))
+        percent = UNDER_A_FIFTH if setting.percent == UNDER_A_FIFTH else MINORITY
+        setting = setting._replace(roles=roles, undercuts=True, percent=percent)
+    if "solver" in cheating and dice.random() < 0.8:  # or most games would end without a member having been drawn
+        setting = setting._replace(most_solvers=True, tasks=setting.tasks[:1], own_tasks=setting.own_tasks[:1])
+    return Strategy(dice.getrandbits(32), setting, tuple(dict.fromkeys(tactics)))
+
+
+def mutate(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
+    """Return the strategy with another seed, and one tactic added, replaced or varied, or another setting."""
+    setting = strategy.setting
+    tactics = list(strategy.tactics)
+    change = dice.choice(("add", "replace", "vary", "vary", "setting")) if tactics else "add"
+    if change == "setting":
+        name = dice.choice(list(DIMENSIONS))
+        setting = setting._replace(**{name: dice.choice(DIMENSIONS[name])})
+    elif change == "vary":
+        old = tactics.pop(dice.randrange(len(tactics)))
+        drawn = (draw_tactic(dice, old.kind, setting, words, tactics) for _ in range(100))
+        similar = (new for new in drawn if new != old and set(new.calls) >= set(old.calls[:1]))
+        tactics.append(next(similar, old))
+    else:
+        if change == "replace" or len(tactics) > 2:
+            tactics.pop(dice.randrange(len(tactics)))
+        tactics.append(draw_tactic(dice, _draw_further_kind(dice, setting), setting, words, tactics))
+    return _staff(dice, setting, tactics)
+
+
+def omit_duty(dice: Random, strategy: Strategy, duty: Duty) -> Iterator[Strategy]:
+    """Yield two games that omit a duty, with the task and cheats of the strategy in which it came up: on a task of the
+    coalition, which fills every role there, and on an honest task, where it is a minority."""
+    kinds = (strategy.setting.tasks + strategy.setting.own_tasks)[:1] or KINDS[:1]
+    cheats = (tactic for tactic in strategy.tactics if tactic.kind == "cheat")
+    tactics = (*cheats, Tactic("omit", (duty.call,), duty.condition))
+    staffed = strategy.setting._replace(roles=ROLES, undercuts=True, percent=MINORITY, tensors=1)
+    yield Strategy(dice.getrandbits(32), staffed._replace(tasks=(), own_tasks=kinds), tactics)
+    yield Strategy(dice.getrandbits(32), staffed._replace(tasks=kinds, own_tasks=(), verifiers=3), tactics)
+
+
+def vary_conditions(strategy: Strategy, words: Vocabulary) -> Iterator[Strategy]:
+    """Yield each of a strategy's deviations from a duty alone, under every other condition that members can tell."""
+    for tactic, duty in product(strategy.tactics, words.duties):
+        if tactic.kind not in SENDS_CALLS and duty.call in tactic.calls and duty.condition != tactic.how:
+            yield strategy._replace(tactics=(tactic._replace(how=duty.condition),))
+
+
+def pair_cheats(dice: Random, strategy: Strategy) -> Iterator[Strategy]:
+    """Yield a strategy that wins too many draws with each pair of a solver's and a verifier's cheat, to learn what the
+    advantage is good for."""
+    kept = [tactic for tactic in strategy.tactics if tactic.kind != "cheat"]
+    for pair in product(CHEATS["solver"], CHEATS["verifier"]):
+        yield _staff(dice, strategy.setting, [*kept, *(Tactic("cheat", how=cheat) for cheat in pair)])
+
+
+def add_strain(strategy: Strategy) -> Iterator[Strategy]:
+    """Yield a strategy that has kept an honest worker busy with more of everything, and against the poorest workers."""
+    setting = strategy.setting
+    variants = (
+        setting._replace(segments=min(max(LARGE_SEGMENTS), MOST_TENSORS // setting.tensors)),
+        setting._replace(audits=max(DIMENSIONS["audits"]), challengers=max(DIMENSIONS["challengers"])),
+        setting._replace(full_audit=True),
+        setting._replace(proxies=True, fills_bond=True),
+        setting._replace(proxies=False, balance=min(DIMENSIONS["balance"])),
+    )
+    for variant in variants:
+        if variant != setting:
+            yield strategy._replace(setting=variant)
+
+
+def simplify(strategy: Strategy) -> Iterator[Strategy]:
+    """Yield the strategy with a smaller task, with half of a tactic's calls, and without one of its tactics."""
+    setting = strategy.setting
+    tactics = strategy.tactics
+    for name in ("tensors", "segments"):
+        if name in list_changes(setting):
+            yield strategy._replace(setting=setting._replace(**{name: Setting._field_defaults[name]}))
+    for index, tactic in enumerate(tactics):
+        half = len(tactic.calls) // 2
+        if half:
+            for calls in (tactic.calls[:half], tactic.calls[half:]):
+                shorter = tactic._replace(calls=calls)
+                yield strategy._replace(tactics=(*tactics[:index], shorter, *tactics[index + 1 :]))
+    for index in range(len(tactics)):
+        yield strategy._replace(tactics=tactics[:index] + tactics[index + 1 :])
