@@ -15,7 +15,7 @@ from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
     from solvent.ml.workers.cluster.coordinator import Cluster
-    from solvent.ml.workers.common.journal import Journal
+    from solvent.ml.workers.common.journal import EventLog
 
 SCHEDULER = "check --cluster, the scheduler and the TLS settings"
 STORAGE = "check that --cluster-storage exists and is writable, and for S3 check AWS's variables"
@@ -36,7 +36,7 @@ def require_cluster_options(options: dict[str, Any]) -> None:
         raise click.UsageError("--cluster needs Dask: run `pip install '.[cluster]'` in a clone")
 
 
-def open_cluster(options: dict[str, Any], name: str, journal: Journal) -> Cluster | None:
+def open_cluster(options: dict[str, Any], name: str, journal: EventLog) -> Cluster | None:
     """Return the options' cluster, not yet connected. ``name`` is the worker's folder in the shared storage."""
     if not options.get("cluster"):
         return None
@@ -51,9 +51,9 @@ def open_cluster(options: dict[str, Any], name: str, journal: Journal) -> Cluste
 def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
     """Check the scheduler, and the release, storage and kernels of each machine."""
     from solvent.ml.workers.cluster.storage import StorageFailed
-    from solvent.ml.workers.common.journal import Journal
+    from solvent.ml.workers.common.journal import EventLog
 
-    journal = Journal("check", stream=io.StringIO())
+    journal = EventLog("check", stream=io.StringIO())
     try:
         cluster = open_cluster(options, name, journal)
     except SolventError as error:

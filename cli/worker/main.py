@@ -443,23 +443,23 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
     from solvent.ml.workers.common.jobs import ThreadedJobs
-    from solvent.ml.workers.common.journal import Journal
+    from solvent.ml.workers.common.journal import EventLog
     from solvent.ml.workers.common.limits import Limits, default_memory, hold_memory, usable_disk
     from solvent.ml.workers.common.monitor import Monitor
     from solvent.ml.workers.common.session import Session, claim_folder, run
-    from solvent.ml.workers.common.waking import News, Waking
+    from solvent.ml.workers.common.waking import Notifications, WakeTimer
     from solvent.runtime.crypto import to_ss58
 
     require_cluster_options(options)
     stopped = _heed_signals()
-    journal = Journal(role, options["log_format"] == "json", get_log_stream(sys.stdout))
+    journal = EventLog(role, options["log_format"] == "json", get_log_stream(sys.stdout))
     try:
         seed = read_secret(options["suri"], options["password_file"])
         account = to_ss58(account_of(seed))
         folder = (options["work_dir"] or default_work_dir()) / role / account
         _test_devices(options, folder)
         folder.mkdir(parents=True, exist_ok=True)
-        threads, waking = options["threads"], Waking()
+        threads, waking = options["threads"], WakeTimer()
         jobs = ThreadedJobs(_count_jobs(options), journal, waking)
         limits = Limits(options["max_memory"] or default_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
@@ -469,7 +469,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             reach = take_reach(options)
             session = Session(
                 client, seed, folder, journal, jobs, threads, options["device"], stopped, limits,
-                reach=None if options["no_urls"] else reach, waking=waking, news=News(client, jobs.ring),
+                reach=None if options["no_urls"] else reach, waking=waking, news=Notifications(client, jobs.ring),
                 cluster=cluster,
             )  # fmt: skip
             journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)

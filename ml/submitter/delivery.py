@@ -32,7 +32,7 @@ from solvent.ml.training.hashing import get_root, tensor_content
 from solvent.ml.training.tensors import Layout
 from solvent.ml.workers.audit import withheld
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import CallFailed, Session, read_options
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
@@ -75,7 +75,7 @@ class Delivery:
     Mutable: it remembers which models are here, and what it has reported."""
 
     def __init__(self, client: Client, seed: bytes = b"", line: Line | None = None, fetch: Fetch | None = None) -> None:
-        journal = Journal("submitter", stream=io.StringIO())
+        journal = EventLog("submitter", stream=io.StringIO())
         self._client, self._fetch = client, fetch or partial(fetch_end, client)
         self._session = _Session(client, seed, kept_folder(), journal, ThreadedJobs(1, journal), line=line or client)
         self._demander = withheld.Demander(self._session, withheld.GRACE_SECONDS)

@@ -30,7 +30,7 @@ from solvent.ml.workers.audit.challenging import commit_challenge, has_challenge
 from solvent.ml.workers.audit.withheld import StateMissing
 from solvent.ml.workers.common.closed import find_readers
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import Field, Journal
+from solvent.ml.workers.common.journal import EventLog, Field
 from solvent.ml.workers.common.session import CallFailed, Session, claim_folder
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.places import data_path
@@ -114,7 +114,7 @@ def _count_segments(task: Task) -> int:
     return segment_count(task.spec) - first_segment(task.spec)
 
 
-class _Narration(Journal):
+class _Narration(EventLog):
     """A journal that says the events of a dispute in words, and drops the others."""
 
     SENTENCES: ClassVar[dict[str, str]] = {

@@ -20,7 +20,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, State
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.market_parameters import PARTS, MarketParameters
@@ -30,13 +30,13 @@ from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.vm.tolerance import judge_figures
 
 MARGIN = 2
-"""Ends may lie this part of what a verifier allows apart, in segments that are short."""
+"""In a short segment, the solver allows itself a verifier's threshold divided by this."""
 SHORT = 10
-"""Steps of those. The longer a segment, the farther noise jumps, so the less may be used up (`solvent bench noise`)."""
+"""The steps of a short segment. Noise grows with length, so longer ones are allowed less (`solvent bench noise`)."""
 NEAR = 4
-"""An end beyond this part has the next segment judged, too: noise seldom grows at once (`solvent bench noise`)."""
+"""After a distance above the threshold divided by this, the next segment is checked too: noise grows gradually."""
 ONE_IN = 16
-"""How many segments there are for each that is judged, on average."""
+"""On average, one segment in this many is checked at random."""
 FALSE_POSITIVES = 1e-3
 """The share of honest segments that fail an audit (`solvent bench noise`)."""
 MAXIMUM_RISK = 0.15
@@ -44,16 +44,19 @@ MAXIMUM_RISK = 0.15
 
 
 def chance_of_failing(task: Task, market: MarketParameters, audits: int) -> float:
-    """Return the chance that one of so many audits fails an honest segment."""
+    """Return the chance that at least one of the ``audits`` fails an honest segment."""
     audited = min(audits * count_audited(task.spec, market), segment_count(task.spec) - 1)
     return 1 - (1 - FALSE_POSITIVES) ** audited
 
 
 def expected_loss(task: Task, market: MarketParameters) -> float:
-    """Return the part of its fee that an honest solver expects to lose with ordinary kernels, in the worst case: its
-    stake answers to one audit more than the task has verifiers (`solvent.runtime.pallets.reports.outcome`)."""
+    """Return the fraction of its fee that an honest solver expects to lose with PyTorch's kernels, in the worst case.
+
+    Its stake is at risk in one audit more than the task has verifiers (`solvent.runtime.pallets.reports.outcome`).
+    """
     fee = task.estimate.gas * task.price
-    return chance_of_failing(task, market, task.spec.verifiers + 1) * (fee + task.estimate.solver_lock) / fee
+    chance = chance_of_failing(task, market, task.spec.verifiers + 1)
+    return chance * (fee + task.estimate.solver_lock) / fee
 
 
 def explain_risk(task: Task, market: MarketParameters) -> str:
@@ -66,7 +69,7 @@ def explain_risk(task: Task, market: MarketParameters) -> str:
 
 
 class TooCoarse(SolventError):
-    """Ordinary kernels come too near to the tolerance. ``step`` is the last one before which nothing is in doubt."""
+    """PyTorch's kernels come too close to the tolerance. Training up to ``step`` is not in doubt."""
 
     def __init__(self, step: int) -> None:
         super().__init__(f"ordinary kernels come too near to the tolerance after step {step}")
@@ -74,32 +77,42 @@ class TooCoarse(SolventError):
 
 
 class CautiousLearner:
-    """Trains with ordinary kernels, and judges some of its own segments. Mutable. `advance` raises `TooCoarse`."""
+    """Trains with PyTorch's kernels, and checks some of its own segments. Mutable. `advance` raises `TooCoarse`."""
 
     def __init__(
-        self, learner: Runner, meter: Meter, spec: TaskSpec, journal: Journal, allocation: Allocation | None = None
+        self, learner: Runner, meter: Meter, spec: TaskSpec, journal: EventLog, allocation: Allocation | None = None
     ) -> None:
         self._allocation = allocation or Allocation()
-        self.learner, self.meter, self.spec, self.journal = learner, meter, spec, journal
+        self.learner = learner
+        self.meter = meter
+        self.spec = spec
+        self.journal = journal
         self._ends = frozenset(checkpoint_steps(spec))
         self._start: Tensors | None = None
-        """Where the present segment began, if it will be judged."""
-        self._first = self._sure = -1
-        """The present segment's first step, and the step up to which nothing is in doubt; -1 before any."""
+        """The start state of the current segment, if that will be checked."""
+        self._first = -1
+        """The first step of the current segment; -1 before it has begun."""
+        self._sure = -1
+        """The step up to which nothing is in doubt; -1 before the first step."""
 
     def load(self, state: State) -> None:
-        """Begin with a state, at a checkpoint."""
+        """Load the state of a checkpoint. The segment after it is always checked."""
         self.learner.load(state)
-        self._start, self._first, self._sure = dict(state), -1, -1
+        self._start = dict(state)
+        self._first = -1
+        self._sure = -1
 
     def advance(self, number: int) -> dict[str, np.ndarray]:
-        """Run a step, and judge the segment that it ends, if that was drawn."""
-        self._first = number if self._first < 0 else self._first
-        self._sure = number if self._sure < 0 else self._sure
+        """Run a step. If that ends a segment which was chosen for a check, check it."""
+        if self._first < 0:
+            self._first = number
+        if self._sure < 0:
+            self._sure = number
         metrics = self.learner.advance(number)
         if number + 1 in self._ends:
             is_near = self._start is not None and self._judge(self._start, self._first, number + 1)
-            self._start = self.state() if is_near or secrets.randbelow(ONE_IN) == 0 else None
+            checks_next = is_near or secrets.randbelow(ONE_IN) == 0
+            self._start = self.state() if checks_next else None
             self._first = -1
         return metrics
 
@@ -109,14 +122,16 @@ class CautiousLearner:
 
     def _judge(self, start: Tensors, first: int, end: int) -> bool:
         """Measure the segment that ends at step ``end`` with local noise. Return whether it is near the tolerance."""
-        replays = len(self.meter.states) - 3
+        replays = len(self.meter.states) - 3  # besides the start, the claimed end and the exact end
         job = replace(self.meter.exact.job, first_step=first, steps=end - first)
         noises = [secrets.randbits(64) for _ in range(replays)]
-        found = self._allocation.run(self.meter.measure, job, start, self.state(), noises)
-        judged = judge_figures(found.figures, len(start), replays, self.spec.tau_max)
-        distance, most = judged.distance / PARTS, judged.threshold / PARTS / MARGIN * min(1, SHORT / job.steps)
-        self.journal.event("compared_with_exact", step=end, distance=distance, most=most)
-        if distance > most:
+        measurement = self._allocation.run(self.meter.measure, job, start, self.state(), noises)
+        judgement = judge_figures(measurement.figures, len(start), replays, self.spec.tau_max)
+        distance = judgement.distance / PARTS
+        threshold = judgement.threshold / PARTS
+        allowed = threshold / MARGIN * min(1, SHORT / job.steps)
+        self.journal.event("compared_with_exact", step=end, distance=distance, most=allowed)
+        if distance > allowed:
             raise TooCoarse(self._sure)
         self._sure = end
-        return distance > judged.threshold / PARTS / NEAR
+        return distance > threshold / NEAR

@@ -19,8 +19,9 @@ from solvent.runtime.pallets.tasks import TOLERANT, Task, replayed_gas
 from solvent.runtime.pallets.tasks.money import escrow_reason
 from solvent.runtime.pallets.tasks.storage import SETTLED, TASKS
 
-PRIOR_FALSE, PRIOR_PROOFS = 1, 20
-"""What is believed before anything was seen: one claim in twenty is false."""
+# The prior: before anything was seen, one claim in twenty is assumed to be false.
+PRIOR_FALSE = 1
+PRIOR_PROOFS = 20
 
 
 @dataclass(frozen=True)
@@ -32,7 +33,7 @@ class Record:
 
     @property
     def chance(self) -> float:
-        """The chance that the next one is false (the mean of a beta distribution)."""
+        """The chance that the role's next claim is false (the mean of a beta distribution)."""
         return (self.refuted + PRIOR_FALSE) / (self.stood + self.refuted + PRIOR_PROOFS)
 
     def __add__(self, other: Record) -> Record:
@@ -55,8 +56,7 @@ class Records:
 
 
 class History:
-    """What a whistleblower knows of a chain's tasks: those that are open, and what became of all others, each of which
-    it reads once. Mutable."""
+    """A chain's open tasks, and the outcomes of the ended ones, each of which is read only once. Mutable."""
 
     def __init__(self, chain: Chain) -> None:
         self._chain = chain
@@ -64,19 +64,23 @@ class History:
         self._past = Records()
 
     def read(self) -> tuple[dict[bytes, Task], Records]:
-        """Return the open tasks by name, and the record of all tasks until now."""
-        start = escrow_reason(b"")
-        holds = (reason for (_, reason), _ in self._chain.items(balances.HOLDS))
-        names = {reason.removeprefix(start) for reason in holds if reason.startswith(start)}
+        """Return the open tasks by id, and the record of all tasks until now."""
+        # A task is open while its escrow is held, and there are far fewer holds than tasks.
+        prefix = escrow_reason(b"")
+        reasons = (reason for (_, reason), _ in self._chain.items(balances.HOLDS))
+        open_ids = {reason.removeprefix(prefix) for reason in reasons if reason.startswith(prefix)}
         if self._open is None:
-            self._past = read_records(task for name, task in self._chain.items(TASKS) if name not in names)
+            self._past = read_records(task for task_id, task in self._chain.items(TASKS) if task_id not in open_ids)
         else:
-            ended = (self._chain.read(TASKS, name) for name in self._open - names)
+            ended = (self._chain.read(TASKS, task_id) for task_id in self._open - open_ids)
             self._past += read_records(task for task in ended if task is not None)
-        found = {name: self._chain.read(TASKS, name) for name in names}
-        listed = {name: task for name, task in found.items() if task is not None}
-        self._open = set(listed)
-        return listed, self._past + read_records(listed.values())
+        open_tasks = {}
+        for task_id in open_ids:
+            task = self._chain.read(TASKS, task_id)
+            if task is not None:
+                open_tasks[task_id] = task
+        self._open = set(open_tasks)
+        return open_tasks, self._past + read_records(open_tasks.values())
 
 
 @dataclass(frozen=True)
@@ -86,7 +90,7 @@ class Income:
     chance: float
     reward: int
     jackpots: int
-    """Expected of forced errors: their chance, times half of what each pays, since somebody else may find it, too."""
+    """The expected reward for forced errors: their chance times half a jackpot, since another may find them too."""
     cost: int
 
     @property
@@ -102,12 +106,17 @@ class Income:
 def read_records(tasks: Iterable[Task]) -> Records:
     """Count the settled proofs, the voided ones (only then does a solver lose its whole lock), and the tasks in which a
     whistleblower was paid from a verifier's lock."""
-    settled = voided = refuted = 0
+    settled = 0
+    voided = 0
+    refuted = 0
     for task in tasks:
-        settled += task.status == SETTLED
-        lost = (one.amount for one in task.slashes if one.role == workers.SOLVER)
-        voided += sum(amount == task.estimate.solver_lock for amount in lost)
-        refuted += any(one.role == "whistleblower" for one in task.payments)
+        if task.status == SETTLED:
+            settled += 1
+        for slash in task.slashes:
+            if slash.role == workers.SOLVER and slash.amount == task.estimate.solver_lock:
+                voided += 1
+        if any(payment.role == "whistleblower" for payment in task.payments):
+            refuted += 1
     return Records(Record(settled, voided), Record(settled, refuted))
 
 

@@ -34,115 +34,152 @@ class OfferNotPossible(SolventError):
 
 @dataclass(frozen=True)
 class Offer:
-    """What a worker asks for and stakes: price for a unit of gas, bond in units of balance, jobs held at once, or 0 to
-    finish those at hand. It stakes at most ``max_stake`` units on one job, and takes ``private`` tasks that name it.
-    It takes no task that asks for a challenge window of more than ``max_window`` blocks, or for more than its
-    ``speed``, in scalar operations per second. On a cluster, ``capacity`` is for each machine, and if it
-    ``measures_speed``, the promise follows that of the machines."""
+    """What a worker asks for, stakes and agrees to."""
 
     price: int
+    """Units for each unit of gas."""
     bond: int
+    """In units."""
     capacity: int = 4
+    """Jobs at once, on each machine of a cluster. With 0, the worker only finishes its current jobs."""
     max_stake: int | None = None
+    """The most units that it stakes on one job."""
     private: bool = True
+    """Whether it takes private tasks that name it."""
     max_window: int | None = None
+    """The longest challenge window that it accepts, in blocks."""
     speed: int = 0
+    """The scalar operations per second that it promises. It takes no task that asks for more."""
     measures_speed: bool = False
+    """Whether the promised speed follows that of a cluster's machines."""
 
 
 def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
-    """Register, top up the bond and set the ask, as far as the chain differs from the offer. Returns the record. Raises
-    `HasLeft` where the worker is to take no more tasks, and is on none."""
-    known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+    """Register, top up the bond and set the ask, as far as the chain differs from the offer. Return the chain's record.
+
+    :raises HasLeft: if the worker is to take no more tasks, and has none.
+    """
+    record: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     supply = session.compute.supply
-    offer = _follow(session, supply, offer)
-    most = consent.ANY_STAKE if offer.max_stake is None else min(offer.max_stake, consent.ANY_STAKE)
-    window = consent.ANY_WINDOW if offer.max_window is None else min(offer.max_window, consent.ANY_WINDOW)
-    speed = speed_in_gas(offer.speed, session.chain.read(system.PARAMETERS).block)
-    terms = session.figures.terms = workers.SetTerms(role, most, offer.private, window, speed)
-    is_paused = _is_paused(session, known)
-    if _is_leaving(session, None if is_paused or _has_paused(session, known) else known, offer):
-        if known is None or not known.jobs:
+    offer = _fit_to_cluster(session, supply, offer)
+    terms = _build_terms(session, role, offer)
+    session.figures.terms = terms
+
+    # A capacity of 0 means "leave" only if the owner has set it, and not the chain or this program.
+    is_paused_by_chain = _is_paused_by_chain(session, record)
+    is_paused = is_paused_by_chain or _is_paused_by_worker(session, record)
+    is_ended = not is_paused and _is_ended_by_owner(session, record)
+    if is_ended or not offer.capacity:
+        if record is None or not record.jobs:
             raise HasLeft(f"{session.address} has no open task as a {role}, and takes no new ones")
-        if not known.capacity:
-            return known
-    if known is not None:  # before an ask that could bring a task which this worker does not know, or does not want
+        if not record.capacity:
+            return record
+
+    if record is not None:  # before an ask that could bring a task which this worker cannot run, or does not want
         _state_terms(session, terms)
         declare_rules(session, role)
     limits = _limits_to_state(session, role)
+    offer = _pause_without_hardware(session, supply, record, offer)
+    if record is None or record.bond == 0:
+        _register(session, role, offer, limits)
+        _state_terms(session, terms)
+    else:
+        has_changed = _renew(session, record, offer, limits)
+        if not has_changed:
+            return record
+        if is_paused_by_chain and offer.capacity:
+            session.journal.warn("ask_resumed", reason="the chain paused it because this worker missed an acceptance")
+
+    updated: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+    if updated is None:
+        raise CallFailed(f"{session.address} registered as {role}, but the chain does not list it")
+    return updated
+
+
+def _build_terms(session: Session, role: str, offer: Offer) -> workers.SetTerms:
+    max_stake = consent.ANY_STAKE if offer.max_stake is None else min(offer.max_stake, consent.ANY_STAKE)
+    max_window = consent.ANY_WINDOW if offer.max_window is None else min(offer.max_window, consent.ANY_WINDOW)
+    speed = speed_in_gas(offer.speed, session.chain.read(system.PARAMETERS).block)
+    return workers.SetTerms(role, max_stake, offer.private, max_window, speed)
+
+
+def _pause_without_hardware(session: Session, supply: Supply, record: Worker | None, offer: Offer) -> Offer:
+    """Return the offer, with a capacity of 0 while the worker cannot compute. Log when that begins and ends."""
     if supply.pause:
-        offer = replace(offer, capacity=0)
         if session.figures.paused is None:
             session.journal.warn("ask_paused", reason=supply.pause)
-            session.figures.paused = offer.bond if known is None or not known.bond else known.bond + known.slashed
-    elif session.figures.paused is not None and known is not None and known.capacity:
+            if record is None or not record.bond:
+                session.figures.paused = offer.bond
+            else:
+                session.figures.paused = record.bond + record.slashed
+        return replace(offer, capacity=0)
+    if session.figures.paused is not None and record is not None and record.capacity:
         session.figures.paused = None
         session.journal.event("ask_resumed", reason="the worker can compute again")
-    if known is None or known.bond == 0:
-        _require_bond(session, offer.bond, offer.bond)
-        require_place(session.chain, role, offer)
-        session.call_all("workers", (workers.Register(role, offer.bond, offer.price, offer.capacity), *limits))
-        session.journal.event("registered", account=session.address, bond=offer.bond, price=offer.price)
-        _state_terms(session, terms)
-    elif not _renew(session, known, offer, limits):
-        return known
-    elif is_paused and offer.capacity:
-        session.journal.warn("ask_resumed", reason="the chain paused it because this worker missed an acceptance")
-    found: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
-    if found is None:
-        raise CallFailed(f"{session.address} registered as {role}, but the chain does not list it")
-    return found
+    return offer
 
 
-def _follow(session: Session, supply: Supply, offer: Offer) -> Offer:
+def _register(session: Session, role: str, offer: Offer, limits: Sequence[workers.SetLimits]) -> None:
+    _require_bond(session, offer.bond, offer.bond)
+    require_place(session.chain, role, offer)
+    register = workers.Register(role, offer.bond, offer.price, offer.capacity)
+    session.call_all("workers", (register, *limits))
+    session.journal.event("registered", account=session.address, bond=offer.bond, price=offer.price)
+
+
+def _fit_to_cluster(session: Session, supply: Supply, offer: Offer) -> Offer:
     """Fit the worker's limits and job slots to its cluster, and return the offer for all machines."""
     if not supply.slots:
         return offer
-    room = session.room
-    room.limits, room.pooled_memory = replace(room.limits, memory=supply.largest_memory), supply.total_memory
+    session.room.limits = replace(session.room.limits, memory=supply.largest_memory)
+    session.room.pooled_memory = supply.total_memory
     if isinstance(session.jobs, ThreadedJobs):
         session.jobs.limit = supply.slots
-    capacity = min(offer.capacity * supply.machines, session.chain.read(system.PARAMETERS).market.maximum_capacity)
-    promised = promise_speed(min(supply.slots / max(capacity, 1), 1) * supply.speed)
+    maximum_capacity = session.chain.read(system.PARAMETERS).market.maximum_capacity
+    capacity = min(offer.capacity * supply.machines, maximum_capacity)
+    slots_per_job = min(supply.slots / max(capacity, 1), 1)
+    promised = promise_speed(slots_per_job * supply.speed)
     return replace(offer, capacity=capacity, speed=promised if offer.measures_speed else offer.speed)
 
 
-def _renew(session: Session, known: Worker, offer: Offer, limits: Sequence[workers.SetLimits]) -> bool:
+def _renew(session: Session, record: Worker, offer: Offer, limits: Sequence[workers.SetLimits]) -> bool:
     """Update what differs from the offer, and return whether anything did. It takes one turn and sets the ask last: a
     pause that lasted to the next turn would be taken for the operator's wish."""
     if limits:
         session.call_all("workers", limits)
         session.journal.event("limits_stated", memory=limits[0].memory, disk=limits[0].disk)
-    wants_more = known.bond < offer.bond and known.slashed == 0 and offer.capacity > 0
-    if is_raised := wants_more and _can_raise(session, known, offer):
-        session.call("workers", workers.BondMore(known.role, offer.bond - known.bond))
+    wants_more = record.bond < offer.bond and record.slashed == 0 and offer.capacity > 0
+    is_raised = wants_more and _can_raise(session, record, offer)
+    if is_raised:
+        session.call("workers", workers.BondMore(record.role, offer.bond - record.bond))
         session.journal.event("bonded", bond=offer.bond)
-    if asks_anew := (known.price, known.capacity) != (offer.price, offer.capacity):
+    has_new_ask = record.price != offer.price or record.capacity != offer.capacity
+    if has_new_ask:
         _require_capacity(session.chain, offer)
-        session.call("workers", workers.SetAsk(known.role, offer.price, offer.capacity))
+        session.call("workers", workers.SetAsk(record.role, offer.price, offer.capacity))
         session.journal.event("ask_set", price=offer.price, capacity=offer.capacity)
-    return bool(limits) or is_raised or asks_anew
+    return bool(limits) or is_raised or has_new_ask
 
 
-def _is_leaving(session: Session, known: Worker | None, offer: Offer) -> bool:
-    """Return whether the worker is to take no more tasks: by its offer, or because its owner has ended the ask since
-    this program made it."""
-    made = session.figures.record
-    is_ended = known is not None and made is not None and not known.capacity and known.since >= made.since
-    return is_ended or not offer.capacity
-
-
-def _is_paused(session: Session, known: Worker | None) -> bool:
-    """Return whether the chain, and not the worker's owner, has ended its ask."""
-    if known is None or known.capacity:
+def _is_ended_by_owner(session: Session, record: Worker | None) -> bool:
+    """Return whether an ask that nobody has paused was ended after this program made it."""
+    last_seen = session.figures.record
+    if record is None or last_seen is None:
         return False
-    return session.chain.read(workers.PAUSED, (known.account, known.role)) is not None
+    return not record.capacity and record.since >= last_seen.since
 
 
-def _has_paused(session: Session, known: Worker | None) -> bool:
+def _is_paused_by_chain(session: Session, record: Worker | None) -> bool:
+    """Return whether the chain, and not the worker's owner, has ended its ask."""
+    if record is None or record.capacity:
+        return False
+    return session.chain.read(workers.PAUSED, (record.account, record.role)) is not None
+
+
+def _is_paused_by_worker(session: Session, record: Worker | None) -> bool:
     """Return whether this program has paused the ask, and the worker's owner has not unbonded since."""
     bonded = session.figures.paused
-    return known is not None and bonded is not None and known.bond + known.slashed >= bonded
+    return record is not None and bonded is not None and record.bond + record.slashed >= bonded
 
 
 def _state_terms(session: Session, terms: workers.SetTerms) -> None:
@@ -151,21 +188,24 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     if min(in_force, worker_version(in_force)) < consent.CONSENT_SINCE:
         return
     stated: workers.Terms | None = session.chain.read(workers.TERMS, (session.account, terms.role))
-    if stated is None or terms != workers.SetTerms(
-        terms.role, stated.maximum_stake, stated.private, stated.longest_window, stated.speed
-    ):
-        session.call("workers", terms)
-        most = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
-        gflops = speed_in_operations(terms.speed, session.chain.read(system.PARAMETERS).block) / 1e9
-        session.journal.event("terms_stated", max_stake=most, private=terms.private, gflops=round(gflops, 2))
+    if stated is not None:
+        on_chain = workers.SetTerms(
+            terms.role, stated.maximum_stake, stated.private, stated.longest_window, stated.speed
+        )
+        if terms == on_chain:
+            return
+    session.call("workers", terms)
+    max_stake = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
+    gflops = speed_in_operations(terms.speed, session.chain.read(system.PARAMETERS).block) / 1e9
+    session.journal.event("terms_stated", max_stake=max_stake, private=terms.private, gflops=round(gflops, 2))
 
 
 def declare_rules(session: Session, role: str) -> None:
     """Declare this release's runtime version, if the chain has another. Version 1 has no declarations."""
-    said: workers.Knowledge | None = session.chain.read(workers.KNOWLEDGE, (session.account, role))
+    declared: workers.Knowledge | None = session.chain.read(workers.KNOWLEDGE, (session.account, role))
     in_force = session.chain.read(system.RUNTIME_VERSION)
     version = worker_version(in_force)
-    if in_force > system.FIRST_RULES and (said is None or said.rules != version):
+    if in_force > system.FIRST_RULES and (declared is None or declared.rules != version):
         session.call("workers", workers.Declare(role, version))
         session.journal.event("rules_declared", version=version)
 
@@ -178,8 +218,9 @@ def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ..
     limits = workers.Limits(min(own.memory, MAXIMUM_AMOUNT), min(own.disk, MAXIMUM_AMOUNT))
     if stated == limits or (stated is None and own is UNLIKELY_REACHED):
         return ()
-    is_possible = session.chain.read(system.RUNTIME_VERSION) > system.FIRST_RULES
-    return (workers.SetLimits(role, limits.memory, limits.disk),) if is_possible else ()
+    if session.chain.read(system.RUNTIME_VERSION) <= system.FIRST_RULES:
+        return ()
+    return (workers.SetLimits(role, limits.memory, limits.disk),)
 
 
 def _require_bond(session: Session, bond: int, more: int) -> None:
@@ -196,22 +237,22 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
     require_means(session.chain, session.account, more, "the bond")
 
 
-def _can_raise(session: Session, known: Worker, offer: Offer) -> bool:
+def _can_raise(session: Session, record: Worker, offer: Offer) -> bool:
     """Return whether the bond can be raised to the offer's. If not, that is logged once, and the worker continues with
     its current bond, since its tasks have deadlines."""
     try:
-        _require_bond(session, offer.bond, offer.bond - known.bond)
+        _require_bond(session, offer.bond, offer.bond - record.bond)
     except (TooPoor, BondNotPossible) as error:
         if session.figures.record is None:
-            session.journal.warn("bond_not_raised", bond=known.bond, reason=str(error))
+            session.journal.warn("bond_not_raised", bond=record.bond, reason=str(error))
         return False
     return True
 
 
 def _require_capacity(chain: Chain, offer: Offer) -> None:
-    most = chain.read(system.PARAMETERS).market.maximum_capacity
-    if offer.capacity > most:
-        raise OfferNotPossible(f"--capacity {offer.capacity} is too large: this network allows {most} at most")
+    maximum = chain.read(system.PARAMETERS).market.maximum_capacity
+    if offer.capacity > maximum:
+        raise OfferNotPossible(f"--capacity {offer.capacity} is too large: this network allows {maximum} at most")
 
 
 def require_place(chain: Chain, role: str, offer: Offer) -> None:
@@ -221,11 +262,15 @@ def require_place(chain: Chain, role: str, offer: Offer) -> None:
     if len(accounts) < chain.read(system.PARAMETERS).market.maximum_workers:
         return
     full = f"all {len(accounts)} {role} slots are taken"
-    idle = [one.bond for _, one in chain.items(workers.WORKERS) if one.role == role and one.bond and not one.jobs]
-    if not idle or chain.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
+    idle_bonds = [
+        worker.bond
+        for _, worker in chain.items(workers.WORKERS)
+        if worker.role == role and worker.bond and not worker.jobs
+    ]
+    if not idle_bonds or chain.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
         raise OfferNotPossible(f"{full}: wait until one is free")
-    if min(idle) >= offer.bond:
-        raise OfferNotPossible(f"{full}: a --bond above {format_amount(min(idle))} gets one")
+    if min(idle_bonds) >= offer.bond:
+        raise OfferNotPossible(f"{full}: a --bond above {format_amount(min(idle_bonds))} gets one")
 
 
 def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
@@ -235,10 +280,10 @@ def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
     record = _register_or_continue(session, role, offer)
     session.figures.record = record
     session.prefetch(tasks.TASKS, record.jobs)
-    session.prefetch(workers.LOCKS, ((session.account, name) for name in record.jobs))
+    session.prefetch(workers.LOCKS, ((session.account, task_id) for task_id in record.jobs))
     session.hold(record.jobs)
-    for name in session.figures.note_jobs(record.jobs):
-        report_end(session, name)
+    for task_id in session.figures.note_jobs(record.jobs):
+        report_end(session, task_id)
     return record.jobs
 
 
@@ -247,15 +292,15 @@ def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
     try:
         record = ensure_registered(session, role, offer)
     except SubmissionRefused as error:
-        known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
-        if error.reason not in ("unaffordable", "cap_exceeded") or known is None or not known.jobs:
+        current: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+        if error.reason not in ("unaffordable", "cap_exceeded") or current is None or not current.jobs:
             raise
         if not session.figures.is_offer_unpaid:
             session.journal.warn("offer_not_updated", reason=str(error))
         session.figures.is_offer_unpaid = True
-        if not known.capacity and session.figures.paused is None:  # or it would take the pause for its owner's wish
-            session.figures.paused = known.bond + known.slashed
-        return known
+        if not current.capacity and session.figures.paused is None:  # or it would take the pause for its owner's wish
+            session.figures.paused = current.bond + current.slashed
+        return current
     session.figures.is_offer_unpaid = False
     return record
 
@@ -270,27 +315,28 @@ def _watch_cap(session: Session) -> None:
     session.figures.cap_is_near = is_near
 
 
-def report_end(session: Session, name: bytes) -> None:
+def report_end(session: Session, task_id: bytes) -> None:
     """Log the end of this worker's job on a task: the status, and the earnings and slashes since the last report."""
-    task: Task | None = session.chain.read(tasks.TASKS, name)
+    task: Task | None = session.chain.read(tasks.TASKS, task_id)
     if task is None:
         return
-    before, sums = session.figures.told.get(name, (0, 0)), []
-    for payments in (task.payments, task.slashes):
-        sums.append(sum(one.amount for one in payments if one.account == session.account))
-    session.figures.told[name] = (sums[0], sums[1])
-    earned, slashed = sums[0] - before[0], sums[1] - before[1]
+    earned_before, slashed_before = session.figures.told.get(task_id, (0, 0))
+    total_earned = sum(payment.amount for payment in task.payments if payment.account == session.account)
+    total_slashed = sum(slash.amount for slash in task.slashes if slash.account == session.account)
+    session.figures.told[task_id] = (total_earned, total_slashed)
+    earned = total_earned - earned_before
+    slashed = total_slashed - slashed_before
     session.figures.earned += max(earned, 0)  # another fork may have paid less: counters never fall
     session.figures.slashed += max(slashed, 0)
     session.figures.ended[task.status] += 1
-    duty = session.figures.duties.pop(name, "")
+    duty = session.figures.duties.pop(task_id, "")
     fine = {"missed": duty} if duty and slashed > 0 else {}
-    session.journal.event("task_over", task=name.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
+    session.journal.event("task_over", task=task_id.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
 
 
 def pause(session: Session, role: str) -> None:
-    """Set the ask's capacity to 0, so that no new job meets a worker that is not there."""
-    known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
-    if known is not None and known.bond and known.capacity:
-        session.call("workers", workers.SetAsk(role, known.price, 0))
+    """Set the ask's capacity to 0, so that a stopped worker is not drawn for new jobs."""
+    record: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+    if record is not None and record.bond and record.capacity:
+        session.call("workers", workers.SetAsk(role, record.price, 0))
         session.journal.event("paused")

@@ -40,7 +40,7 @@ from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.publishing import Heartbeats, Publisher
 from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.ml.workers.common.shelf import Shelf
+from solvent.ml.workers.common.shelf import LazyUploader
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.common.training import Trainer
 from solvent.ml.workers.registration import Offer, attend, pause
@@ -67,11 +67,11 @@ DUTIES = {ASSIGNED: "accept", TRAINING: "train"}
 """Status of a task -> what a solver is fined for missing, for the log."""
 HEARTBEAT = "tasks.Heartbeat"
 REPORTS_SHARE = 10
-"""Reports between the first and the last step may cost this part of what a task pays its solver."""
+"""Heartbeats between the first and the last step may cost the solver's fee divided by this."""
 RULES_OF_0_2_0 = 2
 """The newest runtime version that a task of release 0.2.0 can need, as it does for uploaded weights."""
 TRAINED_EXACTLY = "exactly"
-"""The note that ordinary kernels are too coarse for a tolerant task."""
+"""The cache entry which records that PyTorch's kernels are too inexact for a tolerant task."""
 
 
 class Solver(HasStrategy):
@@ -82,7 +82,7 @@ class Solver(HasStrategy):
         self.session = session
         self.states_url = states_url.rstrip("/")
         self.offer = offer
-        self.shelf = Shelf(session, self._find_frozen)
+        self.shelf = LazyUploader(session, self._find_frozen)
         self._materials: dict[bytes, Materials] = {}
         self._players: dict[tuple[bytes, int, int], Defender] = {}
         self._untrained: dict[bytes, Task] = {}
@@ -90,144 +90,178 @@ class Solver(HasStrategy):
         self._published: set[bytes] = set()
         """Tasks whose proofs this process has uploaded."""
         self.auditor = Auditor(session)
-        """Looks into what verifiers report of tolerant tasks."""
+        """Checks what verifiers report about tolerant tasks."""
         self.strategy = strategy
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's tasks, for disputes first, and then by deadline."""
-        names = attend(self.session, ROLE, self.offer)
-        self._forget(names)
-        found = [(name, self.session.chain.read(tasks.TASKS, name)) for name in names]
-        mine = [(name, task) for name, task in found if task is not None and task.solver == self.session.account]
-        self.session.figures.duties |= {name: DUTIES.get(task.status, "") for name, task in mine}
-        checked = {name: task for name, task in mine if task.status in CHECKED}
-        self._serve_states(list(checked))
+        task_ids = attend(self.session, ROLE, self.offer)
+        self._forget(task_ids)
+        own_tasks = self._read_own_tasks(task_ids)
+        self.session.figures.duties |= {task_id: DUTIES.get(task.status, "") for task_id, task in own_tasks.items()}
+
+        proved = {task_id: task for task_id, task in own_tasks.items() if task.status in CHECKED}
+        self._serve_states(list(proved))
         if isinstance(self.session.chain, CachingClient):  # only a real node can lose blobs
-            for name in checked.keys() - self._published:
-                self.session.jobs.run(name + b"blobs", partial(self._republish, name, checked[name]))
-        due = [(name, task) for name, task in mine if task.status in DUE[task.spec.mode]]
+            for task_id in proved.keys() - self._published:
+                self.session.jobs.run(task_id + b"blobs", partial(self._republish, task_id, proved[task_id]))
+
+        due = [(task_id, task) for task_id, task in own_tasks.items() if task.status in DUE[task.spec.mode]]
         due.sort(key=lambda pair: _deadline_of(pair[1]))
-        self._untrained = {name: task for name, task in due if task.status == TRAINING}
-        if self._untrained:  # so that their training can start without the node
+        self._untrained = {task_id: task for task_id, task in due if task.status == TRAINING}
+        if self._untrained:  # fill the client's cache, so that their training can start without the node
             self.session.prefetch(groups.READERS, self._untrained)
             self.session.chain.read(system.PARAMETERS)
-        for name, task in due:
+        for task_id, task in due:
             blocks = max(task.spec.training_blocks, task.estimate.training_blocks)
             heavy = task.status == TRAINING and self.session.may_queue(task.deadline, blocks)
             with due_at(_deadline_of(task)):
-                if self.session.jobs.run(name, partial(self._work, name, task.status), heavy):
+                if self.session.jobs.run(task_id, partial(self._work, task_id, task.status), heavy):
                     return True
         return False
 
+    def _read_own_tasks(self, task_ids: Sequence[bytes]) -> dict[bytes, Task]:
+        """Return those of the tasks whose solver this account still is."""
+        own_tasks = {}
+        for task_id in task_ids:
+            task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
+            if task is not None and task.solver == self.session.account:
+                own_tasks[task_id] = task
+        return own_tasks
+
     def turn_offline(self) -> None:
         """Start the training of accepted tasks while no node answers."""
-        for name, task in list(self._untrained.items()):
-            if name in self._materials:
+        for task_id, task in list(self._untrained.items()):
+            if task_id in self._materials:
                 with due_at(task.deadline):
-                    self.session.jobs.run(name, partial(self._train, name, task), True)
+                    self.session.jobs.run(task_id, partial(self._train, task_id, task), True)
 
-    def _serve_states(self, names: list[bytes]) -> None:
+    def _serve_states(self, task_ids: list[bytes]) -> None:
         """Upload the states of these tasks that somebody asks for."""
-        self.shelf.bring(names)
+        self.shelf.bring(task_ids)
 
-    def _work(self, name: bytes, status: str) -> bool:
+    def _work(self, task_id: bytes, status: str) -> bool:
         """Do what a task asks of its solver, unless the job before this one just did it."""
-        task: Task | None = self.session.chain.read(tasks.TASKS, name)
+        task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
         if task is None or task.status != status:
             return False
-        acts = {ASSIGNED: self._accept, TRAINING: self._train, AUDITING: self._answer, DISPUTED: self._defend}
-        return acts[status](name, task)
+        handlers = {ASSIGNED: self._accept, TRAINING: self._train, AUDITING: self._answer, DISPUTED: self._defend}
+        return handlers[status](task_id, task)
 
     def leave(self) -> None:
         """Take no new tasks. The current ones resume when the worker restarts."""
         pause(self.session, ROLE)
 
-    def materials(self, name: bytes, task: Task) -> Materials:
+    def materials(self, task_id: bytes, task: Task) -> Materials:
         """Return the task's programs and data, fetched once."""
-        if name not in self._materials:
+        if task_id not in self._materials:
             is_taken = task.status != ASSIGNED
             is_served = self.states_url and not self.states_url.startswith("file:")  # that is for this machine alone
-            if is_served and find_readers(self.session, name) is not None:
+            if is_served and find_readers(self.session, task_id) is not None:
                 raise TaskRefused(
-                    f"task {name.hex()} is private, and this solver serves its folder at "
+                    f"task {task_id.hex()} is private, and this solver serves its folder at "
                     f"{self.states_url}: omit --states-url to work on private tasks"
                 )
-            found = fetch_materials(self.session, name, task.spec, trains=True, is_taken=is_taken)
-            # Verifiers of release 0.1.0 read whole files, which are made when they ask: where states can stay here.
-            self._materials[name] = replace(found, may_be_lean=found.may_be_lean or self.shelf.takes(found))
-            self.auditor.adopt(self._materials[name])
-        return self._materials[name]
+            materials = fetch_materials(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
+            # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
+            may_be_lean = materials.may_be_lean or self.shelf.takes(materials)
+            self._materials[task_id] = replace(materials, may_be_lean=may_be_lean)
+            self.auditor.adopt(self._materials[task_id])
+        return self._materials[task_id]
 
-    def _find_frozen(self, name: bytes, wanted: Sequence[Elsewhere]) -> Tensors:
-        return self.materials(name, self.session.chain.read(tasks.TASKS, name)).find(wanted)
+    def _find_frozen(self, task_id: bytes, wanted: Sequence[Elsewhere]) -> Tensors:
+        return self.materials(task_id, self.session.chain.read(tasks.TASKS, task_id)).find(wanted)
 
-    def _accept(self, name: bytes, task: Task) -> bool:
-        fetch, decline = lambda: self.materials(name, task).reserve(), tasks.Decline(name)
-        if not prepare_or_decline(self.session, ACCEPT_TASK, task.deadline, fetch, "tasks", decline):
+    def _accept(self, task_id: bytes, task: Task) -> bool:
+        def prepare() -> None:
+            self.materials(task_id, task).reserve()
+
+        if not prepare_or_decline(self.session, ACCEPT_TASK, task.deadline, prepare, "tasks", tasks.Decline(task_id)):
             return True
-        self.session.call("tasks", tasks.Accept(name))
+        self.session.call("tasks", tasks.Accept(task_id))
         samples = task.spec.data.sample_count
-        self.session.journal.event("accepted", task=name.hex(), steps=task.spec.steps, samples=samples)
+        self.session.journal.event("accepted", task=task_id.hex(), steps=task.spec.steps, samples=samples)
         return True
 
-    def _train(self, name: bytes, task: Task) -> bool:
+    def _train(self, task_id: bytes, task: Task) -> bool:
         """Train a task and register its proof. Only other threads talk to the node until the last step is done."""
-        self._untrained.pop(name, None)
-        session, materials = self.session, self.materials(name, task)
-        exact, store = self._training_runner(materials), materials.store
-        is_kept, last = cache(partial(self._keeps, name, materials)), checkpoint_steps(materials.spec)[-1]
-        jobs = session.jobs if isinstance(session.jobs, ThreadedJobs) else None
+        self._untrained.pop(task_id, None)
+        session = self.session
+        materials = self.materials(task_id, task)
+        step_runner = self._training_runner(materials)
+        store = materials.store
+        checkpoints = checkpoint_steps(materials.spec)
+        # Decided on first use, by the publisher's thread, since it needs the node.
+        keeps_states = cache(partial(self._keeps, task_id, materials))
+        threaded_jobs = session.jobs if isinstance(session.jobs, ThreadedJobs) else None
+
+        def stays_local(step: int) -> bool:
+            return step < checkpoints[-1] and keeps_states()
+
         with ExitStack() as stack:
-            send = self._heartbeat_sender(name, task)
-            heartbeats = jobs and Heartbeats(send)
-            if heartbeats:
+            send = self._heartbeat_sender(task_id, task)
+            heartbeats: Heartbeats | None = None
+            if threaded_jobs:
+                heartbeats = Heartbeats(send)
                 stack.callback(heartbeats.stop)
 
             def heartbeat(step: int, bits: int) -> None:
                 loss = float(np.uint32(bits).view(np.float32))
-                session.figures.progress[name] = TaskProgress(step, task.spec.steps, loss)
-                session.journal.event("progress", task=name.hex(), step=step, steps=task.spec.steps, loss=loss)
-                (heartbeats.add if heartbeats else send)(step, bits)
+                session.figures.progress[task_id] = TaskProgress(step, task.spec.steps, loss)
+                session.journal.event("progress", task=task_id.hex(), step=step, steps=task.spec.steps, loss=loss)
+                if heartbeats:
+                    heartbeats.add(step, bits)
+                else:
+                    send(step, bits)
 
             with last_known():
-                shared, naming = self._shared(name), naming_of(session, name)
-                publisher = Publisher(
-                    shared, session.seed, session.journal, lambda step: step < last and is_kept(), naming
-                )
+                blobs = self._shared(task_id)
+                publisher = Publisher(blobs, session.seed, session.journal, stays_local, naming_of(session, task_id))
                 stack.callback(publisher.stop)
-                for step, root in store.roots().items():
+                for step, root in store.roots().items():  # from before a restart
                     publisher.add(step, store.path(step, root))
-                runner = materials.allocation.wrap(exact, checkpoint_steps(materials.spec))
+                runner = materials.allocation.wrap(step_runner, checkpoints)
                 trainer = Trainer(materials, runner, session.journal, heartbeat, session.stopped, publisher.add)
-                train = partial(self._train_cautiously, trainer, task) if exact is materials.trainer else trainer.train
-                is_trained = materials.allocation.retry(train)
+                if step_runner is materials.trainer:
+                    is_trained = materials.allocation.retry(partial(self._train_cautiously, trainer, task))
+                else:  # a strategy has replaced the runner
+                    is_trained = materials.allocation.retry(trainer.train)
             if is_trained:
-                if jobs and heartbeats:
-                    jobs.free_slot(name)
+                if threaded_jobs and heartbeats:
+                    threaded_jobs.free_slot(task_id)
                     heartbeats.finish()
                 publisher.finish()
-                self._register(name, materials, publisher.roots, is_kept())
+                self._register(task_id, materials, publisher.roots, keeps_states())
         return True
 
-    def _heartbeat_sender(self, name: bytes, task: Task) -> Callable[[int, int], None]:
+    def _heartbeat_sender(self, task_id: bytes, task: Task) -> Callable[[int, int], None]:
         """Return the function that posts a step's loss. Steps other than the first and the last are left out if their
         fees or the node's rate limit are better spent otherwise."""
-        session, ends, sent = self.session, (1, task.spec.steps), count(1)
+        session = self.session
         allowance = task.estimate.gas * task.price // REPORTS_SHARE
-        reported = cache(partial(session.chain.read, tasks.PROGRESS, name))
+        optional_count = count(1)
+        # After a restart, the chain may already have a later step than the checkpoint that training resumes from.
+        read_earlier_progress = cache(partial(session.chain.read, tasks.PROGRESS, task_id))
         is_failing = False
+
+        def is_worth_sending(step: int) -> bool:
+            earlier = read_earlier_progress()
+            if earlier is not None and step < earlier.step:
+                return False
+            if step in (1, task.spec.steps):
+                return True
+            if session.is_rate_limited:
+                return False
+            fees = next(optional_count) * session.figures.last_fees.get(HEARTBEAT, 0)
+            return fees <= allowance
 
         def send(step: int, bits: int) -> None:
             nonlocal is_failing
             try:
                 with due_at(task.deadline):
-                    if reported() is not None and step < reported().step:
+                    if not is_worth_sending(step):
                         return
-                    if step not in ends and (
-                        session.is_rate_limited or next(sent) * session.figures.last_fees.get(HEARTBEAT, 0) > allowance
-                    ):
-                        return
-                    session.post("tasks", tasks.Heartbeat(name, step, bits))
+                    session.post("tasks", tasks.Heartbeat(task_id, step, bits))
                 is_failing = False
             except ClientError as error:
                 if not is_failing:
@@ -240,85 +274,96 @@ class Solver(HasStrategy):
         """Return the runner for the steps after the last checkpoint on disk."""
         return materials.trainer
 
-    def _keeps(self, name: bytes, materials: Materials) -> bool:
+    def _keeps(self, task_id: bytes, materials: Materials) -> bool:
         """Return whether the states of a task stay here until somebody needs them."""
-        return self._serves(name) or self.shelf.takes(materials)
+        return self._serves(task_id) or self.shelf.takes(materials)
 
-    def _serves(self, name: bytes) -> bool:
+    def _serves(self, task_id: bytes) -> bool:
         """Return whether verifiers get the URL of this solver's folder, which they do not for a private task."""
-        return bool(self.states_url) and find_readers(self.session, name) is None
+        return bool(self.states_url) and find_readers(self.session, task_id) is None
 
     def _train_cautiously(self, trainer: Trainer, task: Task) -> bool:
-        """Train with ordinary kernels where the task allows them, as long as that is safe; else exactly."""
-        materials, notebook = trainer.materials, self.auditor.notebook
-        name, spec = materials.task, materials.spec
-        if spec.mode != tasks.TOLERANT or notebook.read(name, TRAINED_EXACTLY) is not None:
+        """Train with PyTorch's kernels while the task allows them and that is safe, and otherwise exactly."""
+        materials = trainer.materials
+        results = self.auditor.notebook
+        task_id = materials.task
+        spec = materials.spec
+        if spec.mode != tasks.TOLERANT or results.read(task_id, TRAINED_EXACTLY) is not None:
             return trainer.train()
-        if reason := explain_risk(task, self.session.chain.read(system.PARAMETERS).market):
-            self.session.journal.warn("training_exactly", task=name.hex(), reason=reason)
+        reason = explain_risk(task, self.session.chain.read(system.PARAMETERS).market)
+        if reason:
+            self.session.journal.warn("training_exactly", task=task_id.hex(), reason=reason)
             return trainer.train()
-        meter = self.auditor.reporter.meter(name, spec)
+        meter = self.auditor.reporter.meter(task_id, spec)
         try:
-            ordinary = materials.allocation.wrap(materials.learner, checkpoint_steps(spec))
-            learner = CautiousLearner(ordinary, meter, spec, self.session.journal, materials.allocation)
+            torch_runner = materials.allocation.wrap(materials.learner, checkpoint_steps(spec))
+            learner = CautiousLearner(torch_runner, meter, spec, self.session.journal, materials.allocation)
             return replace(trainer, runner=learner).train()
         except DeviceMissing as error:
-            self.session.journal.warn("training_exactly", task=name.hex(), reason=str(error))
+            self.session.journal.warn("training_exactly", task=task_id.hex(), reason=str(error))
             return trainer.train()
         except TooCoarse as error:
-            self.session.journal.warn("training_exactly", task=name.hex(), step=error.step, reason=str(error))
+            self.session.journal.warn("training_exactly", task=task_id.hex(), step=error.step, reason=str(error))
             materials.store.forget_after(error.step)
-            notebook.write(name, TRAINED_EXACTLY, b"")
-            return False  # the next turn goes on from there
+            results.write(task_id, TRAINED_EXACTLY, b"")
+            return False  # the next turn resumes from that step
 
-    def _register(self, name: bytes, materials: Materials, known: Mapping[int, bytes], is_kept: bool) -> None:
-        """Register the proof. ``known`` has its states' blob roots by step. The node should have those blobs, or only
-        the last one if the others are kept here."""
-        session, spec = self.session, materials.spec
-        manifest, blob = self._publish(name, materials, known, is_kept)
+    def _register(self, task_id: bytes, materials: Materials, blob_roots: Mapping[int, bytes], is_kept: bool) -> None:
+        """Register the proof. ``blob_roots`` has the roots of its checkpoint files by step. The node should have those
+        blobs, or only the last one if the others are kept here."""
+        session = self.session
+        spec = materials.spec
+        manifest, blob = self._publish(task_id, materials, blob_roots, is_kept)
         roots = tuple(state.root for state in manifest.states)
-        moved = self._measure(materials) if spec.mode == tasks.TOLERANT else ()
+        magnitudes: tuple[int, ...] = ()
         if spec.mode == tasks.TOLERANT:
-            session.journal.event("magnitudes", task=name.hex(), moved=[f"{to_float(one):.4g}" for one in moved])
+            magnitudes = self._measure(materials)
+            moved = [f"{to_float(magnitude):.4g}" for magnitude in magnitudes]
+            session.journal.event("magnitudes", task=task_id.hex(), moved=moved)
         self._attach_losses(materials)
-        session.call("proofs", proofs.RegisterProof(name, roots, moved, blob))
-        session.journal.event("proof_registered", task=name.hex(), checkpoints=len(roots), manifest=blob.hex())
+        session.call("proofs", proofs.RegisterProof(task_id, roots, magnitudes, blob))
+        session.journal.event("proof_registered", task=task_id.hex(), checkpoints=len(roots), manifest=blob.hex())
 
-    def _republish(self, name: bytes, task: Task) -> bool:
+    def _republish(self, task_id: bytes, task: Task) -> bool:
         """Upload a proof that an earlier process registered, since the node that had it may be gone."""
-        materials = self.materials(name, task)
-        self._publish(name, materials, {}, self._keeps(name, materials))
+        materials = self.materials(task_id, task)
+        self._publish(task_id, materials, {}, self._keeps(task_id, materials))
         return True
 
     def _publish(
-        self, name: bytes, materials: Materials, known: Mapping[int, bytes], is_kept: bool
+        self, task_id: bytes, materials: Materials, blob_roots: Mapping[int, bytes], is_kept: bool
     ) -> tuple[Manifest, bytes]:
         """Upload what the node lacks of a proof. Return its manifest, and the blob that the chain names."""
-        session, spec = self.session, materials.spec
-        shared = self._shared(name)
+        session = self.session
+        spec = materials.spec
+        shared = self._shared(task_id)
         self._share_start(materials)
-        store, naming = materials.store, naming_of(session, name)
+        store = materials.store
+        naming = naming_of(session, task_id)
         if is_kept:
-            known = {
-                step: known.get(step) or naming(store.path(step, root), None) for step, root in store.roots().items()
+            blob_roots = {
+                step: blob_roots.get(step) or naming(store.path(step, root), None)
+                for step, root in store.roots().items()
             }
-        manifest = upload_proof(shared, session.seed, name, spec, store, is_kept, known)
-        if self._serves(name):
-            manifest = change(manifest, url=f"{self.states_url}/{name.hex()}")
+        manifest = upload_proof(shared, session.seed, task_id, spec, store, is_kept, blob_roots)
+        if self._serves(task_id):
+            manifest = change(manifest, url=f"{self.states_url}/{task_id.hex()}")
         blob = upload_manifest(shared, session.seed, manifest)
-        if materials.program.newest.since == system.FIRST_RULES and find_readers(session, name) is None:
+        if materials.program.newest.since == system.FIRST_RULES and find_readers(session, task_id) is None:
             blob = self._list_whole(materials, manifest, blob)
-        self._published.add(name)
+        self._published.add(task_id)
         return manifest, blob
 
     def _attach_losses(self, materials: Materials) -> None:
         """Upload the loss of every step, and name it on chain. The proof does not wait for that, or depend on it."""
-        session, path = self.session, materials.folder / LOSS_FILE
+        session = self.session
+        path = materials.folder / LOSS_FILE
         if not materials.program.program.metrics or session.chain.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
             return
         try:
             if path.exists() and session.chain.read(tasks.CURVES, materials.task) is None:
-                session.post("tasks", tasks.AttachLosses(materials.task, session.chain.put_blob(path, session.seed)))
+                blob = session.chain.put_blob(path, session.seed)
+                session.post("tasks", tasks.AttachLosses(materials.task, blob))
         except ClientError as error:
             session.journal.warn("losses_lost", task=materials.task.hex(), error=str(error))
 
@@ -327,59 +372,67 @@ class Solver(HasStrategy):
             materials.start_state.share(materials.left_out)
 
     def _list_whole(self, materials: Materials, lean: Manifest, root: bytes) -> bytes:
-        """Store what programs of release 0.1.0 expect of a task that they can read: a manifest of whole files, whose
-        root is returned, and the last of these if 0.1.0 or 0.2.0 may have submitted the task: a result outlives it."""
-        shared, seed = self._shared(materials.task), self.session.seed
+        """Upload the manifest of full checkpoints that programs of release 0.1.0 expect, and return its root.
+
+        If 0.1.0 or 0.2.0 may have submitted the task, also upload the last full checkpoint, since the result must
+        outlive this solver.
+        """
+        shared = self._shared(materials.task)
+        seed = self.session.seed
         whole = list_whole(lean, root, materials.folder, materials.find)
         if whole.states == lean.states:
             return root
         last = whole.states[-1]
         needed = self.session.chain.read(tasks.NEEDS, materials.task) or system.FIRST_RULES
-        is_newer = needed > RULES_OF_0_2_0
-        if last != lean.states[-1] and not is_newer and not materials.spec.salt.startswith((INTERIM, READS_PARTIAL)):
+        may_be_old_submitter = needed <= RULES_OF_0_2_0 and not materials.spec.salt.startswith((INTERIM, READS_PARTIAL))
+        if last != lean.states[-1] and may_be_old_submitter:
             put_whole(shared, seed, materials.store.path(last.step, last.root), materials.find, last.blob)
         return upload_manifest(shared, seed, whole)
 
     def _measure(self, materials: Materials) -> tuple[int, ...]:
         """Return each segment's magnitude, for a tolerant proof."""
-        store, known = materials.store, materials.store.roots()
+        store = materials.store
+        roots = materials.store.roots()
         ruler = Ruler(materials.program, materials.trainer.executor.backend)
-        states = (store.load(step, known[step]) for step in checkpoint_steps(materials.spec))
+        states = (store.load(step, roots[step]) for step in checkpoint_steps(materials.spec))
         return tuple(materials.allocation.run(ruler.measure, start, end) for start, end in pairwise(states))
 
-    def _answer(self, name: bytes, task: Task) -> bool:
+    def _answer(self, task_id: bytes, task: Task) -> bool:
         """Dispute what verifiers falsely report of a tolerant task."""
         if task.spec.mode != tasks.TOLERANT:
             return False
-        self.materials(name, task)
-        return answer_reports(self.auditor, name, task)
+        self.materials(task_id, task)
+        return answer_reports(self.auditor, task_id, task)
 
-    def _defend(self, name: bytes, task: Task) -> bool:
+    def _defend(self, task_id: bytes, task: Task) -> bool:
         """Place the states that are demanded, and answer every dispute in which it is this worker's turn."""
-        if self._deliver(name, task):
+        if self._deliver(task_id, task):
             return True
-        if self._answer(name, task):
+        if self._answer(task_id, task):
             return True
-        return play_disputes(self.session, name, partial(self._player, name, task))
+        return play_disputes(self.session, task_id, partial(self._player, task_id, task))
 
-    def _deliver(self, name: bytes, task: Task) -> bool:
-        return deliver(self.session, self._shared(name), name, task, self.materials(name, task).store)
+    def _deliver(self, task_id: bytes, task: Task) -> bool:
+        return deliver(self.session, self._shared(task_id), task_id, task, self.materials(task_id, task).store)
 
-    def _shared(self, name: bytes) -> Blobs:
+    def _shared(self, task_id: bytes) -> Blobs:
         """Return the blob store for this solver's states of a task."""
-        return blobs_of(self.session, name)
+        return blobs_of(self.session, task_id)
 
-    def _player(self, name: bytes, task: Task, dispute: Dispute, game: Game) -> Player:
-        key = (name, dispute.attempt, dispute.segment)
-        proof: Proof | None = self.session.chain.read(proofs.PROOFS, name)
+    def _player(self, task_id: bytes, task: Task, dispute: Dispute, game: Game) -> Player:
+        key = (task_id, dispute.attempt, dispute.segment)
+        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
         if proof is None:
-            raise CallFailed(f"task {name.hex()} is disputed but has no proof")
+            raise CallFailed(f"task {task_id.hex()} is disputed but has no proof")
         if dispute.kind == disputes.REPORT:
-            return self.auditor.player(name, task.spec, proof, dispute, game)
-        if key not in self._players and dispute.kind == disputes.MAGNITUDE:
-            self._players[key] = self._measurer(self.materials(name, task), proof, dispute.segment, game.claim.job)
-        if key not in self._players:
-            materials, segment = self.materials(name, task), dispute.segment
+            return self.auditor.player(task_id, task.spec, proof, dispute, game)
+        if key in self._players:
+            return self._players[key]
+        materials = self.materials(task_id, task)
+        segment = dispute.segment
+        if dispute.kind == disputes.MAGNITUDE:
+            self._players[key] = self._measurer(materials, proof, segment, game.claim.job)
+        else:
             job = segment_job(task.spec, proof.checkpoints, segment)
             start = materials.store.load(job.first_step, job.start) if segment else materials.start()
             self._players[key] = Defender(self._tracer(materials, segment, job, start))
@@ -387,10 +440,12 @@ class Solver(HasStrategy):
 
     def _measurer(self, materials: Materials, proof: Proof, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
-        steps, ruler = checkpoint_steps(materials.spec), Ruler(materials.program, materials.trainer.executor.backend)
-        start, end = (materials.store.load(steps[at], proof.checkpoints[at]) for at in (segment - 1, segment))
-        said = proof.magnitudes[segment - 1]
-        return Defender(self._magnitude_tracer(ruler, job, ruler.lay_out(start, end), said))
+        steps = checkpoint_steps(materials.spec)
+        ruler = Ruler(materials.program, materials.trainer.executor.backend)
+        start = materials.store.load(steps[segment - 1], proof.checkpoints[segment - 1])
+        end = materials.store.load(steps[segment], proof.checkpoints[segment])
+        claimed = proof.magnitudes[segment - 1]
+        return Defender(self._magnitude_tracer(ruler, job, ruler.lay_out(start, end), claimed))
 
     def _tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
         """Return the replay from which a dispute about a segment is answered."""
@@ -400,13 +455,13 @@ class Solver(HasStrategy):
         """Return the measurement from which a dispute about a registered ``magnitude`` is answered."""
         return ExecutorTracer(ruler.runner, job, state)
 
-    def _forget(self, jobs: tuple[bytes, ...]) -> None:
-        for name in set(self._materials) - set(jobs):
-            del self._materials[name]
-        for key in [key for key in self._players if key[0] not in jobs]:
+    def _forget(self, current_ids: tuple[bytes, ...]) -> None:
+        for task_id in set(self._materials) - set(current_ids):
+            del self._materials[task_id]
+        for key in [key for key in self._players if key[0] not in current_ids]:
             del self._players[key]
-        self._published.intersection_update(jobs)
-        self.auditor.forget(set(jobs))
+        self._published.intersection_update(current_ids)
+        self.auditor.forget(set(current_ids))
 
 
 def _deadline_of(task: Task) -> int:

@@ -21,7 +21,7 @@ from solvent.ml.workers.audit.vetting import question_profile
 from solvent.ml.workers.audit.withheld import Demander, StateForged, StateMissing
 from solvent.ml.workers.common.closed import can_read, find_readers
 from solvent.ml.workers.common.declining import downloading_before
-from solvent.ml.workers.common.notebook import Notebook, finished_note
+from solvent.ml.workers.common.notebook import ResultCache, finished_note
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.income import History, Records, estimate_income
@@ -54,180 +54,201 @@ class Whistleblower(HasStrategy):
         self.session = session
         self.extra_segments = extra_segments
         self.price = price
-        """What a unit of gas costs this worker: it checks what is expected to bring more."""
+        """This worker's cost per unit of gas. It checks only what is expected to earn more."""
         self.private = private
         """Whether it checks other accounts' private tasks that name it."""
         self.speed = speed
         """Scalar operations per second. It skips tasks that ask for more, whose disputes would be too fast."""
-        self._is_in: bool | None = None
+        self._last_check_paid: bool | None = None
+        """Whether the latest proof was worth checking; only changes are logged."""
         self._records = Records()
         self._history = History(session.chain)
         self.auditor = Auditor(session)
         self.demander = Demander(session)
-        self.notebook = Notebook(session.folder)
+        self.notebook = ResultCache(session.folder)
         self.bettor = Bettor(session, self.auditor)
         self.strategy = strategy
 
     def turn(self) -> bool:
         """Begin to check proofs, and to move in disputes."""
-        live, proved = set[bytes](), set[bytes]()
+        live: set[bytes] = set()
+        proved: set[bytes] = set()
         listed, self._records = self._history.read()
-        for name, task in sorted(listed.items(), key=self._order):
+        for task_id, task in sorted(listed.items(), key=self._order):
             if task.status not in LIVE:
                 continue
-            live.add(name)
+            live.add(task_id)
             if task.solver:
-                proved.add(name)
+                proved.add(task_id)
             if task.status == PROFILING and not task.deadline:
-                is_worth_it = self._is_profile_worth_it(task) and self._has_agreed(name, task)
-                if self.session.jobs.run(name, partial(question_profile, self.auditor, name, is_worth_it), is_worth_it):
+                is_worth_it = self._is_profile_worth_it(task) and self._has_agreed(task_id, task)
+                check_profile = partial(question_profile, self.auditor, task_id, is_worth_it)
+                if self.session.jobs.run(task_id, check_profile, is_worth_it):
                     return True
-            heavy = self._may_check(name, task)
-            if task.status in LIVE_STATUSES and self.session.jobs.run(name, partial(self._work, name), heavy):
+            heavy = self._may_check(task_id, task)
+            if task.status in LIVE_STATUSES and self.session.jobs.run(task_id, partial(self._work, task_id), heavy):
                 return True
         self.auditor.forget(live)
         self.session.hold(live)
-        for name in self.session.figures.note_jobs(proved):
-            report_end(self.session, name)
+        for task_id in self.session.figures.note_jobs(proved):
+            report_end(self.session, task_id)
         return False
 
     def _order(self, item: tuple[bytes, Task]) -> bytes:
         """Return a random order that only this account knows, so that no proof can hide behind others."""
-        return hash_tagged(b"solvent:recheck", self.session.seed + b"order" + item[0])
+        task_id, _ = item
+        return hash_tagged(b"solvent:recheck", self.session.seed + b"order" + task_id)
 
-    def _work(self, name: bytes) -> bool:
-        task: Task | None = self.session.chain.read(tasks.TASKS, name)
-        return task is not None and self._act(name, task)
+    def _work(self, task_id: bytes) -> bool:
+        task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
+        return task is not None and self._act(task_id, task)
 
     def leave(self) -> None:
         """Do nothing, since nobody waits for a whistleblower."""
 
-    def _act(self, name: bytes, task: Task) -> bool:
-        board: Board | None = self.session.chain.read(proofs.AUDITS, name)
-        proof: Proof | None = self.session.chain.read(proofs.PROOFS, name)
+    def _act(self, task_id: bytes, task: Task) -> bool:
+        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
+        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
         if board is None or proof is None or not proof.attempt == board.attempt == task.attempt:
             return False
-        if board.commitments and self._reveal(name, task, board):
+        if board.commitments and self._reveal(task_id, task, board):
             return True
-        if self.auditor.play(name, task.spec, proof):
+        if self.auditor.play(task_id, task.spec, proof):
             return True
-        if board.phase == WINDOW and not can_read(self.session, name):
-            return False  # it begins nothing then; but what it has begun it must finish, or it loses its bond
-        if self._may_check(name, task) and self._is_due(name, task, board):
+        if board.phase == WINDOW and not can_read(self.session, task_id):
+            return False  # what it has begun, it has finished above; otherwise it would lose its bond
+        if self._may_check(task_id, task) and self._is_due(task_id, task, board):
             with downloading_before(self.session, board.window):
-                return self._check(name, task, board, proof)
-        if self._has_checked(name, task) and self.bettor.act(name, task, board, proof):
+                return self._check(task_id, task, board, proof)
+        if self._has_checked(task_id, task) and self.bettor.act(task_id, task, board, proof):
             return True
         if board.phase == WINDOW:
-            self._note_finished(name, task)
+            self._note_finished(task_id, task)
         return False
 
-    def _note_finished(self, name: bytes, task: Task) -> None:
+    def _note_finished(self, task_id: bytes, task: Task) -> None:
         """Tell a development node on the same disk that this worker needs no more of a challenge window."""
         note = finished_note(task)
-        if self.session.chain.read(system.PARAMETERS).block.instant_finality and self.notebook.read(name, note) is None:
-            self.notebook.write(name, note, b"")
+        if (
+            self.session.chain.read(system.PARAMETERS).block.instant_finality
+            and self.notebook.read(task_id, note) is None
+        ):
+            self.notebook.write(task_id, note, b"")
 
-    def _is_due(self, name: bytes, task: Task, board: Board) -> bool:
+    def _is_due(self, task_id: bytes, task: Task, board: Board) -> bool:
         """Return whether to check a proof now: in its challenge window, if that is worth it."""
-        return board.phase == WINDOW and self._is_worth_it(name, task, board)
+        return board.phase == WINDOW and self._is_worth_it(task_id, task, board)
 
-    def _reveal(self, name: bytes, task: Task, board: Board) -> bool:
-        misstated = self.auditor.surveyor.find(name, task.attempt)
-        return reveal_challenges(self.session, name, task, board, misstated)
+    def _reveal(self, task_id: bytes, task: Task, board: Board) -> bool:
+        misstated = self.auditor.surveyor.find(task_id, task.attempt)
+        return reveal_challenges(self.session, task_id, task, board, misstated)
 
-    def _may_check(self, name: bytes, task: Task) -> bool:
-        mine = self.session.account in (task.solver, task.submitter)
-        return not mine and not self._has_checked(name, task) and self._has_agreed(name, task)
+    def _may_check(self, task_id: bytes, task: Task) -> bool:
+        is_own_task = self.session.account in (task.solver, task.submitter)
+        return not is_own_task and not self._has_checked(task_id, task) and self._has_agreed(task_id, task)
 
-    def _has_agreed(self, name: bytes, task: Task) -> bool:
+    def _has_agreed(self, task_id: bytes, task: Task) -> bool:
         """Return whether this worker's terms let it begin a check. It finishes its disputes in any case."""
-        needed = read_options(self.session, name).minimum_speed
+        needed = read_options(self.session, task_id).minimum_speed
         if needed and needed > speed_in_gas(self.speed, self.session.chain.read(system.PARAMETERS).block):
             return False
-        return self.private or task.submitter == self.session.account or find_readers(self.session, name) is None
+        return self.private or task.submitter == self.session.account or find_readers(self.session, task_id) is None
 
-    def _has_checked(self, name: bytes, task: Task) -> bool:
-        return self.notebook.read(name, f"checked-{task.attempt}") is not None
+    def _has_checked(self, task_id: bytes, task: Task) -> bool:
+        return self.notebook.read(task_id, f"checked-{task.attempt}") is not None
 
-    def _check(self, name: bytes, task: Task, board: Board, proof: Proof) -> bool:
+    def _check(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
         """Replay the audited segments of a proof and random others, and challenge the first that differs. Demand the
         states that its solver withholds, all at once. Return whether anything was done."""
-        if self.demander.waits(name):
+        if self.demander.waits(task_id):
             return False
         has_free_demands = self.session.chain.read(disputes.DEMANDS_SINCE) > 0
-        free = proofs.list_audited_states(task.spec, board) if has_free_demands else []
+        free_segments = proofs.list_audited_states(task.spec, board) if has_free_demands else []
 
         def keep(segment: int) -> None:
-            state = self.auditor.state_before(name, task.spec, proof, segment)
-            self.auditor.keep_state(name, task.spec, proof, segment, state)
+            state = self.auditor.state_before(task_id, task.spec, proof, segment)
+            self.auditor.keep_state(task_id, task.spec, proof, segment, state)
 
-        check = self._check_reports if task.spec.mode == tasks.TOLERANT else self._check_segments
-        kept = free if task.spec.mode == tasks.TOLERANT else sorted(set(free) & set(self._work_of(name, task, board)))
-        missing = _collect_missing(keep, kept) or check(name, task, board, proof)
-        is_done, is_waiting = False, False
-        for one in missing:
-            if not has_free_demands or one.segment in free or isinstance(one, StateForged):
-                is_done |= self.demander.see_to(name, task.attempt, b"", one, board.window)
+        if task.spec.mode == tasks.TOLERANT:
+            check = self._check_reports
+            segments_to_keep = free_segments
+        else:
+            check = self._check_segments
+            segments_to_keep = sorted(set(free_segments) & set(self._work_of(task_id, task, board)))
+        missing = _collect_missing(keep, segments_to_keep)
+        if not missing:
+            missing = check(task_id, task, board, proof)
+
+        has_sent_call = False
+        is_waiting = False
+        for state in missing:
+            if not has_free_demands or state.segment in free_segments or isinstance(state, StateForged):
+                if self.demander.see_to(task_id, task.attempt, b"", state, board.window):
+                    has_sent_call = True
                 is_waiting = True
-            else:
-                is_waiting |= self.demander.may_come(name, task.attempt, one, board.window)
+            elif self.demander.may_come(task_id, task.attempt, state, board.window):
+                is_waiting = True
         if is_waiting:
-            return is_done
+            return has_sent_call
         if missing:
-            self.session.journal.warn("states_skipped", task=name.hex(), segments=[one.segment for one in missing])
-        self.notebook.write(name, f"checked-{task.attempt}", b"")
+            self.session.journal.warn(
+                "states_skipped", task=task_id.hex(), segments=[state.segment for state in missing]
+            )
+        self.notebook.write(task_id, f"checked-{task.attempt}", b"")
         return True
 
-    def _check_segments(self, name: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
+    def _check_segments(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
         """Replay segments of an exact task. Challenge the first that differs, or else return the missing states."""
-        audited, segments = self._choose(name, task, board)
-        self.session.journal.event("recheck", task=name.hex(), audited=audited, segments=segments)
+        audited, segments = self._choose(task_id, task, board)
+        self.session.journal.event("recheck", task=task_id.hex(), audited=audited, segments=segments)
         wrong: list[int] = []
 
         def replay(segment: int) -> None:
-            if not self.auditor.holds(name, task.spec, proof, segment):
+            if not self.auditor.holds(task_id, task.spec, proof, segment):
                 wrong.append(segment)
 
         missing = _collect_missing(replay, segments)
         if wrong or not missing:
-            self.session.journal.event("finding", task=name.hex(), segments=segments, wrong=wrong, confirmed=not wrong)
+            self.session.journal.event(
+                "finding", task=task_id.hex(), segments=segments, wrong=wrong, confirmed=not wrong
+            )
         if wrong:
-            commit_challenge(self.session, name, task.attempt, wrong[0])
-        return [] if wrong else missing
+            commit_challenge(self.session, task_id, task.attempt, wrong[0])
+            return []
+        return missing
 
-    def _check_reports(self, name: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
+    def _check_reports(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
         """Replay the verifiers' reports on a tolerant task and its initialisation, which the solver claims exactly, and
         survey its magnitudes. Challenge the first false claim of each kind, and return the missing states."""
-        if first_segment(task.spec) == 0 and not self.auditor.holds(name, task.spec, proof, 0):
-            commit_challenge(self.session, name, task.attempt, 0)
+        if first_segment(task.spec) == 0 and not self.auditor.holds(task_id, task.spec, proof, 0):
+            commit_challenge(self.session, task_id, task.attempt, 0)
             return []
         missing = []
         try:
-            false = self.auditor.reporter.find_false_report(name, task.spec, board, proof)
-            self.session.journal.event("finding", task=name.hex(), confirmed=false is None)
-            if false is not None:
-                commit_report_challenge(self.session, name, task.attempt, *false)
-            self.auditor.surveyor.survey(name, task.spec, proof)
+            false_claim = self.auditor.reporter.find_false_report(task_id, task.spec, board, proof)
+            self.session.journal.event("finding", task=task_id.hex(), confirmed=false_claim is None)
+            if false_claim is not None:
+                commit_report_challenge(self.session, task_id, task.attempt, *false_claim)
+            self.auditor.surveyor.survey(task_id, task.spec, proof)
         except StateMissing as error:
             missing.append(error)
-        misstated = self.auditor.surveyor.find(name, task.attempt)
+        misstated = self.auditor.surveyor.find(task_id, task.attempt)
         if misstated is not None:
-            commit_challenge(self.session, name, task.attempt, misstated.segment)
+            commit_challenge(self.session, task_id, task.attempt, misstated.segment)
         return missing
 
-    def _is_worth_it(self, name: bytes, task: Task, board: Board) -> bool:
+    def _is_worth_it(self, task_id: bytes, task: Task, board: Board) -> bool:
         """Return whether checking a proof is expected to earn more than it costs, and log when that changes."""
-        segments = self._work_of(name, task, board)
+        segments = self._work_of(task_id, task, board)
         record = self._records.of(task)
         rarity = self.session.chain.read(system.PARAMETERS).market.forced_rarity
         jackpots = sum(audit.jackpot for audit in board.audits if audit.status == PASSED) // (2 * rarity)
         income = estimate_income(task, segments, record, self.price, jackpots)
-        if income.pays is not self._is_in:
-            self._is_in = income.pays
+        if income.pays is not self._last_check_paid:
+            self._last_check_paid = income.pays
             self.session.journal.event(
                 "joined" if income.pays else "left",
-                task=name.hex(),
+                task=task_id.hex(),
                 mode=task.spec.mode,
                 stood=record.stood,
                 refuted=record.refuted,
@@ -247,28 +268,30 @@ class Whistleblower(HasStrategy):
         cost = task.estimate.profile_gas * self.price
         return self.session.account == task.submitter or self._records.verifiers.chance * reward > cost
 
-    def _work_of(self, name: bytes, task: Task, board: Board) -> list[int]:
+    def _work_of(self, task_id: bytes, task: Task, board: Board) -> list[int]:
         """Return the segments that a check replays; in a tolerant task those of every report."""
         if task.spec.mode == tasks.TOLERANT:
             return [segment for audit in board.audits if audit.status == PASSED for segment in audit.segments]
-        return self._choose(name, task, board)[1]
+        _, segments = self._choose(task_id, task, board)
+        return segments
 
-    def _choose(self, name: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
+    def _choose(self, task_id: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
         """Return the segments that were audited (of a full audit, the samples), and those with random others."""
         unaudited = board.required if is_unaudited(board) else ()
-        options = read_options(self.session, name)
+        options = read_options(self.session, task_id)
         checked = (proofs.checked_segments(task.spec, options, audit) for audit in board.audits)
         audited = sorted(set(unaudited).union(*checked))
-        return audited, [*audited, *self._others(name, task, audited)]
+        return audited, [*audited, *self._others(task_id, task, audited)]
 
-    def _others(self, name: bytes, task: Task, audited: list[int]) -> list[int]:
+    def _others(self, task_id: bytes, task: Task, audited: list[int]) -> list[int]:
         """Draw unaudited segments from this account's secret, so that a solver cannot predict them."""
         segments = range(first_segment(task.spec), segment_count(task.spec))
-        left = [segment for segment in segments if segment not in audited]
+        candidates = [segment for segment in segments if segment not in audited]
         drawn = []
-        randomness = hash_tagged(b"solvent:recheck", self.session.seed + name)
-        for turn in range(min(self.extra_segments, len(left))):
-            drawn.append(left.pop(derive_number(randomness, turn.to_bytes(4, "big"), len(left))))
+        randomness = hash_tagged(b"solvent:recheck", self.session.seed + task_id)
+        for draw in range(min(self.extra_segments, len(candidates))):
+            index = derive_number(randomness, draw.to_bytes(4, "big"), len(candidates))
+            drawn.append(candidates.pop(index))
         return drawn
 
 

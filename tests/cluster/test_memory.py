@@ -20,7 +20,7 @@ from solvent.ml.training.replay import Inputs, StepRunner, replay
 from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.coordinator import MAX_INTERRUPTIONS, Cluster
 from solvent.ml.workers.cluster.storage import Storage
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.job import DataSource, Field
 from tests.cluster.conftest import Dask
@@ -44,7 +44,7 @@ def supervised(scheduler: Dask, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 @pytest.fixture
 def cluster(supervised: Dask, tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(supervised.address, Storage(str(tmp_path / "shared")), Journal("solver", stream=io.StringIO()))
+    cluster = Cluster(supervised.address, Storage(str(tmp_path / "shared")), EventLog("solver", stream=io.StringIO()))
     with cluster.running():
         until(lambda: cluster.machines)
         yield cluster

@@ -21,7 +21,7 @@ from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.connection import ClusterFailed, connect
 from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.storage import Storage
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from tests.cluster.conftest import Dask, make_certificate
 from tests.support.waiting import until
 
@@ -42,7 +42,7 @@ def own(scheduler: Dask, tmp_path: Path) -> Iterator[Dask]:
 
 
 def open_cluster(address: str, folder: Path) -> Cluster:
-    return Cluster(address, Storage(str(folder)), Journal("solver", stream=io.StringIO()))
+    return Cluster(address, Storage(str(folder)), EventLog("solver", stream=io.StringIO()))
 
 
 def check(address: str, storage: object) -> list[tuple[str, str]]:

@@ -12,7 +12,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.ml.exact.backend import allocate
-from solvent.ml.workers.common.limits import Limits, Need, NoRoom, Room
+from solvent.ml.workers.common.limits import Limits, Need, NoRoom, Reservations
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import proofs, system, tasks
@@ -22,8 +22,8 @@ DUST, REAL = bytes([1]) * 32, bytes([2]) * 32
 HOLDERS = ("//Holder0", "//Holder1", "//Holder2")
 
 
-def fill(folder: Path, disk: int = 1000, unloads: bool = True) -> Room:
-    room = Room(folder, Limits(100, disk), unload=lambda task: unloads)
+def fill(folder: Path, disk: int = 1000, unloads: bool = True) -> Reservations:
+    room = Reservations(folder, Limits(100, disk), unload=lambda task: unloads)
     room.admit(DUST, Need(100, 10, stake=5))
     return room
 
@@ -31,7 +31,7 @@ def fill(folder: Path, disk: int = 1000, unloads: bool = True) -> Room:
 def test_a_spilled_task_computes_on_disk_also_after_a_restart(tmp_path: Path) -> None:
     room = fill(tmp_path)
     room.admit(REAL, Need(80, 10, stake=6))
-    restarted = Room(tmp_path, room.limits)
+    restarted = Reservations(tmp_path, room.limits)
     restarted.admit(REAL, Need(80, 10, stake=6))
     restarted.admit(DUST, Need(100, 10, stake=5))
     assert room.reserved_memory() == restarted.reserved_memory() == 80

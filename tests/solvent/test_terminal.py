@@ -65,11 +65,11 @@ def test_every_part_of_a_printer_takes_strings_as_text() -> None:
 @pytest.mark.extended
 def test_the_events_of_a_run_and_a_workers_log_are_escaped(capsys: pytest.CaptureFixture[str]) -> None:
     from solvent.ml.submitter.events import Display, TaskReplaced
-    from solvent.ml.workers.common.journal import Journal
+    from solvent.ml.workers.common.journal import EventLog
 
     Display()(TaskReplaced("mnist", "\x1b[2J\n"))
     for as_json in (False, True):
-        Journal("solver", as_json, sys.stdout).warn("declined", task="a", reason="\x9b\u202e")
+        EventLog("solver", as_json, sys.stdout).warn("declined", task="a", reason="\x9b\u202e")
     event, text_line, json_line = capsys.readouterr().out.splitlines()
     assert event == r"mnist \u001b[2J\n; replacing it."
     assert text_line.endswith(r"\u009b\u202e")

@@ -17,7 +17,7 @@ from solvent.ml.adversaries.strategies import HONEST, SOLVER, VERIFIER, WHISTLEB
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
 from solvent.ml.workers.common.jobs import Jobs, Work
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits
 from solvent.ml.workers.common.session import Session, Worker
 from solvent.ml.workers.registration import Offer
@@ -91,10 +91,10 @@ class Market(Books):
         session = Session(self.connection(name), seed(name), folder, journal, jobs, limits=limits, reach=self.reach)
         return with_silence(session, role, strategy, silent_at)
 
-    def _journal(self, name: str, role: str) -> Journal:
-        return Journal(role, stream=io.StringIO())
+    def _journal(self, name: str, role: str) -> EventLog:
+        return EventLog(role, stream=io.StringIO())
 
-    def _jobs(self, name: str, journal: Journal) -> Jobs:
+    def _jobs(self, name: str, journal: EventLog) -> Jobs:
         return AtOnce()
 
     def solver(

@@ -23,7 +23,7 @@ from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain import slots
 from solvent.chain.ledger import open_ledger
 from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Worker
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer, validator_genesis
@@ -123,7 +123,7 @@ class NetworkMarket(SimulatedWorld, Market):
         """Return a line to one of the nodes: workers are spread over them in turn."""
         return NodeLine(self, self.machines[len(self.workers) % VALIDATORS])
 
-    def _jobs(self, name: str, journal: Journal) -> Jobs:
+    def _jobs(self, name: str, journal: EventLog) -> Jobs:
         return Turns(self, journal)
 
     # --- time
@@ -194,7 +194,7 @@ class Turns(AtOnce):
     """
 
     market: NetworkMarket
-    journal: Journal
+    journal: EventLog
     _pauses: dict[bytes, tuple[float, float]] = field(default_factory=dict)
     """Task -> (seconds, until when)."""
 

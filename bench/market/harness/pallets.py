@@ -29,7 +29,7 @@ from solvent.ml.training.proof import fetch_hashed
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.witnessing import Witness
 from solvent.ml.workers.common.jobs import Jobs
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import caps, proofs, proxy, system
@@ -139,10 +139,10 @@ class PalletMarket(Market):
         key = self.chain.proxy_keys.get(name)
         return session if key is None else replace(session, seed=ProxySeed(seed(key), account(name)))
 
-    def _journal(self, name: str, role: str) -> Journal:
+    def _journal(self, name: str, role: str) -> EventLog:
         return CountingJournal(self.players[name])
 
-    def _jobs(self, name: str, journal: Journal) -> Jobs:
+    def _jobs(self, name: str, journal: EventLog) -> Jobs:
         return self.players[name]
 
     def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:

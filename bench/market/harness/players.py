@@ -34,7 +34,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.jobs import Work
-from solvent.ml.workers.common.journal import Field, Journal
+from solvent.ml.workers.common.journal import EventLog, Field
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import HasLeft, Session, Worker
@@ -265,7 +265,7 @@ class Player(AtOnce):
         )
 
 
-class CountingJournal(Journal):
+class CountingJournal(EventLog):
     """A journal that also tells a player of each event."""
 
     def __init__(self, player: Player) -> None:

@@ -10,34 +10,34 @@ from solvent.runtime.pallets.reports import Report, ReportKey
 from solvent.runtime.pallets.tasks import Task
 
 
-def answer_reports(auditor: Auditor, name: bytes, task: Task) -> bool:
+def answer_reports(auditor: Auditor, task_id: bytes, task: Task) -> bool:
     """Dispute the first false claim of each report against this solver, once. Return whether anything was done.
 
     A report without a false claim stands: the solver was wrong, and logs that.
     """
     chain = auditor.session.chain
-    board: Board | None = chain.read(proofs.AUDITS, name)
-    proof: Proof | None = chain.read(proofs.PROOFS, name)
+    board: Board | None = chain.read(proofs.AUDITS, task_id)
+    proof: Proof | None = chain.read(proofs.PROOFS, task_id)
     if board is None or proof is None or not board.attempt == proof.attempt == task.attempt:
         return False
     accusing = (audit for audit in board.audits if audit.status == ACCUSING)
-    return any(_answer(auditor, name, task, proof, audit) for audit in accusing)
+    return any(_answer(auditor, task_id, task, proof, audit) for audit in accusing)
 
 
-def _answer(auditor: Auditor, name: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+def _answer(auditor: Auditor, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
     (segment,) = audit.failed
     note = f"answered-{proof.attempt}-{audit.verifier.hex()}"
     report: Report | None = auditor.session.chain.read(
-        reports.REPORTS, ReportKey(name, proof.attempt, audit.verifier, segment)
+        reports.REPORTS, ReportKey(task_id, proof.attempt, audit.verifier, segment)
     )
-    if report is None or auditor.notebook.read(name, note) is not None:
+    if report is None or auditor.notebook.read(task_id, note) is not None:
         return False
-    part = auditor.reporter.find_false_claim(name, task.spec, proof, audit, segment, report)
+    part = auditor.reporter.find_false_claim(task_id, task.spec, proof, audit, segment, report)
     if part is not None:
-        auditor.session.call("reports", reports.Contest(name, audit.verifier, segment, part))
-    auditor.notebook.write(name, note, b"")
-    found = "nothing false" if part is None else f"claim {part} is false"
+        auditor.session.call("reports", reports.Contest(task_id, audit.verifier, segment, part))
+    auditor.notebook.write(task_id, note, b"")
+    finding = "nothing false" if part is None else f"claim {part} is false"
     auditor.session.journal.event(
-        "accused", task=name.hex(), segment=segment, verifier=audit.verifier.hex(), found=found
+        "accused", task=task_id.hex(), segment=segment, verifier=audit.verifier.hex(), found=finding
     )
     return True

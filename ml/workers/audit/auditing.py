@@ -34,50 +34,52 @@ class Auditor(Replayer):
         self.profiler = Profiler(self, self.reporter)
         self._players: dict[tuple[bytes, bytes, str], Challenger | Defender] = {}
 
-    def open_dispute(self, name: bytes, segment: int) -> None:
+    def open_dispute(self, task_id: bytes, segment: int) -> None:
         """Open the dispute that follows this verifier's failing verdict."""
-        self.session.call("disputes", disputes.Open(name, segment))
-        self.session.journal.event("dispute_opened", task=name.hex(), segment=segment)
+        self.session.call("disputes", disputes.Open(task_id, segment))
+        self.session.journal.event("dispute_opened", task=task_id.hex(), segment=segment)
 
-    def play(self, name: bytes, spec: TaskSpec, proof: Proof | None) -> bool:
+    def play(self, task_id: bytes, spec: TaskSpec, proof: Proof | None) -> bool:
         """Make this account's moves in a task's disputes, and return whether anything was done.
 
         They are about the proof and its witnesses, or about the profile before there is a proof. A dispute with the
         solver is first extended to the verifiers that passed its segment.
         """
-        if proof is not None and contest_passes(self.session, self.notebook, name, spec):
+        if proof is not None and contest_passes(self.session, self.notebook, task_id, spec):
             return True
-        return play_disputes(self.session, name, partial(self.player, name, spec, proof))
+        return play_disputes(self.session, task_id, partial(self.player, task_id, spec, proof))
 
-    def is_playing(self, name: bytes) -> bool:
+    def is_playing(self, task_id: bytes) -> bool:
         """Return whether a dispute about the task has begun here."""
-        return any(key[0] == name for key in list(self._players))
+        return any(key[0] == task_id for key in list(self._players))
 
-    def forget(self, names: set[bytes]) -> None:
+    def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        super().forget(names)
-        for player in [key for key in self._players if key[0] not in names]:
-            del self._players[player]
-        self.reporter.forget(names)
-        self.surveyor.forget(names)
+        super().forget(task_ids)
+        for key in [key for key in self._players if key[0] not in task_ids]:
+            del self._players[key]
+        self.reporter.forget(task_ids)
+        self.surveyor.forget(task_ids)
 
     def player(
-        self, name: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, game: Game
+        self, task_id: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, game: Game
     ) -> Challenger | Defender:
         """Return the player for this account's side of a dispute."""
         side = Defender if dispute.defender == self.session.account else Challenger
-        key = (name, hash_tagged(b"solvent:claim", encode(game.claim)), side.__name__)
+        key = (task_id, hash_tagged(b"solvent:claim", encode(game.claim)), side.__name__)
         if key not in self._players:
-            self._players[key] = side(self._tracer(name, spec, proof, dispute, game.claim.job))
+            self._players[key] = side(self._tracer(task_id, spec, proof, dispute, game.claim.job))
         return self._players[key]
 
-    def _tracer(self, name: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, job: Job) -> ExecutorTracer:
+    def _tracer(
+        self, task_id: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, job: Job
+    ) -> ExecutorTracer:
         if dispute.kind == disputes.PROFILE:
-            return self.profiler.tracer(name, spec, dispute, job)
+            return self.profiler.tracer(task_id, spec, dispute, job)
         assert proof is not None
         if dispute.kind == disputes.REPORT:
-            return self.reporter.tracer(name, spec, proof, dispute, job)
+            return self.reporter.tracer(task_id, spec, proof, dispute, job)
         if dispute.kind == disputes.MAGNITUDE:
-            return self.surveyor.tracer(name, spec, proof, dispute.segment, job)
-        start = self.state_before(name, spec, proof, dispute.segment)
-        return ExecutorTracer(self.runner(name, spec, dispute.segment), job, start)
+            return self.surveyor.tracer(task_id, spec, proof, dispute.segment, job)
+        start = self.state_before(task_id, spec, proof, dispute.segment)
+        return ExecutorTracer(self.runner(task_id, spec, dispute.segment), job, start)

@@ -26,58 +26,70 @@ class Bettor:
         self.session = session
         self.auditor = auditor
 
-    def act(self, name: bytes, task: Task, board: Board, proof: Proof) -> bool:
+    def act(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
         """Do what is due about one of the proof's witnesses, and return whether anything was done."""
-        for place, audit in enumerate(board.audits):
+        for audit_index, audit in enumerate(board.audits):
             if audit.status != PASSED or audit.proven:
                 continue
-            found: Round | None = self.session.chain.read(ROUNDS, RoundKey(name, board.attempt, place))
-            mine = found is not None and any(one.account == self.session.account for one in found.sealed)
-            if board.phase == WINDOW and not mine and self._commit(name, task, board, proof, audit, found):
-                return True
-            if board.phase == REVEALING and mine and found is not None and found.exposed:
-                self._reveal(name, task, proof, audit, found)
+            jackpot_round: Round | None = self.session.chain.read(ROUNDS, RoundKey(task_id, board.attempt, audit_index))
+            has_bet = jackpot_round is not None and any(
+                bet.account == self.session.account for bet in jackpot_round.sealed
+            )
+            if not has_bet:
+                if board.phase == WINDOW and self._commit(task_id, task, board, proof, audit, jackpot_round):
+                    return True
+            elif board.phase == REVEALING and jackpot_round is not None and jackpot_round.exposed:
+                self._reveal(task_id, task, proof, audit, jackpot_round)
                 return True
         return False
 
-    def _roots(self, name: bytes, task: Task, proof: Proof, audit: Audit) -> tuple[bytes, ...]:
-        checked = proofs.checked_segments(task.spec, read_options(self.session, name), audit)
-        return self.auditor.roots(name, task.spec, proof, checked)
+    def _roots(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> tuple[bytes, ...]:
+        checked = proofs.checked_segments(task.spec, read_options(self.session, task_id), audit)
+        return self.auditor.roots(task_id, task.spec, proof, checked)
 
-    def _commit(self, name: bytes, task: Task, board: Board, proof: Proof, audit: Audit, found: Round | None) -> bool:
+    def _commit(
+        self, task_id: bytes, task: Task, board: Board, proof: Proof, audit: Audit, jackpot_round: Round | None
+    ) -> bool:
         """Bet on this worker's witness if it differs from the one that the verifier shows, or stands by after a forced
         error, unless the window is over."""
-        witness = proofs.witness_root(audit.verifier, self._roots(name, task, proof, audit))
-        is_shown = witness == (found.claim if found is not None and found.exposed else audit.witness)
-        if is_shown or self.session.clock() >= board.window or not self._pays(task, audit, found):
+        witness = proofs.witness_root(audit.verifier, self._roots(task_id, task, proof, audit))
+        claimed = audit.witness
+        if jackpot_round is not None and jackpot_round.exposed:
+            claimed = jackpot_round.claim
+        if witness == claimed or self.session.clock() >= board.window or not self._pays(task, audit, jackpot_round):
             return False
-        require_bond(self.session, name, audit.gas * task.spec.price_limit)
-        salt = self._salt(name, proof.attempt, audit)
-        hidden = jackpot.commitment_of(name, audit.verifier, witness, salt, self.session.account)
-        self.session.call("jackpot", jackpot.Commit(name, audit.verifier, hidden))
-        self.session.journal.event("witness_committed", task=name.hex(), verifier=audit.verifier.hex())
+        require_bond(self.session, task_id, audit.gas * task.spec.price_limit)
+        salt = self._salt(task_id, proof.attempt, audit)
+        commitment = jackpot.commitment_of(task_id, audit.verifier, witness, salt, self.session.account)
+        self.session.call("jackpot", jackpot.Commit(task_id, audit.verifier, commitment))
+        self.session.journal.event("witness_committed", task=task_id.hex(), verifier=audit.verifier.hex())
         return True
 
-    def _pays(self, task: Task, audit: Audit, found: Round | None) -> bool:
+    def _pays(self, task: Task, audit: Audit, jackpot_round: Round | None) -> bool:
         """Return whether a bet can win its fee back, from its share of the jackpot or of the verifier's stake."""
-        taken, stake = len(found.sealed) if found is not None else 0, task.estimate.verifier_lock
-        fee = compute_fee(self.session.chain.read(system.PARAMETERS).market.witness_fee, stake, taken)
-        return taken < CHEAP_BETS or fee <= max(audit.jackpot, stake // 2) >> taken
+        earlier_bets = len(jackpot_round.sealed) if jackpot_round is not None else 0
+        stake = task.estimate.verifier_lock
+        fee = compute_fee(self.session.chain.read(system.PARAMETERS).market.witness_fee, stake, earlier_bets)
+        prize = max(audit.jackpot, stake // 2) >> earlier_bets  # halved for each earlier bet
+        return earlier_bets < CHEAP_BETS or fee <= prize
 
-    def _reveal(self, name: bytes, task: Task, proof: Proof, audit: Audit, found: Round) -> None:
+    def _reveal(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, jackpot_round: Round) -> None:
         """Open the commitment; name the first leaf that differs, if there is one."""
-        roots = self._roots(name, task, proof, audit)
+        roots = self._roots(task_id, task, proof, audit)
         witness = proofs.witness_root(audit.verifier, roots)
-        salt = self._salt(name, proof.attempt, audit)
-        reveal = jackpot.Reveal(name, audit.verifier, witness, salt, first_difference(roots, found.roots))
+        salt = self._salt(task_id, proof.attempt, audit)
+        reveal = jackpot.Reveal(task_id, audit.verifier, witness, salt, first_difference(roots, jackpot_round.roots))
         self.session.call("jackpot", reveal)
-        agrees = witness == found.claim
-        self.session.journal.event("witness_revealed", task=name.hex(), verifier=audit.verifier.hex(), agrees=agrees)
+        agrees = witness == jackpot_round.claim
+        self.session.journal.event("witness_revealed", task=task_id.hex(), verifier=audit.verifier.hex(), agrees=agrees)
 
-    def _salt(self, name: bytes, attempt: int, audit: Audit) -> bytes:
-        return secret_of(self.session, name, attempt, b"bet" + audit.verifier)
+    def _salt(self, task_id: bytes, attempt: int, audit: Audit) -> bytes:
+        return secret_of(self.session, task_id, attempt, b"bet" + audit.verifier)
 
 
 def first_difference(own: Sequence[bytes], claimed: Sequence[bytes]) -> int:
     """Return the first index at which two lists of roots differ; 0 if they do not."""
-    return next((place for place, (one, other) in enumerate(zip(own, claimed, strict=True)) if one != other), 0)
+    for index, (own_root, claimed_root) in enumerate(zip(own, claimed, strict=True)):
+        if own_root != claimed_root:
+            return index
+    return 0

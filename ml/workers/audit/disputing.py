@@ -32,7 +32,7 @@ PlayerOf = Callable[[Dispute, Game], Player]
 """Builds the player of a dispute when its first move is due; it may replay a whole segment."""
 
 MOST_AT_ONCE = 32
-"""Moves that go out together."""
+"""The most dispute moves that are sent together."""
 
 
 @dataclass(frozen=True)
@@ -48,35 +48,39 @@ class Turn:
         """Whether the move needs a replay: for a root that is due, or one that was just posted."""
         cursor = self.game.cursor
         is_top = cursor.level in (Level.SEGMENT, Level.STEP) and cursor.height == depth_of(cursor.width)
-        return self.game.phase in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT) or (self.game.phase is Phase.SELECT and is_top)
+        if self.game.phase in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT):
+            return True
+        return self.game.phase is Phase.SELECT and is_top
 
 
-def play_disputes(session: Session, task: bytes, player_of: PlayerOf) -> bool:
+def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf) -> bool:
     """Move in a task's open disputes in which it is this account's turn, and return whether it moved.
 
     Moves that need no replay are sent together, because all their clocks run. If there is none, one replay is done, for
     the clock that ends first.
     """
     head = session.chain.head()
-    turns = sorted(
-        _turns(session, task, header_hash(head)), key=lambda turn: (turn.takes_replay, turn.dispute.deadline)
-    )
-    allocation = session.compute.allocation(task)
-
-    def answer(turn: Turn) -> Move | None:
-        return allocation.run(player_of(turn.dispute, turn.game).next_move, turn.game)
-
-    for chosen in ([turn for turn in turns if not turn.takes_replay], *([turn] for turn in turns if turn.takes_replay)):
-        moves = [(turn, move) for turn in chosen[:MOST_AT_ONCE] if (move := answer(turn)) is not None]
+    turns = list(_turns(session, task_id, header_hash(head)))
+    turns.sort(key=lambda turn: (turn.takes_replay, turn.dispute.deadline))
+    allocation = session.compute.allocation(task_id)
+    quick_turns = [turn for turn in turns if not turn.takes_replay]
+    single_replays = [[turn] for turn in turns if turn.takes_replay]
+    for batch in (quick_turns[:MOST_AT_ONCE], *single_replays):
+        moves = []
+        for turn in batch:
+            player = player_of(turn.dispute, turn.game)
+            move = allocation.run(player.next_move, turn.game)
+            if move is not None:
+                moves.append((turn, move))
         if moves:
             _play(session, head, moves)
             return True
     return False
 
 
-def _turns(session: Session, task: bytes, head: bytes) -> Iterator[Turn]:
+def _turns(session: Session, task_id: bytes, head: bytes) -> Iterator[Turn]:
     read = partial(session.chain.read, at=head)
-    line: disputes.Line | None = read(disputes.LINES, task)
+    line: disputes.Line | None = read(disputes.LINES, task_id)
     for number in disputes.walk(line, partial(read, disputes.LINKS)):
         dispute: Dispute | None = read(disputes.DISPUTES, number)
         game: Game | None = read(disputes.GAMES, number)
@@ -88,5 +92,7 @@ def _play(session: Session, head: Header, moves: Sequence[tuple[Turn, Move]]) ->
     calls = [disputes.Play(turn.number, turn.dispute.moves, move) for turn, move in moves]
     played = session.call_all("disputes", calls, anchor=head)
     for (turn, move), _ in zip(moves, played, strict=False):
-        kind, level, size = type(move).__name__, str(turn.game.cursor.level), len(encode(move))
+        kind = type(move).__name__
+        level = str(turn.game.cursor.level)
+        size = len(encode(move))
         session.journal.event("move", dispute=turn.number, number=turn.dispute.moves, kind=kind, tree=level, bytes=size)

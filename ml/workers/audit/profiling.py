@@ -30,68 +30,79 @@ class Profiler:
         self.replayer = replayer
         self.reporter = reporter
 
-    def build_profile(self, name: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
+    def build_profile(self, task_id: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
         """Build this worker's noise profile of a task."""
-        found = self.measure(name, spec, ProfileKey(name, self.replayer.session.account), profile)
-        start, first, replayed, *others = found.tensors
-        return profiles.Submit(name, start, replayed, (first, *others), found.figures)
+        measurement = self.measure(task_id, spec, ProfileKey(task_id, self.replayer.session.account), profile)
+        start, first, replayed, *others = measurement.tensors
+        return profiles.Submit(task_id, start, replayed, (first, *others), measurement.figures)
 
-    def measure(self, name: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile) -> Measurement:
+    def measure(self, task_id: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile) -> Measurement:
         """Measure a task with the noise of a verifier's profile, once."""
-        notebook, note = self.replayer.notebook, f"profiled-{key.verifier.hex()}"
-        data = notebook.read(name, note)
+        notebook = self.replayer.notebook
+        note = f"profiled-{key.verifier.hex()}"
+        data = notebook.read(task_id, note)
         if data is None:
-            meter, job, start = self.reporter.meter(name, spec), _job(spec), self._start(name, spec)
+            meter = self.reporter.meter(task_id, spec)
+            job = _job(spec)
+            start = self._start(task_id, spec)
             first, *others = profiles.noises(profile.beacon, key.verifier, len(meter.states) - 3)
-            claimed = self.replayer.run(name, meter.replay_noisily, job, start, first)
-            found = self.replayer.run(name, meter.measure, job, start, claimed, others)
-            data = encode(Noted(found.tensors, found.inner, found.figures))
-            notebook.write(name, note, data)
-            worst = judge_noise(found.figures, len(start), len(others), spec.tau_max)
-            figures = {"distance": worst.distance / PARTS, "threshold": worst.threshold / PARTS}
-            self.replayer.session.journal.event("task_measured", task=name.hex(), **figures)
+            claimed = self.replayer.run(task_id, meter.replay_noisily, job, start, first)
+            measurement = self.replayer.run(task_id, meter.measure, job, start, claimed, others)
+            data = encode(Noted(measurement.tensors, measurement.inner, measurement.figures))
+            notebook.write(task_id, note, data)
+            worst = judge_noise(measurement.figures, len(start), len(others), spec.tau_max)
+            fields = {"distance": worst.distance / PARTS, "threshold": worst.threshold / PARTS}
+            self.replayer.session.journal.event("task_measured", task=task_id.hex(), **fields)
         noted: Noted = decode(data, Noted)
         return Measurement(noted.tensors, noted.inner, noted.figures)
 
     def find_false_claim(
-        self, name: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile, finding: Finding
+        self, task_id: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile, finding: Finding
     ) -> int | None:
         """Return the first claim of a profile that differs from this worker's own finding."""
-        found = self.measure(name, spec, key, profile)
-        program = self.reporter.meter(name, spec).exact.checked
-        start, first, replayed, *others = (state_root_of(program, roots) for roots in found.tensors)
-        mine = (start, replayed, first, *others, figures_root(found.figures, len(others)))
-        theirs = (finding.start, finding.replayed, *finding.noisy, finding.figures)
-        pairs = list(zip(mine, theirs, strict=True))[first_segment(spec) :]
-        return next((part for part, (one, other) in enumerate(pairs) if one != other), None)
+        measurement = self.measure(task_id, spec, key, profile)
+        program = self.reporter.meter(task_id, spec).exact.checked
+        start, first, replayed, *others = (state_root_of(program, roots) for roots in measurement.tensors)
+        own_roots = (start, replayed, first, *others, figures_root(measurement.figures, len(others)))
+        claimed_roots = (finding.start, finding.replayed, *finding.noisy, finding.figures)
+        # Without an init program, the start state is no claim of the verifier's.
+        pairs = list(zip(own_roots, claimed_roots, strict=True))[first_segment(spec) :]
+        for part, (own, claimed) in enumerate(pairs):
+            if own != claimed:
+                return part
+        return None
 
-    def _start(self, name: bytes, spec: TaskSpec) -> Tensors:
+    def _start(self, task_id: bytes, spec: TaskSpec) -> Tensors:
         """Return the state that training starts from."""
-        start = self.replayer.materials_of(name, spec).start()
+        start = self.replayer.materials_of(task_id, spec).start()
         if not spec.init_program:
             return start
-        return self.replayer.run(name, replay, self.replayer.runner(name, spec, 0), segment_job(spec, (), 0), start)
+        return self.replayer.run(
+            task_id, replay, self.replayer.runner(task_id, spec, 0), segment_job(spec, (), 0), start
+        )
 
-    def tracer(self, name: bytes, spec: TaskSpec, dispute: Dispute, job: Job) -> ExecutorTracer:
+    def tracer(self, task_id: bytes, spec: TaskSpec, dispute: Dispute, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about a claim of a profile."""
         if dispute.segment == 0:
-            return ExecutorTracer(
-                self.replayer.runner(name, spec, 0), job, self.replayer.materials_of(name, spec).start()
-            )
-        meter, start = self.reporter.meter(name, spec), self._start(name, spec)
+            initializer = self.replayer.runner(task_id, spec, 0)
+            return ExecutorTracer(initializer, job, self.replayer.materials_of(task_id, spec).start())
+        meter = self.reporter.meter(task_id, spec)
+        start = self._start(task_id, spec)
         if job.program == meter.exact.checked.root:
             return ExecutorTracer(meter.exact, job, start)
         if job.program == meter.perturbed.root:
             return ExecutorTracer(runner_of(meter, job), job, start)
-        return ExecutorTracer(runner_of(meter, job), job, self._compared(name, spec, dispute, start))
+        return ExecutorTracer(runner_of(meter, job), job, self._compared(task_id, spec, dispute, start))
 
-    def _compared(self, name: bytes, spec: TaskSpec, dispute: Dispute, start: Tensors) -> Tensors:
+    def _compared(self, task_id: bytes, spec: TaskSpec, dispute: Dispute, start: Tensors) -> Tensors:
         """Return the states that a verifier's comparison reads, replayed again."""
-        meter, job = self.reporter.meter(name, spec), _job(spec)
-        profile: Profile = self.replayer.session.chain.read(profiles.PROFILES, ProfileKey(name, dispute.defender))
+        meter = self.reporter.meter(task_id, spec)
+        job = _job(spec)
+        profile: Profile = self.replayer.session.chain.read(profiles.PROFILES, ProfileKey(task_id, dispute.defender))
         noises = profiles.noises(profile.beacon, dispute.defender, len(meter.states) - 3)
-        first, *others = (self.replayer.run(name, meter.replay_noisily, job, start, noise) for noise in noises)
-        return meter.name_states((start, first, self.replayer.run(name, replay, meter.exact, job, start), *others))
+        first, *others = (self.replayer.run(task_id, meter.replay_noisily, job, start, noise) for noise in noises)
+        replayed = self.replayer.run(task_id, replay, meter.exact, job, start)
+        return meter.name_states((start, first, replayed, *others))
 
 
 def _job(spec: TaskSpec) -> Job:

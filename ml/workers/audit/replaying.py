@@ -12,7 +12,7 @@ from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld import fetch_start
 from solvent.ml.workers.common.materials import Materials, fetch_materials
-from solvent.ml.workers.common.notebook import Notebook
+from solvent.ml.workers.common.notebook import ResultCache
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.moved import forward
 from solvent.runtime.commitments import tensor_bytes
@@ -26,7 +26,7 @@ __getattr__ = forward(__name__)
 
 T = TypeVar("T")
 RunnerOf = Callable[[Materials, int], StepRunner]
-"""How an auditor computes a segment."""
+"""Returns the runner with which an auditor replays a segment of a task."""
 
 
 def honest_runner(materials: Materials, segment: int) -> StepRunner:
@@ -39,54 +39,58 @@ class Replayer:
     def __init__(self, session: Session, runner_of: RunnerOf = honest_runner) -> None:
         self.session = session
         self.runner_of = runner_of
-        self.notebook = Notebook(session.folder)
+        self.notebook = ResultCache(session.folder)
         self._materials: dict[bytes, Materials] = {}
         self._runners: dict[tuple[bytes, int], StepRunner] = {}
 
-    def prepare(self, name: bytes, spec: TaskSpec) -> None:
+    def prepare(self, task_id: bytes, spec: TaskSpec) -> None:
         """Fetch what a replay needs, before accepting the job. Raises `TaskRefused` if it does not fit."""
-        self.materials_of(name, spec)
+        self.materials_of(task_id, spec)
 
-    def run(self, name: bytes, function: Callable[..., T], *arguments: Any) -> T:
+    def run(self, task_id: bytes, function: Callable[..., T], *arguments: Any) -> T:
         """Compute something for a task on its allocation (`Allocation.run`)."""
-        return self.session.compute.allocation(name).run(function, *arguments)
+        return self.session.compute.allocation(task_id).run(function, *arguments)
 
-    def holds(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
+    def holds(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
         """Return whether replaying a segment ends in the registered checkpoint."""
-        return self._replay(name, spec, proof, segment)[-1] == proof.checkpoints[segment]
+        return self._replay(task_id, spec, proof, segment)[-1] == proof.checkpoints[segment]
 
-    def roots(self, name: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> tuple[bytes, ...]:
+    def roots(self, task_id: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> tuple[bytes, ...]:
         """Return the state roots behind the witness of these segments."""
-        return tuple(root for segment in segments for root in self._replay(name, spec, proof, segment)[:-1])
+        return tuple(root for segment in segments for root in self._replay(task_id, spec, proof, segment)[:-1])
 
-    def _replay(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int) -> list[bytes]:
+    def _replay(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> list[bytes]:
         """Return the state roots at a segment's inner steps and at its end, computed once and noted."""
-        noted = self.notebook.read(name, _note_of(proof, segment))
-        if noted is None:
+        packed_roots = self.notebook.read(task_id, _note_of(proof, segment))
+        if packed_roots is None:
             job = claim_of(spec, proof.checkpoints, segment).job
-            start, runner = self.state_before(name, spec, proof, segment), self.runner(name, spec, segment)
-            end, inner = self.run(name, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
-            noted = self.note_roots(name, proof, segment, (*inner, end))
+            start = self.state_before(task_id, spec, proof, segment)
+            runner = self.runner(task_id, spec, segment)
+            end, inner = self.run(task_id, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
+            packed_roots = self.note_roots(task_id, proof, segment, (*inner, end))
             same = end == proof.checkpoints[segment]
-            self.keep_state(name, spec, proof, segment, start, is_disputed=not same and spec.mode == tasks.EXACT)
+            self.keep_state(task_id, spec, proof, segment, start, is_disputed=not same and spec.mode == tasks.EXACT)
             self.session.journal.event(
-                "segment_replayed", task=name.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
+                "segment_replayed", task=task_id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
             )
-        return [noted[place : place + 32] for place in range(0, len(noted), 32)]
+        return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
 
-    def reserve_states(self, name: bytes, spec: TaskSpec, is_taken: bool = False, least: int = 0) -> None:
-        """Reserve the disk for all states that one audit keeps, which has at ``least`` so many segments. Raises
-        `TaskRefused`, unless the audit ``is_taken``."""
-        materials = self.materials_of(name, spec)
+    def reserve_states(self, task_id: bytes, spec: TaskSpec, is_taken: bool = False, least: int = 0) -> None:
+        """Reserve the disk for all states that one audit keeps.
+
+        :param least: a lower bound on the audit's number of segments.
+        :raises TaskRefused: if they do not fit, unless the audit ``is_taken``.
+        """
+        materials = self.materials_of(task_id, spec)
         market = self.session.chain.read(system.PARAMETERS).market
-        audited = max(count_audited(spec, market, read_options(self.session, name)), least)
+        audited = max(count_audited(spec, market, read_options(self.session, task_id)), least)
         count = 2 * audited if spec.mode == tasks.TOLERANT else audited + 1  # a standstill may be required, too
-        frozen = {one.name for one in materials.left_out}
+        frozen = {tensor.name for tensor in materials.left_out}
         size = sum(tensor_bytes(*kind) for key, kind in materials.layout.items() if key not in frozen)
-        self.session.room.keep(name, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
+        self.session.room.keep(task_id, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
 
     def keep_state(
-        self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors, is_disputed: bool = False
+        self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors, is_disputed: bool = False
     ) -> None:
         """Keep the state before a segment until the task is over. Raises `NoRoom`, unless it ``is_disputed``.
 
@@ -95,54 +99,57 @@ class Replayer:
         """
         if not segment:
             return
-        materials = self.materials_of(name, spec)
-        step, root = checkpoint_steps(spec)[segment - 1], proof.checkpoints[segment - 1]
+        materials = self.materials_of(task_id, spec)
+        step = checkpoint_steps(spec)[segment - 1]
+        root = proof.checkpoints[segment - 1]
         if materials.store.path(step, root).exists():
             return
-        roots = hash_tensors({one.name: state[one.name] for one in materials.left_out})
-        frozen = {one.name: one for one in materials.left_out if roots[one.name] == one.root}
+        roots = hash_tensors({tensor.name: state[tensor.name] for tensor in materials.left_out})
+        frozen = {tensor.name: tensor for tensor in materials.left_out if roots[tensor.name] == tensor.root}
         kept = {key: tensor for key, tensor in state.items() if key not in frozen}
         size = sum(tensor.nbytes for tensor in kept.values())
-        self.session.room.keep(name, _kept_bytes(materials) + size, is_disputed)
+        self.session.room.keep(task_id, _kept_bytes(materials) + size, is_disputed)
         materials.store.save(step, kept | pack_listing(list(frozen.values())), root)
 
-    def note_roots(self, name: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> bytes:
+    def note_roots(self, task_id: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> bytes:
         """Cache the state roots of an exact replay, at the inner steps and at the end."""
-        noted = b"".join(roots)
-        self.notebook.write(name, _note_of(proof, segment), noted)
-        return noted
+        packed_roots = b"".join(roots)
+        self.notebook.write(task_id, _note_of(proof, segment), packed_roots)
+        return packed_roots
 
-    def forget(self, names: set[bytes]) -> None:
+    def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        for name in [name for name in self._materials if name not in names]:
-            del self._materials[name]
-        for task in [key for key in self._runners if key[0] not in names]:
-            del self._runners[task]
+        for task_id in [task_id for task_id in self._materials if task_id not in task_ids]:
+            del self._materials[task_id]
+        for key in [key for key in self._runners if key[0] not in task_ids]:
+            del self._runners[key]
 
     def adopt(self, materials: Materials) -> None:
-        """Use what the worker has fetched already."""
+        """Use materials that the worker has already fetched, instead of fetching them again."""
         self._materials[materials.task] = materials
 
-    def materials_of(self, name: bytes, spec: TaskSpec) -> Materials:
+    def materials_of(self, task_id: bytes, spec: TaskSpec) -> Materials:
         """Return a task's programs and data, fetched once."""
-        if name not in self._materials:
-            self._materials[name] = fetch_materials(self.session, name, spec)
-            self.session.room.keep(name, _kept_bytes(self._materials[name]), is_taken=True)  # from before a restart
-        return self._materials[name]
+        if task_id not in self._materials:
+            self._materials[task_id] = fetch_materials(self.session, task_id, spec)
+            self.session.room.keep(
+                task_id, _kept_bytes(self._materials[task_id]), is_taken=True
+            )  # from before a restart
+        return self._materials[task_id]
 
-    def runner(self, name: bytes, spec: TaskSpec, segment: int) -> StepRunner:
+    def runner(self, task_id: bytes, spec: TaskSpec, segment: int) -> StepRunner:
         """Return the runner that replays a segment exactly."""
-        key = (name, min(segment, 1))
+        key = (task_id, min(segment, 1))  # all training segments share a runner
         if key not in self._runners:
-            self._runners[key] = self.runner_of(self.materials_of(name, spec), segment)
+            self._runners[key] = self.runner_of(self.materials_of(task_id, spec), segment)
         return self._runners[key]
 
-    def state_before(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int) -> Tensors:
+    def state_before(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> Tensors:
         """Return a segment's verified start state: a registered one, or the task's start for segment 0.
 
         One past the last segment gives the final state. Raises `StateMissing`.
         """
-        materials = self.materials_of(name, spec)
+        materials = self.materials_of(task_id, spec)
         if segment == 0:
             return materials.start()
         root = proof.checkpoints[segment - 1]

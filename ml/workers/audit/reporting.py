@@ -48,113 +48,126 @@ class Reporter:
         self.surveyor = surveyor
         self._meters: dict[bytes, Meter] = {}
 
-    def forget(self, names: set[bytes]) -> None:
+    def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        self._meters = {name: meter for name, meter in self._meters.items() if name in names}
+        self._meters = {task_id: meter for task_id, meter in self._meters.items() if task_id in task_ids}
 
     def build_report(
-        self, name: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, secret: bytes
+        self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, secret: bytes
     ) -> reports.Submit:
         """Build this audit's report on a segment. Raises `StateMissing`."""
-        found = self.measure(name, spec, proof, audit, segment)
-        start, claimed, replayed, *noisy = found.tensors
-        return reports.Submit(name, secret, segment, start, claimed, replayed, tuple(noisy), found.figures)
+        measurement = self.measure(task_id, spec, proof, audit, segment)
+        start, claimed, replayed, *noisy = measurement.tensors
+        return reports.Submit(task_id, secret, segment, start, claimed, replayed, tuple(noisy), measurement.figures)
 
     def find_false_claim(
-        self, name: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, report: Report
+        self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, report: Report
     ) -> int | None:
         """Return the first claim of a report that differs from this worker's own finding. Raises `StateMissing`."""
-        found = self.measure(name, spec, proof, audit, segment)
-        replays = [self._root_of(name, spec, roots) for roots in found.tensors[2:]]
+        measurement = self.measure(task_id, spec, proof, audit, segment)
+        replays = [self._root_of(task_id, spec, roots) for roots in measurement.tensors[2:]]
         claimed = (report.replayed, *report.noisy)
-        for part, (mine, theirs) in enumerate(zip(replays, claimed, strict=True)):
-            if mine != theirs:
+        for part, (own_root, claimed_root) in enumerate(zip(replays, claimed, strict=True)):
+            if own_root != claimed_root:
                 return part
-        is_right = report.figures == figures_root(found.figures, len(report.noisy))
+        is_right = report.figures == figures_root(measurement.figures, len(report.noisy))
         return None if is_right else len(claimed)
 
-    def _root_of(self, name: bytes, spec: TaskSpec, tensors: Sequence[bytes]) -> bytes:
-        return state_root_of(self.meter(name, spec).exact.checked, tensors)
+    def _root_of(self, task_id: bytes, spec: TaskSpec, tensors: Sequence[bytes]) -> bytes:
+        return state_root_of(self.meter(task_id, spec).exact.checked, tensors)
 
     def find_false_report(
-        self, name: bytes, spec: TaskSpec, board: Board, proof: Proof
+        self, task_id: bytes, spec: TaskSpec, board: Board, proof: Proof
     ) -> tuple[bytes, int, int] | None:
         """Return verifier, segment and claim of the first false claim in the passing reports. Raises `StateMissing`."""
         for audit in board.audits:
-            for segment in audit.reported if audit.status == PASSED else ():
-                key = reports.ReportKey(name, board.attempt, audit.verifier, segment)
+            if audit.status != PASSED:
+                continue
+            for segment in audit.reported:
+                key = reports.ReportKey(task_id, board.attempt, audit.verifier, segment)
                 report: Report | None = self.replayer.session.chain.read(reports.REPORTS, key)
-                part = self.find_false_claim(name, spec, proof, audit, segment, report) if report else None
+                if report is None:
+                    continue
+                part = self.find_false_claim(task_id, spec, proof, audit, segment, report)
                 if part is not None:
                     return audit.verifier, segment, part
         return None
 
-    def measure(self, name: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int) -> Measurement:
+    def measure(self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int) -> Measurement:
         """Measure a segment with the noise of a verifier's audit, once. Raises `StateMissing`."""
-        notebook, note = self.replayer.notebook, f"measured-{proof.attempt}-{segment}-{audit.verifier.hex()}"
-        data = notebook.read(name, note)
+        notebook = self.replayer.notebook
+        note = f"measured-{proof.attempt}-{segment}-{audit.verifier.hex()}"
+        data = notebook.read(task_id, note)
         if data is None:
-            meter, job = self.meter(name, spec), segment_job(spec, proof.checkpoints, segment)
-            start, claimed = (
-                self.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1)
-            )
-            for number, state in ((segment, start), (segment + 1, claimed)):
-                self.replayer.keep_state(name, spec, proof, number, state)
+            meter = self.meter(task_id, spec)
+            job = segment_job(spec, proof.checkpoints, segment)
+            start = self.replayer.state_before(task_id, spec, proof, segment)
+            claimed = self.replayer.state_before(task_id, spec, proof, segment + 1)
+            self.replayer.keep_state(task_id, spec, proof, segment, start)
+            self.replayer.keep_state(task_id, spec, proof, segment + 1, claimed)
             noises = reports.noises(audit.beacon, audit.verifier, segment, len(meter.states) - 3)
-            self.surveyor.check(name, spec, proof, segment, start, claimed)
-            found = self.replayer.run(name, meter.measure, job, start, claimed, noises, proofs.inner_steps(job.steps))
-            data = encode(Noted(found.tensors, found.inner, found.figures))
-            notebook.write(name, note, data)
-            self.replayer.note_roots(name, proof, segment, (*found.inner, self._root_of(name, spec, found.tensors[2])))
-            judged = judge_figures(found.figures, len(start), len(noises), spec.tau_max)
+            self.surveyor.check(task_id, spec, proof, segment, start, claimed)
+            measurement = self.replayer.run(
+                task_id, meter.measure, job, start, claimed, noises, proofs.inner_steps(job.steps)
+            )
+            data = encode(Noted(measurement.tensors, measurement.inner, measurement.figures))
+            notebook.write(task_id, note, data)
+            exact_end = self._root_of(task_id, spec, measurement.tensors[2])
+            self.replayer.note_roots(task_id, proof, segment, (*measurement.inner, exact_end))
+            judgement = judge_figures(measurement.figures, len(start), len(noises), spec.tau_max)
             self.replayer.session.journal.event(
                 "segment_measured",
-                task=name.hex(),
+                task=task_id.hex(),
                 segment=segment,
-                distance=judged.distance / PARTS,
-                threshold=judged.threshold / PARTS,
-                passed=judged.passed,
+                distance=judgement.distance / PARTS,
+                threshold=judgement.threshold / PARTS,
+                passed=judgement.passed,
             )
         noted: Noted = decode(data, Noted)
         return Measurement(noted.tensors, noted.inner, noted.figures)
 
-    def tracer(self, name: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, job: Job) -> ExecutorTracer:
+    def tracer(self, task_id: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about claim ``part`` of a report."""
-        meter = self.meter(name, spec)
-        start = self.replayer.state_before(name, spec, proof, dispute.segment)
+        meter = self.meter(task_id, spec)
+        start = self.replayer.state_before(task_id, spec, proof, dispute.segment)
         if dispute.part == 0:
             return ExecutorTracer(meter.exact, job, start)
         if job.program == meter.perturbed.root:
             return ExecutorTracer(runner_of(meter, job), job, start)
-        states = meter.name_states(self._ends(name, spec, proof, dispute, start))
+        states = meter.name_states(self._ends(task_id, spec, proof, dispute, start))
         return ExecutorTracer(runner_of(meter, job), job, states)
 
-    def _ends(self, name: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, start: State) -> list[State]:
+    def _ends(self, task_id: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, start: State) -> list[State]:
         """Return the states that the verifier's comparison reads, replayed again."""
-        meter, segment = self.meter(name, spec), dispute.segment
-        board: Board | None = self.replayer.session.chain.read(proofs.AUDITS, name)
-        place = proofs.find_audit(board, dispute.defender) if board else None
-        if board is None or place is None:
-            raise CallFailed(f"the disputed report and its audit are no longer on chain, in task {name.hex()}")
+        meter = self.meter(task_id, spec)
+        segment = dispute.segment
+        board: Board | None = self.replayer.session.chain.read(proofs.AUDITS, task_id)
+        audit_index = proofs.find_audit(board, dispute.defender) if board else None
+        if board is None or audit_index is None:
+            raise CallFailed(f"the disputed report and its audit are no longer on chain, in task {task_id.hex()}")
         job = segment_job(spec, proof.checkpoints, segment)
-        claimed = self.replayer.state_before(name, spec, proof, segment + 1)
-        noises = reports.noises(board.audits[place].beacon, dispute.defender, segment, len(meter.states) - 3)
-        replayed = self.replayer.run(name, replay, meter.exact, job, start)
-        noisy = (self.replayer.run(name, meter.replay_noisily, job, start, noise) for noise in noises)
+        claimed = self.replayer.state_before(task_id, spec, proof, segment + 1)
+        noises = reports.noises(board.audits[audit_index].beacon, dispute.defender, segment, len(meter.states) - 3)
+        replayed = self.replayer.run(task_id, replay, meter.exact, job, start)
+        noisy = (self.replayer.run(task_id, meter.replay_noisily, job, start, noise) for noise in noises)
         return [start, claimed, replayed, *noisy]
 
-    def meter(self, name: bytes, spec: TaskSpec) -> Meter:
+    def meter(self, task_id: bytes, spec: TaskSpec) -> Meter:
         """Return the meter that measures a task's segments."""
-        if name not in self._meters:
-            exact, replays = self.replayer.runner(name, spec, 1), self.replayer.materials_of(name, spec).replays
-            self._meters[name] = Meter(exact, spec.precision, replays)
-        return self._meters[name]
+        if task_id not in self._meters:
+            exact = self.replayer.runner(task_id, spec, 1)
+            replays = self.replayer.materials_of(task_id, spec).replays
+            self._meters[task_id] = Meter(exact, spec.precision, replays)
+        return self._meters[task_id]
 
 
 def runner_of(meter: Meter, job: Job) -> StepRunner:
     """Return the runner of a perturbed replay, or of the comparison."""
-    is_replay = job.program == meter.perturbed.root
-    checked = meter.perturbed if is_replay else meter.comparison
-    inputs = meter.exact.inputs if is_replay else NO_INPUTS
+    if job.program == meter.perturbed.root:
+        checked = meter.perturbed
+        inputs = meter.exact.inputs
+    else:
+        checked = meter.comparison
+        inputs = NO_INPUTS
     executor = Executor(checked, backend=meter.exact.executor.backend, recompute=False)
     return StepRunner(checked, job, inputs, executor=executor)

@@ -20,7 +20,7 @@ from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Job
 
 SURVEYED_BYTES = 256 * 1024 * 1024
-"""Checkpoints that a survey of one proof fetches together; at least those around one segment."""
+"""The bytes of checkpoints that a survey of one proof fetches. It always fetches those around one segment."""
 
 
 class Misstated(Record):
@@ -43,52 +43,53 @@ class Surveyor:
         self.replayer = replayer
         self._rulers: dict[bytes, Ruler] = {}
 
-    def forget(self, names: set[bytes]) -> None:
+    def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        self._rulers = {name: ruler for name, ruler in self._rulers.items() if name in names}
+        self._rulers = {task_id: ruler for task_id, ruler in self._rulers.items() if task_id in task_ids}
 
-    def find(self, name: bytes, attempt: int) -> Misstated | None:
+    def find(self, task_id: bytes, attempt: int) -> Misstated | None:
         """Return the segment of a proof that was found to be misstated."""
-        data = self.replayer.notebook.read(name, f"misstated-{attempt}")
+        data = self.replayer.notebook.read(task_id, f"misstated-{attempt}")
         return None if data is None else decode(data, Misstated)
 
-    def check(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
+    def check(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
         """Compare a segment's claimed magnitude with its states, and cache the first that is wrong."""
-        said, found = (
-            proof.magnitudes[segment - 1],
-            self.replayer.run(name, self._ruler(name, spec).measure, start, end),
-        )
-        if said == found or self.find(name, proof.attempt) is not None:
+        claimed = proof.magnitudes[segment - 1]
+        measured = self.replayer.run(task_id, self._ruler(task_id, spec).measure, start, end)
+        if claimed == measured or self.find(task_id, proof.attempt) is not None:
             return
-        for number, state in ((segment, start), (segment + 1, end)):
-            self.replayer.keep_state(name, spec, proof, number, dict(state), is_disputed=True)
+        self.replayer.keep_state(task_id, spec, proof, segment, dict(start), is_disputed=True)
+        self.replayer.keep_state(task_id, spec, proof, segment + 1, dict(end), is_disputed=True)
         misstated = Misstated(segment, list_roots(start), list_roots(end))
-        self.replayer.notebook.write(name, f"misstated-{proof.attempt}", encode(misstated))
-        figures = {"said": to_float(said), "found": to_float(found)}
-        self.replayer.session.journal.event("magnitude_misstated", task=name.hex(), segment=segment, **figures)
+        self.replayer.notebook.write(task_id, f"misstated-{proof.attempt}", encode(misstated))
+        self.replayer.session.journal.event(
+            "magnitude_misstated", task=task_id.hex(), segment=segment, said=to_float(claimed), found=to_float(measured)
+        )
 
-    def survey(self, name: bytes, spec: TaskSpec, proof: Proof) -> None:
+    def survey(self, task_id: bytes, spec: TaskSpec, proof: Proof) -> None:
         """Check as many consecutive segments as `SURVEYED_BYTES` allow, from a position that no solver can predict.
         Raises `StateMissing`."""
         count = len(proof.magnitudes)
-        size = sum(kind.bytes for _, _, kind in self.replayer.runner(name, spec, 1).checked.state)
+        size = sum(kind.bytes for _, _, kind in self.replayer.runner(task_id, spec, 1).checked.state)
         length = min(count, max(1, SURVEYED_BYTES // max(size, 1)))
-        secret = hash_tagged(b"solvent:recheck", self.replayer.session.seed + name)
+        secret = hash_tagged(b"solvent:recheck", self.replayer.session.seed + task_id)
         first = 1 + derive_number(secret, b"survey", count - length + 1)
-        end = self.replayer.state_before(name, spec, proof, first)
+        end = self.replayer.state_before(task_id, spec, proof, first)
         for segment in range(first, first + length):
-            start, end = end, self.replayer.state_before(name, spec, proof, segment + 1)
-            self.check(name, spec, proof, segment, start, end)
-        self.replayer.session.journal.event("surveyed", task=name.hex(), first=first, segments=length)
+            start = end
+            end = self.replayer.state_before(task_id, spec, proof, segment + 1)
+            self.check(task_id, spec, proof, segment, start, end)
+        self.replayer.session.journal.event("surveyed", task=task_id.hex(), first=first, segments=length)
 
-    def tracer(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, job: Job) -> ExecutorTracer:
+    def tracer(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about a segment's magnitude. Raises `StateMissing`."""
-        ruler = self._ruler(name, spec)
-        start, end = (self.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1))
+        ruler = self._ruler(task_id, spec)
+        start = self.replayer.state_before(task_id, spec, proof, segment)
+        end = self.replayer.state_before(task_id, spec, proof, segment + 1)
         return ExecutorTracer(ruler.runner, job, ruler.lay_out(start, end))
 
-    def _ruler(self, name: bytes, spec: TaskSpec) -> Ruler:
-        if name not in self._rulers:
-            exact = self.replayer.runner(name, spec, 1)
-            self._rulers[name] = Ruler(exact.checked, exact.executor.backend)
-        return self._rulers[name]
+    def _ruler(self, task_id: bytes, spec: TaskSpec) -> Ruler:
+        if task_id not in self._rulers:
+            exact = self.replayer.runner(task_id, spec, 1)
+            self._rulers[task_id] = Ruler(exact.checked, exact.executor.backend)
+        return self._rulers[task_id]

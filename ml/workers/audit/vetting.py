@@ -13,64 +13,67 @@ from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
 
 
-def profile_stage(session: Session, name: bytes) -> str:
-    """Return what this account owes for its profile of a task; empty for nothing."""
-    profile: Profile | None = session.chain.read(profiles.PROFILES, ProfileKey(name, session.account))
-    is_due = profile is not None and profile.status in (profiles.DRAWN, profiles.OPENED, profiles.REPORTED)
-    return profile.status if profile is not None and is_due else ""
+def profile_stage(session: Session, task_id: bytes) -> str:
+    """Return the status of this account's profile of a task if something may be due, and otherwise an empty string."""
+    profile: Profile | None = session.chain.read(profiles.PROFILES, ProfileKey(task_id, session.account))
+    if profile is None or profile.status not in (profiles.DRAWN, profiles.OPENED, profiles.REPORTED):
+        return ""
+    return profile.status
 
 
-def continue_profile(auditor: Auditor, name: bytes, stage: str) -> bool:
+def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
     """Do a profiling verifier's next duty, unless the previous job just did. Return whether anything was done."""
-    session, key = auditor.session, ProfileKey(name, auditor.session.account)
-    task: Task | None = session.chain.read(tasks.TASKS, name)
+    session = auditor.session
+    key = ProfileKey(task_id, auditor.session.account)
+    task: Task | None = session.chain.read(tasks.TASKS, task_id)
     profile: Profile | None = session.chain.read(profiles.PROFILES, key)
     if task is None or profile is None or profile.status != stage:
         return False
     if stage == profiles.REPORTED:
-        return auditor.play(name, task.spec, None)
+        return auditor.play(task_id, task.spec, None)
     if stage == profiles.DRAWN:
 
         def fetch() -> None:
-            auditor.materials_of(name, task.spec).reserve()
-            auditor.materials_of(name, task.spec).start()  # nobody should promise to measure what cannot be had
+            auditor.materials_of(task_id, task.spec).reserve()
+            auditor.materials_of(task_id, task.spec).start()  # do not accept a task whose start state is unavailable
 
-        decline = profiles.Decline(name)
+        decline = profiles.Decline(task_id)
         if not prepare_or_decline(session, ACCEPT_AUDIT, profile.deadline, fetch, "profiles", decline):
             return True
-        session.call("profiles", profiles.Accept(name))
-        session.journal.event("profile_accepted", task=name.hex())
+        session.call("profiles", profiles.Accept(task_id))
+        session.journal.event("profile_accepted", task=task_id.hex())
         return True
-    auditor.prepare(name, task.spec)
-    session.call("profiles", auditor.profiler.build_profile(name, task.spec, profile))
-    found: Finding = session.chain.read(profiles.FINDINGS, key)
-    session.journal.event("task_profiled", task=name.hex(), fit=found.fit)
+    auditor.prepare(task_id, task.spec)
+    session.call("profiles", auditor.profiler.build_profile(task_id, task.spec, profile))
+    finding: Finding = session.chain.read(profiles.FINDINGS, key)
+    session.journal.event("task_profiled", task=task_id.hex(), fit=finding.fit)
     return True
 
 
-def question_profile(auditor: Auditor, name: bytes, may_check: bool) -> bool:
+def question_profile(auditor: Auditor, task_id: bytes, may_check: bool) -> bool:
     """Check a task's profiles as a whistleblower, and return whether anything was done.
 
     It reveals its commitments, plays its disputes, and measures what it ``may_check`` to challenge the first false
     claim.
     """
     session = auditor.session
-    task: Task | None = session.chain.read(tasks.TASKS, name)
+    task: Task | None = session.chain.read(tasks.TASKS, task_id)
     if task is None or task.status != tasks.PROFILING:
         return False
-    key = ProfileKey(name, session.chain.read(profiles.LATEST, name) or b"")
+    key = ProfileKey(task_id, session.chain.read(profiles.LATEST, task_id) or b"")
     profile: Profile | None = session.chain.read(profiles.PROFILES, key)
     if profile is None or profile.status != profiles.REPORTED or key.verifier == session.account:
         return False
-    if reveal_profile_challenge(session, key, profile) or auditor.play(name, task.spec, None):
+    if reveal_profile_challenge(session, key, profile) or auditor.play(task_id, task.spec, None):
         return True
-    note, is_over = f"questioned-{key.verifier.hex()}", profile.heard or session.clock() >= profile.deadline
-    if is_over or not may_check or not can_read(session, name) or auditor.notebook.read(name, note) is not None:
+    note = f"questioned-{key.verifier.hex()}"
+    is_over = profile.heard or session.clock() >= profile.deadline
+    if is_over or not may_check or not can_read(session, task_id) or auditor.notebook.read(task_id, note) is not None:
         return False
     finding: Finding = session.chain.read(profiles.FINDINGS, key)
-    part = auditor.profiler.find_false_claim(name, task.spec, key, profile, finding)
-    session.journal.event("finding", task=name.hex(), verifier=key.verifier.hex(), confirmed=part is None)
+    part = auditor.profiler.find_false_claim(task_id, task.spec, key, profile, finding)
+    session.journal.event("finding", task=task_id.hex(), verifier=key.verifier.hex(), confirmed=part is None)
     if part is not None:
         commit_profile_challenge(session, key, part)
-    auditor.notebook.write(name, note, b"")
+    auditor.notebook.write(task_id, note, b"")
     return True

@@ -41,20 +41,18 @@ from solvent.runtime.pallets.tasks import Task, TaskSpec, first_segment
 from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
 
 AGAIN_SECONDS = 1.0
-"""Between two tries to get a state."""
+"""The pause between two attempts to fetch a state."""
 GRACE_SECONDS = 20.0
 """How long a state may be missing before it is demanded: its solver has to notice the request, and nodes may be between
 peers."""
 GRACE_BYTES = 16 * 1024 * 1024
-"""A state has as long again for each of these: a large one takes long to come."""
+"""A state gets one more grace period for each of this many bytes, since a large one takes longer to arrive."""
 DEMANDED_SECONDS = 60.0
 """The time for one download from a solver while its state is demanded: a trickle must not outlast the placement."""
 LAST_BLOCKS = 16
-"""So many blocks before the demander's own deadline, a state is demanded without further grace."""
-
-
+"""This many blocks before the demander's own deadline, a state is demanded without further grace."""
 NOT_THERE = (BlobFailed, BadAnswer, FetchFailed, ArtifactError)
-"""Why a blob does not come, from wherever."""
+"""The errors which mean that a blob is unavailable, from any source."""
 
 
 class StateMissing(SolventError):
@@ -63,7 +61,11 @@ class StateMissing(SolventError):
 
     def __init__(self, segment: int, reason: str, placement: bytes = b"", item: int = 0, size: int = 0) -> None:
         super().__init__(f"cannot fetch the state before segment {segment}: {reason}")
-        self.segment, self.reason, self.placement, self.item, self.size = segment, reason, placement, item, size
+        self.segment = segment
+        self.reason = reason
+        self.placement = placement
+        self.item = item
+        self.size = size
         self.waited = 0.0
         """Seconds that the failed download took."""
 
@@ -83,18 +85,23 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
 
     Raises `StateMissing`.
     """
-    name, spec, layout, size = materials.task, materials.spec, materials.layout, 0
-    demand, seconds, began = (
-        _find_demand(session, name, proof.attempt, segment),
-        _allow_seconds(layout),
-        time.monotonic(),
-    )
-    if demand is not None and (placed := fetch_placed(session, name, proof, segment, layout)) is not None:
-        return placed
+    task_id = materials.task
+    spec = materials.spec
+    layout = materials.layout
+    demand = _find_demand(session, task_id, proof.attempt, segment)
+    seconds = _allow_seconds(layout)
+    began = time.monotonic()
+    if demand is not None:
+        placed = fetch_placed(session, task_id, proof, segment, layout)
+        if placed is not None:
+            return placed
+        if demand.open:
+            seconds = min(seconds, DEMANDED_SECONDS)
+    size = 0
     try:
-        with limit_downloads(min(seconds, DEMANDED_SECONDS) if demand is not None and demand.open else seconds):
-            shared = blobs_of(session, name)
-            manifest = fetch_manifest(shared, proof.manifest, name, spec, proof.checkpoints)
+        with limit_downloads(seconds):
+            shared = blobs_of(session, task_id)
+            manifest = fetch_manifest(shared, proof.manifest, task_id, spec, proof.checkpoints)
             stored = manifest.states[segment - 1]
             size = min(stored.size, file_limit(layout))  # else its solver would choose how long it is waited for
             served = _fetch_served(session, manifest.url, stored, materials)
@@ -108,13 +115,15 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
     raise missing
 
 
-def fetch_placed(session: Session, name: bytes, proof: Proof, segment: int, layout: Layout) -> Tensors | None:
+def fetch_placed(session: Session, task_id: bytes, proof: Proof, segment: int, layout: Layout) -> Tensors | None:
     """Fetch the state before a segment from its committee; None if it is not placed. Raises `StateMissing`."""
-    demand = _find_demand(session, name, proof.attempt, segment)
+    demand = _find_demand(session, task_id, proof.attempt, segment)
     if demand is None or _status(session, demand) != blobs.PLACED:
         return None
-    key, root = disputes.DemandKey(name, segment), proof.checkpoints[segment - 1]
-    with limit_downloads(_allow_seconds(layout) if _can_appeal(session, demand.placement) else math.inf):
+    key = disputes.DemandKey(task_id, segment)
+    root = proof.checkpoints[segment - 1]
+    seconds = _allow_seconds(layout) if _can_appeal(session, demand.placement) else math.inf
+    with limit_downloads(seconds):
         return _fetch_placed(session, demand, layout, key, root)
 
 
@@ -128,13 +137,13 @@ def _allow_seconds(layout: Layout) -> float:
     return GRACE_SECONDS + size_of(layout) / LINE_SPEED
 
 
-def ask_for_all(session: Session, name: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> None:
+def ask_for_all(session: Session, task_id: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> None:
     """Request the start states of several segments, so that the solver uploads one while another is replayed. Nodes
     record requests for blobs that they lack. Nothing is fetched here."""
     with suppress(*NOT_THERE):
-        manifest = fetch_manifest(blobs_of(session, name), proof.manifest, name, spec, proof.checkpoints)
+        manifest = fetch_manifest(blobs_of(session, task_id), proof.manifest, task_id, spec, proof.checkpoints)
         for segment in filter(None, segments):
-            with suppress(BlobFailed):  # it is there, and has more bytes than none
+            with suppress(BlobFailed):  # also raised if the node has the blob, which exceeds the limit of 0 bytes
                 session.chain.get_blob(manifest.states[segment - 1].blob, max_bytes=0)
 
 
@@ -145,21 +154,21 @@ def _fetch_served(session: Session, url: str, stored: StoredState, materials: Ma
 
     if not url or session.reach is None:
         return None
-    place = f"{url}/{checkpoint_name(stored.step, stored.root)}"
+    file_url = f"{url}/{checkpoint_name(stored.step, stored.root)}"
 
     def check(data: bytes) -> Tensors:
         return read_state(data, stored.root, materials.find, materials.layout)
 
     try:
-        return fetch_checked([place], file_limit(materials.layout), session.reach, check)
+        return fetch_checked([file_url], file_limit(materials.layout), session.reach, check)
     except FetchFailed as error:
-        session.journal.event("not_served", url=place, reason=str(error))
+        session.journal.event("not_served", url=file_url, reason=str(error))
         return None
 
 
-def _find_demand(session: Session, name: bytes, attempt: int, segment: int) -> disputes.Demand | None:
-    found: disputes.Demand | None = session.chain.read(disputes.DEMANDS, disputes.DemandKey(name, segment))
-    return found if found is not None and found.attempt == attempt else None
+def _find_demand(session: Session, task_id: bytes, attempt: int, segment: int) -> disputes.Demand | None:
+    demand: disputes.Demand | None = session.chain.read(disputes.DEMANDS, disputes.DemandKey(task_id, segment))
+    return demand if demand is not None and demand.attempt == attempt else None
 
 
 def _can_appeal(session: Session, placement: bytes) -> bool:
@@ -169,8 +178,8 @@ def _can_appeal(session: Session, placement: bytes) -> bool:
 
 
 def _status(session: Session, demand: disputes.Demand) -> str:
-    found: blobs.Placement | None = session.chain.read(blobs.PLACEMENTS, demand.placement)
-    return found.status if found is not None else ""
+    placement: blobs.Placement | None = session.chain.read(blobs.PLACEMENTS, demand.placement)
+    return placement.status if placement is not None else ""
 
 
 def _fetch_placed(
@@ -180,14 +189,15 @@ def _fetch_placed(
     sealed: disputes.Sealed | None = session.chain.read(disputes.SEALED, demand.placement)
     seed = b"" if sealed is None else seed_behind(find_keys(session, key.task), sealed.public)
     state: Tensors = {}
-    for place, (item, (name, (dtype, shape))) in enumerate(zip(items, sorted(layout.items()), strict=True)):
+    tensors = zip(items, sorted(layout.items()), strict=True)
+    for index, (item, (name, (dtype, shape))) in enumerate(tensors):
         try:
             data = session.chain.get_blob(item.root, max_bytes=item.size)
         except (BlobFailed, BadAnswer) as error:
-            raise StateMissing(key.segment, str(error), demand.placement, place, item.size) from None
+            raise StateMissing(key.segment, str(error), demand.placement, index, item.size) from None
         if sealed is not None:
             size = tensor_bytes(dtype, shape)
-            data = _unseal(seed, key, demand.placement, place, data, size, sealed.tensors[place])
+            data = _unseal(seed, key, demand.placement, index, data, size, sealed.tensors[index])
         state[name] = np.frombuffer(data, DTYPES[dtype]).reshape(shape).copy()
     if compute_state_root(state) != root:
         raise ArtifactError(f"the tensors placed for segment {key.segment} are not state {root.hex()}")
@@ -213,70 +223,78 @@ class Demander:
     session: Session
     grace: float = GRACE_SECONDS
     _since: dict[tuple[bytes, int, int, bytes], float] = field(default_factory=dict)
+    """(task, attempt, segment, placement) -> when the state was first missed, on the monotonic clock."""
     _challenged: dict[tuple[bytes, bytes], blobs.ChallengeKey] = field(default_factory=dict)
+    """(placement, holder) -> this account's chunk challenge."""
     _awaited: set[bytes] = field(default_factory=set)
+    """The placements of other accounts' demands that this one has joined."""
     _again: dict[bytes, float] = field(default_factory=dict)
+    """Task -> when to try its download again, on the monotonic clock."""
 
-    def waits(self, name: bytes) -> bool:
+    def waits(self, task_id: bytes) -> bool:
         """Return whether it is too early to try again to replay a task."""
-        left = self._again.get(name, 0.0) - time.monotonic()
-        if left > 0:
-            self.session.waking.within(left)
-        return left > 0
+        seconds_left = self._again.get(task_id, 0.0) - time.monotonic()
+        if seconds_left > 0:
+            self.session.waking.within(seconds_left)
+        return seconds_left > 0
 
-    def may_come(self, name: bytes, attempt: int, missing: StateMissing, deadline: int) -> bool:
+    def may_come(self, task_id: bytes, attempt: int, missing: StateMissing, deadline: int) -> bool:
         """Return whether it is still worth waiting for a state without a demand, before clock height ``deadline``."""
-        return self._is_early(name, attempt, missing) and not self.is_urgent(deadline)
+        return self._is_early(task_id, attempt, missing) and not self.is_urgent(deadline)
 
-    def _is_early(self, name: bytes, attempt: int, missing: StateMissing) -> bool:
+    def _is_early(self, task_id: bytes, attempt: int, missing: StateMissing) -> bool:
         """Schedule the next try, and return whether a state's grace period still runs."""
         pause = min(AGAIN_SECONDS, self.grace)
-        self._again[name] = time.monotonic() + pause
+        self._again[task_id] = time.monotonic() + pause
         self.session.waking.within(pause)
-        key = (name, attempt, missing.segment, missing.placement)
+        key = (task_id, attempt, missing.segment, missing.placement)
         since = self._since.setdefault(key, time.monotonic() - missing.waited)
-        return time.monotonic() - since < self.grace * (1 + missing.size / GRACE_BYTES)
+        grace = self.grace * (1 + missing.size / GRACE_BYTES)
+        return time.monotonic() - since < grace
 
     def is_urgent(self, deadline: int) -> bool:
-        """Return whether clock height ``deadline`` is too near to wait any longer; 0 is none."""
+        """Return whether clock height ``deadline`` is too near to wait any longer. 0 means no deadline."""
         return 0 < deadline <= self.session.clock() + LAST_BLOCKS
 
-    def see_to(self, name: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0) -> bool:
+    def see_to(self, task_id: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0) -> bool:
         """Take the next step to get a state that is needed before clock height ``deadline``; return whether a call was
         sent. A state that cannot be demanded is waited for, and ``missing`` is raised after the grace period.
 
         Only a verifier, which has a ``secret``, risks the bond of a chunk challenge where it could appeal instead.
         """
-        is_early = self._is_early(name, attempt, missing)
+        is_early = self._is_early(task_id, attempt, missing)
         if isinstance(missing, StateForged):
-            return self._reject(name, attempt, missing)
-        if (
-            missing.placement
-            and (secret or not _can_appeal(self.session, missing.placement))
-            and self._challenge(missing)
-        ):
-            return True
-        if not self._allows_demands(name, missing.segment):
+            return self._reject(task_id, attempt, missing)
+        is_verifier = bool(secret)
+        if missing.placement:
+            may_challenge = is_verifier or not _can_appeal(self.session, missing.placement)
+            if may_challenge and self._challenge(missing):
+                return True
+        if not self._allows_demands(task_id, missing.segment):
             if is_early:
                 return False
             raise missing
-        demand = _find_demand(self.session, name, attempt, missing.segment)
-        if demand is not None and demand.open:
-            return bool(secret) and self._wait_for(name, missing.segment, secret, demand)
-        is_lost = demand is not None and _status(self.session, demand) == blobs.LOST
-        if demand is not None and not is_lost and not _can_appeal(self.session, missing.placement):
+        demand = _find_demand(self.session, task_id, attempt, missing.segment)
+        if demand is not None:
+            if demand.open:
+                return is_verifier and self._wait_for(task_id, missing.segment, secret, demand)
+            # An answered demand can be repeated only if its placement was lost, or as an appeal to the validators.
+            is_lost = _status(self.session, demand) == blobs.LOST
+            if not is_lost and not _can_appeal(self.session, missing.placement):
+                return False
+        may_wait = is_early or (is_verifier and self._awaits_chunks(missing.placement))
+        if may_wait and not self.is_urgent(deadline):
             return False
-        is_early = is_early or (bool(secret) and self._awaits_chunks(missing.placement))
-        if (is_early and not self.is_urgent(deadline)) or self._is_doomed(name, attempt):
+        if self._is_doomed(task_id, attempt):
             return False
-        self.session.call("disputes", disputes.DemandState(name, missing.segment, secret))
-        self.session.journal.warn("state_demanded", task=name.hex(), segment=missing.segment, reason=str(missing))
+        self.session.call("disputes", disputes.DemandState(task_id, missing.segment, secret))
+        self.session.journal.warn("state_demanded", task=task_id.hex(), segment=missing.segment, reason=str(missing))
         return True
 
-    def _allows_demands(self, name: bytes, segment: int) -> bool:
+    def _allows_demands(self, task_id: bytes, segment: int) -> bool:
         read = self.session.chain.read
         receipts = read(system.PARAMETERS).blobs.receipts
-        return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, name), segment)
+        return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, task_id), segment)
 
     def _awaits_chunks(self, placement: bytes) -> bool:
         """Return whether a chunk challenge of this worker is open. A verifier has time to wait for it, and does:
@@ -284,72 +302,87 @@ class Demander:
         keys = (key for key in self._challenged.values() if key.placement == placement)
         return any(self.session.chain.read(blobs.CHALLENGES, key) is not None for key in keys)
 
-    def _wait_for(self, name: bytes, segment: int, secret: bytes, demand: disputes.Demand) -> bool:
+    def _wait_for(self, task_id: bytes, segment: int, secret: bytes, demand: disputes.Demand) -> bool:
         """Ask the chain, once, for the time to wait for a state that somebody else has demanded."""
         if demand.demander == self.session.account or demand.placement in self._awaited:
             return False
         self._awaited.add(demand.placement)
-        self.session.call("disputes", disputes.DemandState(name, segment, secret))
-        self.session.journal.event("state_awaited", task=name.hex(), segment=segment)
+        self.session.call("disputes", disputes.DemandState(task_id, segment, secret))
+        self.session.journal.event("state_awaited", task=task_id.hex(), segment=segment)
         return True
 
-    def _reject(self, name: bytes, attempt: int, missing: StateForged) -> bool:
+    def _reject(self, task_id: bytes, attempt: int, missing: StateForged) -> bool:
         """Prove to the chain that holders were given the wrong state, unless somebody has."""
-        if self._is_doomed(name, attempt):
+        if self._is_doomed(task_id, attempt):
             return False
         self.session.call("disputes", missing.shown)
-        self.session.journal.warn("state_rejected", task=name.hex(), segment=missing.segment, reason=str(missing))
+        self.session.journal.warn("state_rejected", task=task_id.hex(), segment=missing.segment, reason=str(missing))
         return True
 
-    def _is_doomed(self, name: bytes, attempt: int) -> bool:
+    def _is_doomed(self, task_id: bytes, attempt: int) -> bool:
         """Return whether the proof will be voided, so that nobody needs to replay it and no state can be demanded."""
-        task: Task | None = self.session.chain.read(tasks.TASKS, name)
-        key = proofs.LossKey(name, attempt, task.solver) if task is not None and task.solver else None
-        return key is not None and self.session.chain.read(proofs.LOSSES, key) is not None
+        task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
+        if task is None or not task.solver:
+            return False
+        return self.session.chain.read(proofs.LOSSES, proofs.LossKey(task_id, attempt, task.solver)) is not None
 
     def _challenge(self, missing: StateMissing) -> bool:
         """Challenge every holder that signed for a blob, for any one of its chunks."""
         placement: blobs.Placement | None = self.session.chain.read(blobs.PLACEMENTS, missing.placement)
         items = self.session.chain.read(blobs.ITEMS, missing.placement) or ()
-        done = False
-        for seat in placement.seats if placement is not None else ():
-            known = (missing.placement, seat.holder)
-            if seat.signed and known not in self._challenged and missing.item < len(items):
-                chunk = secrets.randbelow(chunk_count(items[missing.item].size))
-                try:
-                    self.session.call("blobs", blobs.ChallengeChunk(*known, missing.item, chunk))
-                except (CallFailed, SubmissionRefused):  # the holder's friends can cause that; the appeal must go on
-                    continue
-                self.session.journal.warn("holder_challenged", holder=seat.holder.hex(), item=missing.item, chunk=chunk)
-                self._challenged[known] = blobs.ChallengeKey(*known, missing.item, chunk)
-                done = True
-        return done
+        if placement is None or missing.item >= len(items):
+            return False
+        has_challenged = False
+        for seat in placement.seats:
+            seat_key = (missing.placement, seat.holder)
+            if not seat.signed or seat_key in self._challenged:
+                continue
+            chunk = secrets.randbelow(chunk_count(items[missing.item].size))
+            try:
+                self.session.call("blobs", blobs.ChallengeChunk(*seat_key, missing.item, chunk))
+            except (CallFailed, SubmissionRefused):  # the holder's accomplices can cause that; the appeal must continue
+                continue
+            self.session.journal.warn("holder_challenged", holder=seat.holder.hex(), item=missing.item, chunk=chunk)
+            self._challenged[seat_key] = blobs.ChallengeKey(*seat_key, missing.item, chunk)
+            has_challenged = True
+        return has_challenged
 
 
-def deliver(session: Session, shared: Blobs, name: bytes, task: Task, store: CheckpointStore) -> bool:
+def deliver(session: Session, shared: Blobs, task_id: bytes, task: Task, store: CheckpointStore) -> bool:
     """Place a task's demanded states, and return whether there was one. ``shared`` receives the blobs.
 
     Holders fetch one state at a time across all the solver's tasks, or all might arrive too late. Only a demand that
     must be answered soon never waits.
     """
+    own_tasks = {task_id}
     record = session.figures.record
-    mine = {name, *(record.jobs if record is not None else ())}
-    demands = [one for one in session.chain.items(disputes.DEMANDS) if one[0].task in mine and one[1].open]
-    waiting = [one for one in demands if not one[1].answered]
-    if not waiting:
+    if record is not None:
+        own_tasks.update(record.jobs)
+    demands = {
+        key: demand for key, demand in session.chain.items(disputes.DEMANDS) if key.task in own_tasks and demand.open
+    }
+    unanswered = [key for key, demand in demands.items() if not demand.answered]
+    if not unanswered:
         return False
-    is_busy, done = len(waiting) < len(demands), False
+    unanswered.sort(key=lambda key: (demands[key].deadline, key.segment))
+    are_holders_busy = len(unanswered) < len(demands)
     soon = session.clock() + session.chain.read(system.PARAMETERS).blobs.answer_blocks
-    for place, (key, demand) in enumerate(sorted(waiting, key=lambda one: (one[1].deadline, one[0].segment))):
-        if (key.task, demand.attempt) != (name, task.attempt) or ((is_busy or place) and demand.deadline > soon):
+    has_placed = False
+    for position, key in enumerate(unanswered):
+        demand = demands[key]
+        if key.task != task_id or demand.attempt != task.attempt:
+            continue
+        is_next = position == 0 and not are_holders_busy
+        if not is_next and demand.deadline > soon:
             continue
         step = checkpoint_steps(task.spec)[key.segment - 1]
         state = store.load(step, store.roots()[step])
-        contents, roots = (tensor_content(state[tensor]) for tensor in sorted(state)), list_roots(state)
+        contents = (tensor_content(state[tensor]) for tensor in sorted(state))
+        roots = list_roots(state)
         session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
-        session.journal.event("state_placed", task=name.hex(), segment=key.segment, tensors=len(roots))
-        done = True
-    return done
+        session.journal.event("state_placed", task=task_id.hex(), segment=key.segment, tensors=len(roots))
+        has_placed = True
+    return has_placed
 
 
 def _hand_over(
@@ -366,7 +399,8 @@ def _hand_over(
         for content, root in zip(contents, roots, strict=True):
             shared.put_blob(content, session.seed, root)
         return disputes.PlaceState(key.task, key.segment, roots)
-    plain, seed = shared.blobs if isinstance(shared, SealedBlobs) else shared, holders_seed(keys)
+    plain = shared.blobs if isinstance(shared, SealedBlobs) else shared
+    seed = holders_seed(keys)
     sealed = (seal_tensor(seed, placement, item, content) for item, content in enumerate(contents))
-    stored = tuple(plain.put_blob(one, session.seed) for one in sealed)
+    stored = tuple(plain.put_blob(tensor, session.seed) for tensor in sealed)
     return disputes.PlaceSealed(key.task, key.segment, roots, stored, public_key(seed))

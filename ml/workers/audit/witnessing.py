@@ -42,11 +42,13 @@ class Witness:
     def seals(self) -> tuple[bytes, ...]:
         """Return the two salted hashes in ascending order, which tells nothing about which is which."""
         account = self.session.account
-        both = (proofs.witness_seal(one, self.salt(one), account, self.task) for one in (self.true, self.false))
-        return tuple(sorted(both))
+        seals = (
+            proofs.witness_seal(witness, self.salt(witness), account, self.task) for witness in (self.true, self.false)
+        )
+        return tuple(sorted(seals))
 
     def is_forced(self, audit: Audit) -> bool:
-        """Return whether the false one must be opened."""
+        """Return whether the beacon forces this audit to open the false witness."""
         rarity = self.session.chain.read(system.PARAMETERS).market.forced_rarity
         return proofs.is_forced(self.forcing(audit), audit.decider, rarity)
 
@@ -83,9 +85,13 @@ class ShareWitness(Witness):
 
     def open(self, shown: bytes, checked: Sequence[int]) -> proofs.OpenSample:
         roots = self.roots if shown == self.true else self._false_roots()
-        tree, split, account = self._tree(roots), self._split(roots), self.session.account
-        paths = {one: tree.path(self.segments.index(one)) for one in checked}
-        witnesses = tuple(proofs.SegmentWitness(witness_leaves(account, split[one]), paths[one]) for one in checked)
+        tree = self._tree(roots)
+        split = self._split(roots)
+        account = self.session.account
+        paths = {segment: tree.path(self.segments.index(segment)) for segment in checked}
+        witnesses = tuple(
+            proofs.SegmentWitness(witness_leaves(account, split[segment]), paths[segment]) for segment in checked
+        )
         return proofs.OpenSample(self.task, shown, self.salt(shown), witnesses)
 
     def expose(self, audit: Audit, checked: Sequence[int]) -> jackpot.Expose:
@@ -99,19 +105,28 @@ class ShareWitness(Witness):
 
     def _split(self, roots: Sequence[bytes]) -> dict[int, list[bytes]]:
         """Return the roots by segment."""
-        left = iter(roots)
-        return {one: list(islice(left, len(proofs.witnessed_steps(self.spec, (one,))))) for one in self.segments}
+        remaining = iter(roots)
+        by_segment = {}
+        for segment in self.segments:
+            count = len(proofs.witnessed_steps(self.spec, (segment,)))
+            by_segment[segment] = list(islice(remaining, count))
+        return by_segment
 
     def _tree(self, roots: Sequence[bytes]) -> Tree:
-        return Tree([proofs.witness_root(self.session.account, one) for one in self._split(roots).values()])
+        return Tree(
+            [proofs.witness_root(self.session.account, segment_roots) for segment_roots in self._split(roots).values()]
+        )
 
 
-def secret_of(session: Session, task: bytes, attempt: int, label: bytes) -> bytes:
+def secret_of(session: Session, task_id: bytes, attempt: int, label: bytes) -> bytes:
     """Derive a secret of this account for one audit."""
-    return hash_tagged(b"solvent:secret", session.seed + task + attempt.to_bytes(4, "big") + label)
+    return hash_tagged(b"solvent:secret", session.seed + task_id + attempt.to_bytes(4, "big") + label)
 
 
-def forcing_secret(session: Session, task: bytes, attempt: int, segments: int = 0) -> bytes:
+def forcing_secret(session: Session, task_id: bytes, attempt: int, segments: int = 0) -> bytes:
     """Return the secret that decides, with a beacon, about a forced error. A verifier that takes over a share needs a
     new one, and gives the number of ``segments`` that it then has."""
-    return secret_of(session, task, attempt, b"forcing" + (segments.to_bytes(4, "big") if segments else b""))
+    label = b"forcing"
+    if segments:
+        label += segments.to_bytes(4, "big")
+    return secret_of(session, task_id, attempt, label)

@@ -12,7 +12,8 @@ from distributed.core import send_recv
 from solvent.ml.workers.cluster.machine import require_release
 from solvent.runtime.errors import SolventError
 
-GREETING_SECONDS, CONNECT_SECONDS = 10.0, 30.0
+GREETING_SECONDS = 10.0
+CONNECT_SECONDS = 30.0
 TLS_GUIDE = "docs/running-a-worker.md#securing-a-cluster"
 
 
@@ -25,7 +26,8 @@ def read_settings(address: str) -> dict[str, Any]:
     try:
         host, port = comm.get_address_host_port(address)
     except (ValueError, NotImplementedError, ImportError):
-        host, port = "", 0
+        host = ""
+        port = 0
     if not host or not 0 < port < 2**16:
         raise ClusterFailed(f"{address!r} is not a Dask scheduler's address, such as tls://10.0.0.1:8786")
     try:
@@ -62,7 +64,9 @@ def describe(error: object) -> str:
     """Describe an error of Dask, or one that it has passed on from another process."""
     if isinstance(error, ImportError):
         return f"{error}; install Solvent there with the extra `cluster`"
-    return str(error) if isinstance(error, str | SolventError) else f"{type(error).__name__}: {error}"
+    if isinstance(error, str | SolventError):
+        return str(error)
+    return f"{type(error).__name__}: {error}"
 
 
 async def _greet(address: str) -> str:

@@ -30,7 +30,7 @@ from solvent.ml.workers.cluster.segments import SegmentRunner
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
 from solvent.ml.workers.common.gpus import measure_reservation
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.learner import Learner
 from solvent.runtime.errors import SolventError
 
@@ -65,10 +65,12 @@ class Cluster(Compute):
     ``storage`` is for this worker alone. Raises `ClusterFailed` if the address or Dask's TLS settings are unusable.
     """
 
-    def __init__(self, address: str, storage: Storage, journal: Journal, device: str = CPU, threads: int = 1) -> None:
+    def __init__(self, address: str, storage: Storage, journal: EventLog, device: str = CPU, threads: int = 1) -> None:
         super().__init__(device)
         read_settings(address)
-        self.address, self.storage, self.journal = address, storage, journal
+        self.address = address
+        self.storage = storage
+        self.journal = journal
         self.setup = Setup(version("solvent"), device, threads)
         self.mark = f"solvent-tested-{uuid4().hex[:12]}"
         """The Dask resource of the machines that have passed this worker's test."""
@@ -89,16 +91,17 @@ class Cluster(Compute):
         machines = list(self.machines.values())
         if not machines:
             return Supply(pause=self._trouble or f"the cluster at {self.address} has no usable machine")
-        memory = [int(one.resources[MEMORY]) for one in machines]
-        slots, speed = sum(one.slots for one in machines), min(one.speed for one in machines)
+        memory = [int(machine.resources[MEMORY]) for machine in machines]
+        slots = sum(machine.slots for machine in machines)
+        speed = min(machine.speed for machine in machines)
         return Supply(len(machines), slots, speed, max(memory), sum(memory), self._trouble)
 
-    def hold(self, tasks: Collection[bytes]) -> None:
-        super().hold(tasks)
-        self._held = frozenset(tasks)
+    def hold(self, task_ids: Collection[bytes]) -> None:
+        super().hold(task_ids)
+        self._held = frozenset(task_ids)
 
-    def allocate(self, task: bytes) -> Allocation:
-        return RemoteAllocation(self, task)
+    def allocate(self, task_id: bytes) -> Allocation:
+        return RemoteAllocation(self, task_id)
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -128,32 +131,42 @@ class Cluster(Compute):
 
     def look(self) -> None:
         """Update the machines, test the new ones, and delete the tensors of tasks that have ended."""
-        machines, trouble, is_storage = self.machines, "", False
+        machines = self.machines
+        trouble = ""
+        is_storage = False
         try:
-            machines, self._answered_at = self._survey(), time.monotonic()
+            machines = self._survey()
+            self._answered_at = time.monotonic()
             self._clean()
         except StorageFailed as error:
-            trouble, is_storage = str(error), True
+            trouble = str(error)
+            is_storage = True
         except Exception as error:  # Dask passes on the errors of its transports, and those of other processes
             if machines and self.is_connected and time.monotonic() < self._answered_at + SILENCE_SECONDS:
                 return
-            machines, trouble = {}, f"cannot use the Dask scheduler at {self.address}: {describe(error)}"
+            machines = {}
+            trouble = f"cannot use the Dask scheduler at {self.address}: {describe(error)}"
         self.is_storage_failing = is_storage
         if (machines, trouble) != (self.machines, self._trouble):
             if machines != self.machines:
                 self.changed_at = time.monotonic()
                 self.journal.event("cluster_changed", machines=len(machines))
-            self.machines, self._trouble = machines, trouble
+            self.machines = machines
+            self._trouble = trouble
             self.changed()
 
     def _survey(self) -> dict[str, Machine]:
         if self.client is None or self.client.status == "closed":
             self.client = connect(self.address, version("solvent"))
-        workers, now = self._list_workers(), time.monotonic()
-        self._speeds = {at: speed for at, speed in self._speeds.items() if self._resources_of(workers, at)}
-        self._unfit = {at: found for at, found in self._unfit.items() if at in workers}
+        workers = self._list_workers()
+        now = time.monotonic()
+        self._speeds = {
+            address: speed for address, speed in self._speeds.items() if self._resources_of(workers, address)
+        }
+        self._unfit = {address: failure for address, failure in self._unfit.items() if address in workers}
         untested = workers.keys() - self._speeds.keys()
-        if due := [at for at in untested if now > self._unfit.get(at, ("", -math.inf))[1] + RETEST_SECONDS]:
+        due = [address for address in untested if self._may_test(address, now)]
+        if due:
             self._test(due)
             workers = self._list_workers()
         machines = {}
@@ -163,37 +176,49 @@ class Cluster(Compute):
                 machines[address] = Machine(workers[address]["nthreads"], resources, speed)
         return machines
 
+    def _may_test(self, address: str, now: float) -> bool:
+        """Return whether a machine is new, or has failed its test long enough ago."""
+        if address not in self._unfit:
+            return True
+        _, failed_at = self._unfit[address]
+        return now > failed_at + RETEST_SECONDS
+
     def _resources_of(self, workers: dict[str, Any], address: str) -> dict[str, float]:
         """Return the resources that this worker asks for; none unless the machine has passed its test."""
-        found = workers.get(address, {}).get("resources") or {}
-        names = (self.mark, MEMORY, GPU, GPU_MEMORY) if self.mark in found else ()
-        return {name: found[name] for name in names if name in found}
+        resources = workers.get(address, {}).get("resources") or {}
+        if self.mark not in resources:
+            return {}
+        return {name: resources[name] for name in (self.mark, MEMORY, GPU, GPU_MEMORY) if name in resources}
 
     def _list_workers(self) -> dict[str, Any]:
         if not self.is_connected:
             raise ClusterFailed("the connection was lost")
-        found = self.client.sync(self.client.scheduler.identity, n_workers=-1, callback_timeout=CONNECT_SECONDS)
-        return dict(found["workers"])
+        identity = self.client.sync(self.client.scheduler.identity, n_workers=-1, callback_timeout=CONNECT_SECONDS)
+        return dict(identity["workers"])
 
     def _test(self, addresses: list[str]) -> None:
         probes = self.storage / "probes"
         probe = probes.put(np.frombuffer(uuid4().bytes, np.uint8))
-        found = self.client.run(prepare, self.setup, probes.url, probe, self.mark, workers=addresses, on_error="return")
+        results = self.client.run(
+            prepare, self.setup, probes.url, probe, self.mark, workers=addresses, on_error="return"
+        )
         probes.delete()
-        for address, result in found.items():
+        for address, result in results.items():
             if isinstance(result, float):
                 self._speeds[address] = result
                 continue
-            if self._unfit.get(address, ("",))[0] != (reason := describe(result).replace(probe.root.hex(), "...")):
+            reason = describe(result).replace(probe.root.hex(), "...")
+            last_reason, _ = self._unfit.get(address, ("", 0.0))
+            if reason != last_reason:
                 self.journal.warn("machine_unusable", machine=address, reason=reason)
             self._unfit[address] = reason, time.monotonic()
 
     def _clean(self) -> None:
-        held = self._held
-        if held is not None and (held != self._cleaned or self._trouble):
-            for task in self.storage.list_tasks() - held - set(self._allocations):
-                (self.storage / task.hex()).delete()
-            self._cleaned = held
+        current_tasks = self._held
+        if current_tasks is not None and (current_tasks != self._cleaned or self._trouble):
+            for task_id in self.storage.list_tasks() - current_tasks - set(self._allocations):
+                (self.storage / task_id.hex()).delete()
+            self._cleaned = current_tasks
 
 
 def _is_stuck(worker: dict[str, Any]) -> bool:
@@ -204,13 +229,15 @@ def _is_stuck(worker: dict[str, Any]) -> bool:
 class RemoteAllocation(Allocation):
     """A task whose computations run on a cluster. What stays in this process uses the CPU. Mutable."""
 
-    def __init__(self, cluster: Cluster, task: bytes) -> None:
+    def __init__(self, cluster: Cluster, task_id: bytes) -> None:
         super().__init__()
-        self._cluster, self._task = cluster, task
-        self._storage = cluster.storage / task.hex()
+        self._cluster = cluster
+        self._task = task_id
+        self._storage = cluster.storage / task_id.hex()
         self._residents = WeakKeyDictionary[object, tuple[dict[str, float], Any]]()
         """Runner, meter or player -> the resources that were asked for it, and the future of its `Resident`."""
-        self._gpu_memory, self._complaint = 0, ""
+        self._gpu_memory = 0
+        self._complaint = ""
         self._is_abandoned = False
         """Whether the task stays in this process, since each of its segments might kill more machines."""
 
@@ -228,10 +255,11 @@ class RemoteAllocation(Allocation):
         if self._is_abandoned:
             return super().run(function, *arguments)
         if inspect.ismethod(function):
-            arguments, function = (function.__self__, *arguments), function.__func__
+            arguments = (function.__self__, *arguments)
+            function = function.__func__
         try:
-            result, failure = self._submit(function, arguments[0], pack(arguments[1:], self._storage))
-            found: T = Unpacker(result, self._storage, self).load()
+            message, failure = self._submit(function, arguments[0], pack(arguments[1:], self._storage))
+            result: T = Unpacker(message, self._storage, self).load()
         except Exception as error:  # a machine may fail in any way, and an error of the task itself recurs here
             if isinstance(error, SolventError) and not isinstance(error, ClusterFailed | StorageFailed):
                 raise
@@ -246,15 +274,17 @@ class RemoteAllocation(Allocation):
             self.failure = failure
             self._cluster.journal.warn("gpu_failed", task=self._task.hex(), error=failure)
         self._complaint = ""
-        return found
+        return result
 
     def _submit(self, function: Callable[..., object], subject: object, arguments: Message) -> tuple[Message, str]:
         """Wait for a call's result. It is submitted again if the scheduler forgets it, or its machines are gone."""
-        cluster, name = self._cluster, f"{function.__name__}-{self._task.hex()[:8]}"
+        cluster = self._cluster
+        name = f"{function.__name__}-{self._task.hex()[:8]}"
         for _ in range(MAX_INTERRUPTIONS):
             dask, resources = self._wait_for_machine()
             machines = self._list_machines(resources)
-            options = {"resources": resources, "priority": int(isinstance(subject, PLAYERS)), "pure": False}
+            priority = 1 if isinstance(subject, PLAYERS) else 0  # a dispute's clock is running
+            options = {"resources": resources, "priority": priority, "pure": False}
             asked, resident = self._residents.get(subject, (None, None))
             if resident is None or asked != resources or resident.client is not dask or resident.cancelled():
                 message = pack(subject, self._storage)
@@ -303,9 +333,12 @@ class RemoteAllocation(Allocation):
 
     def _choose_resources(self) -> dict[str, float] | None:
         """Return the Dask resources that a computation asks for; None if no machine has them."""
-        wanted = {self._cluster.mark: 1.0, MEMORY: float(max(self.memory, 1))}
-        on_gpu = [] if self._cluster.device == CPU else [wanted | {GPU: 1, GPU_MEMORY: max(self._gpu_memory, 1)}]
-        return next(filter(self._list_machines, (*on_gpu, wanted)), None)
+        on_cpu = {self._cluster.mark: 1.0, MEMORY: float(max(self.memory, 1))}
+        if self._cluster.device != CPU:
+            on_gpu = on_cpu | {GPU: 1, GPU_MEMORY: max(self._gpu_memory, 1)}
+            if self._list_machines(on_gpu):
+                return on_gpu
+        return on_cpu if self._list_machines(on_cpu) else None
 
     def _list_machines(self, wanted: dict[str, float]) -> set[str]:
         """Return the addresses of the machines that have these resources."""

@@ -19,15 +19,17 @@ from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.gpus import Gpus, open_compute
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.learner import Learner
 from solvent.resources import count_cores, total_memory
 from solvent.runtime.errors import SolventError
 
 MEMORY = "solvent-memory"
 """The Dask resource for bytes of memory. A machine gets it when it has passed `prepare`."""
-GPU, GPU_MEMORY = "solvent-gpu", "solvent-gpu-memory"
-"""The resources of a machine with a GPU: one computation at a time, and the bytes that were free at its test."""
+GPU = "solvent-gpu"
+"""The Dask resource that lets a machine with a GPU run one computation at a time."""
+GPU_MEMORY = "solvent-gpu-memory"
+"""The Dask resource for the bytes of GPU memory that were free at the machine's test."""
 PLAYERS = (Defender, Challenger)
 
 
@@ -36,7 +38,10 @@ class MachineUnfit(SolventError):
 
 
 class Setup(NamedTuple):
-    """What a worker expects of its machines: its own release, a device, and the kernels' threads in each job."""
+    """What a worker expects of its machines: its own release, a device, and the kernels' threads in each job.
+
+    It is pickled by its name, which must stay: a machine with another release has to read it to report the mismatch.
+    """
 
     release: str
     device: str
@@ -58,7 +63,8 @@ async def prepare(setup: Setup, url: str, probe: Elsewhere, mark: str, dask_work
     # Dask starts to evict at 70 % of its limit.
     resources[MEMORY] = (dask_worker.memory_manager.memory_limit or total_memory()) * 2 // 3
     resources[mark] = dask_worker.state.nthreads
-    if missing := {name: value for name, value in resources.items() if name not in dask_worker.state.total_resources}:
+    missing = {name: value for name, value in resources.items() if name not in dask_worker.state.total_resources}
+    if missing:
         await dask_worker.set_resources(**missing)
     if GPU in resources:
         _open(setup.device).changed = partial(_restart_if_lost, _open(setup.device), dask_worker)
@@ -73,7 +79,7 @@ def _restart_if_lost(compute: Compute, dask_worker: Any) -> None:
 
 @cache
 def _open(device: str) -> Compute:
-    return open_compute(device, Journal("machine"))
+    return open_compute(device, EventLog("machine"))
 
 
 def require_release(release: str) -> None:
@@ -88,9 +94,10 @@ def _test(setup: Setup, url: str, probe: Elsewhere) -> tuple[float, dict[str, in
     try:
         storage.put(~storage.get(probe))
     except StorageFailed as error:
-        needed = (
-            "AWS's variables for the same bucket" if "://" in url else "the same folder, writable, at the same path"
-        )
+        if "://" in url:
+            needed = "AWS's variables for the same bucket"
+        else:
+            needed = "the same folder, writable, at the same path"
         raise MachineUnfit(f"it needs {needed} ({error})") from None
     compute = _open(setup.device)
     if not isinstance(compute, Gpus):
@@ -130,19 +137,23 @@ class Resident:
         """Return the packed result of ``function(subject, *arguments)``, and why it left the GPU, if it did."""
         with self._lock:
             unpacker = self._unpack()
-            given = Unpacker(arguments, self._storage, self._allocation).load()
+            unpacked_arguments = Unpacker(arguments, self._storage, self._allocation).load()
             try:
                 # While the result is kept, the next segment need not read its start from the storage.
-                self._result = self._allocation.run(function, self._subject, *given)
+                self._result = self._allocation.run(function, self._subject, *unpacked_arguments)
             finally:
                 if not isinstance(self._subject, PLAYERS):  # Dask counts memory only while a task runs
-                    for one in (*unpacker.executors, *([self._subject] if isinstance(self._subject, Learner) else ())):
-                        one.release()
+                    for executor in list(unpacker.executors):
+                        executor.release()
+                    if isinstance(self._subject, Learner):
+                        self._subject.release()
             return pack(self._result, self._storage, freezes=True), self._allocation.failure
 
     def _unpack(self) -> Unpacker:
         if self._unpacker is None:
-            self._storage, self._allocation = Storage(self.url), _open(self.setup.device).allocate(self.task)
+            self._storage = Storage(self.url)
+            self._allocation = _open(self.setup.device).allocate(self.task)
             unpacker = Unpacker(self.message, self._storage, self._allocation, min(self.setup.threads, count_cores()))
-            self._subject, self._unpacker = unpacker.load(), unpacker
+            self._subject = unpacker.load()
+            self._unpacker = unpacker
         return self._unpacker

@@ -47,8 +47,9 @@ def pack(value: object, storage: Storage, freezes: bool = False) -> Message:
     packer = _Packer(data)
     packer.dump(value)
     arrays = [array for _, array in packer.arrays.values()]
-    for array in arrays if freezes else ():
-        array.flags.writeable = False
+    if freezes:
+        for array in arrays:
+            array.flags.writeable = False
     with ThreadPoolExecutor(TRANSFERS) as pool:
         return Message(data.getvalue(), tuple(pool.map(storage.put, arrays)))
 
@@ -58,7 +59,8 @@ class Unpacker(pickle.Unpickler):
 
     def __init__(self, message: Message, storage: Storage, allocation: Allocation, threads: int = 1) -> None:
         super().__init__(io.BytesIO(message.data))
-        self._allocation, self._threads = allocation, threads
+        self._allocation = allocation
+        self._threads = threads
         with ThreadPoolExecutor(TRANSFERS) as pool:
             self._arrays = list(pool.map(storage.get, message.tensors))
         self.executors: list[Executor] = []
@@ -86,8 +88,13 @@ class _Packer(pickle.Pickler):
 
     def persistent_id(self, obj: Any) -> int | str | None:
         if isinstance(obj, np.ndarray) and obj.nbytes > INLINE_BYTES and obj.dtype in DTYPES.values():
-            return self.arrays.setdefault(id(obj), (len(self.arrays), obj))[0]
-        return ALLOCATION if isinstance(obj, Allocation) else "executor" if obj is _open_executor else None
+            position, _ = self.arrays.setdefault(id(obj), (len(self.arrays), obj))
+            return position
+        if isinstance(obj, Allocation):
+            return ALLOCATION
+        if obj is _open_executor:
+            return "executor"
+        return None
 
     def reducer_override(self, obj: Any) -> Any:
         """Leave out buffers and caches."""
@@ -97,4 +104,6 @@ class _Packer(pickle.Pickler):
             return _open_executor, (obj.checked, obj.schedule)
         if type(obj) is ExecutorTracer:
             return ExecutorTracer, (obj.runner, obj.job, obj.state(0))
-        return (Trees, (obj.tracer,)) if isinstance(obj, Trees) else NotImplemented
+        if isinstance(obj, Trees):
+            return Trees, (obj.tracer,)
+        return NotImplemented

@@ -16,15 +16,19 @@ class SegmentRunner:
     checkpoints."""
 
     def __init__(self, allocation: Allocation, runner: StepRunner | Learner, checkpoints: Sequence[int]) -> None:
-        self._allocation, self._runner, self._checkpoints = allocation, runner, checkpoints
+        self._allocation = allocation
+        self._runner = runner
+        self._checkpoints = checkpoints
         self.load({})
 
     def load(self, state: State) -> None:
-        self._state, self._metrics = dict(state), deque[Tensors]()
+        self._state = dict(state)
+        self._metrics = deque[Tensors]()
 
     def advance(self, number: int) -> Tensors:
         if not self._metrics:
-            steps = range(number, next(step for step in self._checkpoints if step > number))
+            next_checkpoint = next(step for step in self._checkpoints if step > number)
+            steps = range(number, next_checkpoint)
             self._state, self._metrics = self._allocation.run(train_steps, self._runner, self._state, steps)
         return self._metrics.popleft()
 

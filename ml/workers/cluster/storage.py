@@ -58,7 +58,7 @@ class Storage:
     def put(self, array: np.ndarray) -> Elsewhere:
         """Store a tensor unless it is there, and return the reference by which `get` finds it."""
         root = get_root(array) or tensor_root(view_content(array))
-        found = Elsewhere("", dtype_name(array), array.shape, root, root, array.nbytes, 0, b"")
+        reference = Elsewhere("", dtype_name(array), array.shape, root, root, array.nbytes, 0, b"")
         with self._reaching(), self._staging(root) as path:
             if root not in self._stored and not self._files.exists(self._name(root)):
                 write_pieces(path, [view_content(array)])
@@ -66,12 +66,13 @@ class Storage:
                     self._files.put_file(str(path), self._name(root))
         self._stored.add(root)
         if not array.flags.writeable:
-            self._live[found] = note_root(array, root)
-        return found
+            self._live[reference] = note_root(array, root)
+        return reference
 
     def get(self, wanted: Elsewhere) -> np.ndarray:
         """Return a read-only tensor, checked against its root. A damaged file is deleted."""
-        if (array := self._live.get(wanted)) is None:
+        array = self._live.get(wanted)
+        if array is None:
             with self._reaching(), self._staging(wanted.root) as path:
                 if self._is_s3:
                     self._files.get_file(self._name(wanted.root), str(path))

@@ -17,11 +17,24 @@ SHARE = 0.25
 def choose_schedule(program: CheckedProgram, need: Need, limit: int) -> tuple[Schedule, Need]:
     """Return the schedule to train with, and the task's need with it. Activations are kept if the task then fits into
     `SHARE` of the memory ``limit``, which leaves room for other tasks. `KEEP_VARIABLE` may allow all of it, or none."""
-    assumed, limit = (
-        require_schedule(program),
-        {"1": limit, "0": 0}.get(os.environ.get(KEEP_VARIABLE, ""), int(SHARE * limit)),
-    )
-    keeping = compute_schedule(program, kept_bytes=program.value_bytes) if need.memory <= limit else None
-    if keeping is None or (memory := need.memory + max(keeping.size - assumed.size, 0)) > limit:
+    assumed = require_schedule(program)
+    allowed = _allowed_memory(limit)
+    if need.memory > allowed:
+        return assumed, need
+    keeping = compute_schedule(program, kept_bytes=program.value_bytes)
+    if keeping is None:
+        return assumed, need
+    memory = need.memory + max(keeping.size - assumed.size, 0)
+    if memory > allowed:
         return assumed, need
     return keeping, replace(need, memory=memory)
+
+
+def _allowed_memory(limit: int) -> int:
+    """Return the bytes that a task may take if it keeps its activations."""
+    setting = os.environ.get(KEEP_VARIABLE, "")
+    if setting == "1":
+        return limit
+    if setting == "0":
+        return 0
+    return int(SHARE * limit)

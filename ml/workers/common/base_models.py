@@ -35,9 +35,12 @@ _DOWNLOADS_LOCK = threading.Lock()
 class BaseModel:
     """The base model of one task, whose start tensors are at ``places``, for one worker."""
 
-    def __init__(self, session: Session, task: bytes, url: str, places: Sequence[Elsewhere]) -> None:
-        self._session, self._task, self._places = session, task, places
-        self._url, self._folder = url, session.folder / BLOBS
+    def __init__(self, session: Session, task_id: bytes, url: str, places: Sequence[Elsewhere]) -> None:
+        self._session = session
+        self._task = task_id
+        self._places = places
+        self._url = url
+        self._folder = session.folder / BLOBS
 
     def fetch(self, if_mostly_missing: bool = False) -> bool:
         """Download the missing tensors that the base model has, and return whether that was tried. Failures are logged.
@@ -45,17 +48,18 @@ class BaseModel:
         :param if_mostly_missing: Try only if most of the start's bytes are missing. Otherwise the worker probably has
             the base from another task, and lacks what was uploaded.
         """
-        session, searched = self._session, self._session.folder / self._task.hex() / SEARCHED
+        session = self._session
+        searched = self._session.folder / self._task.hex() / SEARCHED
         if session.reach is None or searched.exists():
             return False
-        least = sum(one.size for one in self._places) // 2 if if_mostly_missing else 0
+        least = sum(tensor.size for tensor in self._places) // 2 if if_mostly_missing else 0
         with _DOWNLOADS_LOCK:
             lock = _DOWNLOADS.setdefault((self._folder, self._url), threading.Lock())
         with limit_downloads(seconds_left() / 2):  # the other half is for the node
             if not lock.acquire(timeout=min(seconds_left(), threading.TIMEOUT_MAX)):
                 return True
             try:
-                if sum(one.size for one in self._list_missing()) <= least:
+                if sum(tensor.size for tensor in self._list_missing()) <= least:
                     return False
                 size = self._download(session.reach)
                 write_atomically(searched, b"")
@@ -67,13 +71,13 @@ class BaseModel:
         return True
 
     def _list_missing(self) -> list[Elsewhere]:
-        return [one for one in self._places if not (self._folder / one.blob.hex()).exists()]
+        return [tensor for tensor in self._places if not (self._folder / tensor.blob.hex()).exists()]
 
     def _download(self, reach: Reach) -> int:
         """Search the base model's files, and return the bytes that were downloaded. Only kept tensors take disk."""
         from solvent.ml.training.base_downloads import download_tensors
 
-        missing = {one.root: one for one in self._list_missing()}
+        missing = {tensor.root: tensor for tensor in self._list_missing()}
 
         def keep(root: bytes, array: np.ndarray) -> None:
             try:
@@ -82,6 +86,8 @@ class BaseModel:
                 raise ArtifactError(f"cannot write to {self._folder}: {error.strerror}") from None
             checked_in(self._folder / root.hex()).add(describe_check(missing[root]))
 
-        wanted = [base_files.Wanted.of(one.name, one.dtype, one.shape, one.root) for one in missing.values()]
-        limit = base_files.compute_size_limit({one.name: (one.dtype, one.shape) for one in self._places})
-        return download_tensors(self._url, wanted, limit, reach, keep)
+        requests = [
+            base_files.Wanted.of(tensor.name, tensor.dtype, tensor.shape, tensor.root) for tensor in missing.values()
+        ]
+        limit = base_files.compute_size_limit({tensor.name: (tensor.dtype, tensor.shape) for tensor in self._places})
+        return download_tensors(self._url, requests, limit, reach, keep)

@@ -14,50 +14,52 @@ from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import groups
 
 
-def find_readers(session: Session, task: bytes) -> groups.Readers | None:
+def find_readers(session: Session, task_id: bytes) -> groups.Readers | None:
     """Return a private task's readers; None for a public task."""
-    found: groups.Readers | None = session.chain.read(groups.READERS, task)
-    return found
+    readers: groups.Readers | None = session.chain.read(groups.READERS, task_id)
+    return readers
 
 
-def can_read(session: Session, task: bytes) -> bool:
+def can_read(session: Session, task_id: bytes) -> bool:
     """Return whether this worker can read a task."""
-    readers = find_readers(session, task)
-    if readers is None or not isinstance(session.seed, ProxySeed):
-        return readers is None or any(one.account == session.account for one in readers.keys)
+    readers = find_readers(session, task_id)
+    if readers is None:
+        return True
+    if not isinstance(session.seed, ProxySeed):
+        return any(reader.account == session.account for reader in readers.keys)
     try:
         return bool(open_keys(readers, session.seed))
     except ArtifactError:
         return False
 
 
-def blobs_of(session: Session, task: bytes, blobs: PlainBlobs | None = None) -> PlainBlobs:
+def blobs_of(session: Session, task_id: bytes, blobs: PlainBlobs | None = None) -> PlainBlobs:
     """Return the blob store for a task's files: the worker's node, unless other ``blobs`` are given. Raises
     `ArtifactError` if the worker lacks the task's keys."""
     blobs = blobs or session.chain
-    return SealedBlobs(blobs, partial(find_keys, session, task)) if find_keys(session, task) else blobs
+    return SealedBlobs(blobs, partial(find_keys, session, task_id)) if find_keys(session, task_id) else blobs
 
 
-def naming_of(session: Session, task: bytes) -> Name:
+def naming_of(session: Session, task_id: bytes) -> Name:
     """Return the function that computes the blob roots of a task's files."""
-    blobs = blobs_of(session, task)
+    blobs = blobs_of(session, task_id)
     return blobs.name if isinstance(blobs, SealedBlobs) else name_plainly
 
 
-def find_keys(session: Session, task: bytes) -> Keys:
+def find_keys(session: Session, task_id: bytes) -> Keys:
     """Return this worker's keys to a task; none for a public task. A reader that is removed later must still defend
     what it trained, so the keys are stored with those files."""
-    readers = find_readers(session, task)
+    readers = find_readers(session, task_id)
     if readers is None:
         return ()
-    kept = session.folder / task.hex() / "keys"
+    key_file = session.folder / task_id.hex() / "keys"
     try:
         keys = open_keys(readers, session.seed)
     except ArtifactError:
-        if not kept.exists():
+        if not key_file.exists():
             raise
-        return tuple(map(bytes.fromhex, kept.read_text(encoding="ascii").split()))
+        return tuple(map(bytes.fromhex, key_file.read_text(encoding="ascii").split()))
     text = "\n".join(key.hex() for key in keys)
-    if not (kept.exists() and kept.read_text(encoding="ascii") == text):
-        write_atomically(kept, text.encode(), PRIVATE)
+    if not (key_file.exists() and key_file.read_text(encoding="ascii") == text):
+        write_atomically(key_file, text.encode(), PRIVATE)
     return keys

@@ -46,7 +46,7 @@ class Supply(NamedTuple):
 
 
 class Allocation:
-    """One task's place to compute. Mutable."""
+    """The device on which one task computes. Mutable."""
 
     def __init__(self, device: str = CPU) -> None:
         self.device = device
@@ -94,15 +94,16 @@ class Compute:
     def supply(self) -> Supply:
         return Supply()
 
-    def allocation(self, task: bytes) -> Allocation:
+    def allocation(self, task_id: bytes) -> Allocation:
         """Return a task's allocation, which is made on first use."""
-        return self._allocations.get(task) or self._allocations.setdefault(task, self.allocate(task))
+        return self._allocations.get(task_id) or self._allocations.setdefault(task_id, self.allocate(task_id))
 
-    def hold(self, tasks: Collection[bytes]) -> None:
+    def hold(self, task_ids: Collection[bytes]) -> None:
         """Keep the allocations of these tasks, and release all others."""
-        for task in [task for task in list(self._allocations) if task not in tasks]:
-            del self._allocations[task]
+        for task_id in list(self._allocations):
+            if task_id not in task_ids:
+                del self._allocations[task_id]
 
-    def allocate(self, task: bytes) -> Allocation:
+    def allocate(self, task_id: bytes) -> Allocation:
         """Make an allocation that only the caller keeps."""
         return Allocation(self.device)

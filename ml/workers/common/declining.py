@@ -38,24 +38,24 @@ def downloading_before(session: Session, deadline: int) -> AbstractContextManage
     """Abort downloads shortly before clock height ``deadline``, so that a source that trickles cannot keep the worker
     from declining its job or demanding a state."""
     block = session.chain.read(system.PARAMETERS).block
-    left = deadline - session.clock()
-    seconds = max(left - SPARE_BLOCKS, left / 2, 1) * block.slot_milliseconds / 1000
+    blocks_left = deadline - session.clock()
+    seconds = max(blocks_left - SPARE_BLOCKS, blocks_left / 2, 1) * block.slot_milliseconds / 1000
     return limit_downloads(math.inf if block.instant_finality else seconds)
 
 
-def _require_terms(session: Session, task: bytes) -> None:
+def _require_terms(session: Session, task_id: bytes) -> None:
     """Raise `NotAgreed` if the job stakes more than the worker allows, or is private against its wish."""
     terms = session.figures.terms
     if terms is None:
         return
-    if not terms.private and session.chain.read(groups.READERS, task) is not None:
+    if not terms.private and session.chain.read(groups.READERS, task_id) is not None:
         raise NotAgreed("the task is private, and this worker runs with --no-private-tasks")
-    if read_options(session, task).minimum_speed > terms.speed:
+    if read_options(session, task_id).minimum_speed > terms.speed:
         raise NotAgreed("the task's minimum speed is above this worker's --speed")
-    lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
+    lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task_id))
     if lock is not None and lock.amount > terms.maximum_stake:
-        most = format_amount(terms.maximum_stake)
-        raise NotAgreed(f"the job stakes {format_amount(lock.amount)}, and --max-stake is {most}")
+        max_stake = format_amount(terms.maximum_stake)
+        raise NotAgreed(f"the job stakes {format_amount(lock.amount)}, and --max-stake is {max_stake}")
 
 
 def prepare_or_decline(
@@ -73,14 +73,14 @@ def prepare_or_decline(
     except NodeUnreachable:
         raise
     except (SolventError, OSError, MemoryError) as error:
-        half = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
+        half_time = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
         is_too_large = isinstance(error, NoRoom | NoGpuMemory) and error.is_lasting
         is_lasting = is_too_large or isinstance(error, NotAgreed | Unaffordable)
-        may_pass = not is_lasting and session.clock() < deadline - half
+        should_retry = not is_lasting and session.clock() < deadline - half_time
         can_decline = session.chain.read(system.RUNTIME_VERSION) >= DECLINED_SINCE
         if isinstance(error, NoGpuMemory) and not can_decline:
             return True  # the CPU is better than a fine
-        if may_pass or not can_decline:
+        if should_retry or not can_decline:
             raise
         session.call(pallet, decline)
         session.journal.event("declined", task=decline.task.hex(), reason=f"{type(error).__name__}: {error}")

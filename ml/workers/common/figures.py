@@ -21,7 +21,7 @@ class TaskProgress:
     loss: float
 
 
-class Unseen(NamedTuple):
+class PendingCall(NamedTuple):
     """A submitted call that is not yet in a block: its handle, its name, and when it expires on the monotonic clock."""
 
     submitted: Any
@@ -30,7 +30,7 @@ class Unseen(NamedTuple):
 
 
 @dataclass
-class Figures:
+class Metrics:
     """A worker's counters since it started. Mutable; each has one writer, and any thread may read."""
 
     fees: int = 0
@@ -38,10 +38,10 @@ class Figures:
     calls: Counter[tuple[str, bool]] = field(default_factory=Counter)
     """(``pallet.Call``, whether the chain accepted it) -> how often."""
     trusted: set[str] = field(default_factory=set)
-    """Calls of which the last one was accepted."""
+    """The calls that the chain accepted when they were last sent."""
     last_fees: dict[str, int] = field(default_factory=dict)
     """What each call cost the last time."""
-    unseen: deque[Unseen] = field(default_factory=deque)
+    unseen: deque[PendingCall] = field(default_factory=deque)
     """Calls for whose block nobody waits."""
     earned: int = 0
     slashed: int = 0
@@ -73,12 +73,20 @@ class Figures:
             self.fees += outcome.fee
             self.calls[name, outcome.ok] += 1
             self.last_fees[name] = outcome.fee
-            (self.trusted.add if outcome.ok else self.trusted.discard)(name)
+            if outcome.ok:
+                self.trusted.add(name)
+            else:
+                self.trusted.discard(name)
 
     def note_jobs(self, jobs: Collection[bytes]) -> list[bytes]:
         """Record the current tasks, and return those that have ended since the last call, sorted."""
-        gone = sorted(self._jobs - set(jobs))
+        ended = sorted(self._jobs - set(jobs))
         self._jobs = frozenset(jobs)
-        for task in gone:
-            self.progress.pop(task, None)
-        return gone
+        for task_id in ended:
+            self.progress.pop(task_id, None)
+        return ended
+
+
+# The names in releases up to 0.4.0.
+Figures = Metrics
+Unseen = PendingCall

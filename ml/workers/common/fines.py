@@ -41,35 +41,43 @@ def read_fines(client: Client, address: str, after: int, most_pages: int) -> tup
     Raises `RpcFailed` if the node keeps no index.
     """
     entries = list(_read_entries(client, address, after, most_pages))
-    fines = [
-        Fine(
-            one["task"].removeprefix("0x"), one["role"], int(one["amount"]), _find_reason(client, one, address),
-            int(one["block"], 16), (one["time"] or 0) / 1000,
-        )
-        for one in reversed(entries)
-        if one["kind"] == "slashed" and one["role"] != "storage"  # what holders are paid is a fee
-    ]  # fmt: skip
-    return fines, int(entries[0]["block"], 16) if entries else after
+    fines = []
+    for entry in reversed(entries):
+        if entry["kind"] == "slashed" and entry["role"] != "storage":  # what holders are paid is a fee
+            fine = Fine(
+                task=entry["task"].removeprefix("0x"),
+                role=entry["role"],
+                amount=int(entry["amount"]),
+                reason=_find_reason(client, entry, address),
+                block=int(entry["block"], 16),
+                time=(entry["time"] or 0) / 1000,
+            )
+            fines.append(fine)
+    last_block = int(entries[0]["block"], 16) if entries else after
+    return fines, last_block
 
 
 def _read_entries(client: Client, address: str, after: int, most_pages: int) -> Iterator[dict[str, Any]]:
+    """Yield an account's payments and slashes above block ``after``, newest first."""
     cursor = None
     for _ in range(most_pages):
         page = client.call("workers_earnings", address, PAGE, cursor)
-        new = [one for one in page["items"] if int(one["block"], 16) > after]
-        yield from new
-        if (cursor := page["next"]) is None or len(new) < len(page["items"]):
+        new_entries = [entry for entry in page["items"] if int(entry["block"], 16) > after]
+        yield from new_entries
+        cursor = page["next"]
+        if cursor is None or len(new_entries) < len(page["items"]):
             return
 
 
 def _find_reason(client: Client, fine: dict[str, Any], address: str) -> str:
     """Return why an account was fined, from the task's events in that block. Those that name it come first."""
     with suppress(RpcFailed):
-        entries = [one for one in timeline(client, fine["task"]) if one["block"] == fine["block"]]
-        for entry in sorted(entries, key=lambda one: address not in one["fields"].values()):
-            said = str(entry["fields"].get("reason", ""))
+        entries = [entry for entry in timeline(client, fine["task"]) if entry["block"] == fine["block"]]
+        entries.sort(key=lambda entry: address not in entry["fields"].values())
+        for entry in entries:
+            reason = str(entry["fields"].get("reason", ""))
             if entry["kind"] in REASONS:
                 return REASONS[entry["kind"]]
-            if said:
-                return next((missed for missed in MISSED if missed in said), said)
+            if reason:
+                return next((missed for missed in MISSED if missed in reason), reason)
     return UNKNOWN

@@ -18,7 +18,7 @@ from solvent.ml.exact.cuda.driver import CudaContextLost, CudaError, CudaOutOfMe
 from solvent.ml.exact.cuda.machine import CudaBackend, required_bytes
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.types import TensorType
 
@@ -28,7 +28,7 @@ ATTEMPTS = 8
 """Each executor that a task has on a failed GPU fails once, and a task has fewer than this."""
 
 
-def open_compute(device: str, journal: Journal) -> Compute:
+def open_compute(device: str, journal: EventLog) -> Compute:
     """Open ``cpu``, or GPUs such as ``cuda`` or ``cuda:0,cuda:2``."""
     return Compute() if device == CPU else Gpus(device, journal)
 
@@ -41,16 +41,17 @@ def measure_reservation(executors: Executors) -> int:
 class Gpus(Compute):
     """The GPUs of one process, each of which runs the self-test first. Mutable; any thread may use it."""
 
-    def __init__(self, device: str, journal: Journal) -> None:
+    def __init__(self, device: str, journal: EventLog) -> None:
         super().__init__(device)
         self.journal = journal
         self.backends: dict[str, CudaBackend] = {}
         """The usable GPUs."""
         self.loss = ""
-        """Why the last GPU to become unusable did."""
+        """The error that most recently made a GPU unusable."""
         for name in device.split(","):
             try:
-                selftest.check(backend := open_backend(name))
+                backend = open_backend(name)
+                selftest.check(backend)
                 self.backends[name] = cast(CudaBackend, backend)
             except SolventError as error:
                 self.lose(name, error)
@@ -59,16 +60,18 @@ class Gpus(Compute):
     def supply(self) -> Supply:
         if not self.backends:
             return Supply(pause=f"no GPU is usable ({self.loss}); open tasks use the CPU. Restart the worker")
-        for task, one in list(self._allocations.items()):
-            if one.failure:
-                return Supply(pause=f"task {task.hex()[:12]} uses the CPU until it ends: {one.failure}")
+        for task_id, allocation in list(self._allocations.items()):
+            if allocation.failure:
+                return Supply(pause=f"task {task_id.hex()[:12]} uses the CPU until it ends: {allocation.failure}")
         return Supply()
 
     def rank(self, asking: Allocation | None = None) -> list[tuple[str, CudaBackend, int]]:
         """List the usable GPUs with the number of other tasks that each has, fewest first."""
-        counts = Counter(one.device for one in list(self._allocations.values()) if one is not asking)
-        found = [(name, backend, counts[name]) for name, backend in list(self.backends.items())]
-        return sorted(found, key=lambda gpu: gpu[2])
+        counts = Counter(
+            allocation.device for allocation in list(self._allocations.values()) if allocation is not asking
+        )
+        gpus = [(name, backend, counts[name]) for name, backend in list(self.backends.items())]
+        return sorted(gpus, key=lambda gpu: gpu[2])
 
     def lose(self, name: str, error: Exception) -> None:
         """Stop using a GPU."""
@@ -77,18 +80,23 @@ class Gpus(Compute):
         self.journal.warn("gpu_lost", device=name, error=self.loss)
         self.changed()
 
-    def allocate(self, task: bytes) -> Allocation:
-        return GpuAllocation(self, task)
+    def allocate(self, task_id: bytes) -> Allocation:
+        return GpuAllocation(self, task_id)
 
 
 class GpuAllocation(Allocation):
     """A task on one GPU, or on the CPU once that has failed. Mutable."""
 
-    def __init__(self, gpus: Gpus, task: bytes) -> None:
-        self.gpu: CudaBackend | None
-        device, self.gpu, _ = next(iter(gpus.rank()), (CPU, None, 0))
+    def __init__(self, gpus: Gpus, task_id: bytes) -> None:
+        self.gpu: CudaBackend | None = None
+        device = CPU
+        ranked = gpus.rank()
+        if ranked:
+            device, self.gpu, _ = ranked[0]
         super().__init__(device)
-        self._gpus, self._task, self._is_reserved = gpus, task, False
+        self._gpus = gpus
+        self._task = task_id
+        self._is_reserved = False
 
     def backend(self, threads: int) -> Backend:
         return _Fallback(self, open_backend(CPU, threads))
@@ -96,10 +104,14 @@ class GpuAllocation(Allocation):
     def reserve(self, executors: Executors) -> None:
         if self._is_reserved:
             return
-        size, refusals, is_lasting = measure_reservation(executors), [], True
+        size = measure_reservation(executors)
+        refusals = []
+        is_lasting = True
         for name, backend, others in self._gpus.rank(self):
             try:
-                self.device, self.gpu, self._is_reserved = name, backend.reserve(size), True
+                self.gpu = backend.reserve(size)
+                self.device = name
+                self._is_reserved = True
                 return
             except CudaOutOfMemory as error:
                 refusals.append(str(error))
@@ -118,7 +130,8 @@ class GpuAllocation(Allocation):
                 return work()
             except GPU_ERRORS as error:
                 self.note_failure(error)
-                self.device, self.gpu = CPU, None
+                self.device = CPU
+                self.gpu = None
         return work()
 
     def note_failure(self, error: Exception) -> None:
@@ -126,7 +139,8 @@ class GpuAllocation(Allocation):
         if isinstance(error, CudaContextLost):
             if self.device in self._gpus.backends:
                 self._gpus.lose(self.device, error)
-            self.device, self.gpu = CPU, None
+            self.device = CPU
+            self.gpu = None
         if not self.failure:
             self.failure = str(error)
             self._gpus.journal.warn("gpu_failed", task=self._task.hex(), error=self.failure)
@@ -138,14 +152,16 @@ class _Fallback:
 
     def __init__(self, allocation: GpuAllocation, cpu: Backend) -> None:
         selftest.check(cpu)
-        self._allocation, self._cpu = allocation, cpu
+        self._allocation = allocation
+        self._cpu = cpu
 
     @property
     def name(self) -> str:
         return (self._allocation.gpu or self._cpu).name
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> Machine:
-        if (gpu := self._allocation.gpu) is not None:
+        gpu = self._allocation.gpu
+        if gpu is not None:
             try:
                 return gpu.open(placement, types)
             except GPU_ERRORS as error:

@@ -61,25 +61,27 @@ class HostedBlobs:
         """Download the state with this root, as one file from a URL, to a file per tensor. Raises `FetchFailed`."""
         from solvent.remote import save_checked
 
-        whole = next(iter(paths.values())).with_name(f".{root.hex()}.{threading.get_native_id()}")
+        state_file = next(iter(paths.values())).with_name(f".{root.hex()}.{threading.get_native_id()}")
 
         def split(part: Path) -> None:
             for name, array in check_state(map_tensors(part, layout), root).items():
                 write_pieces(paths[name], [view_content(array)])
 
         try:
-            save_checked(self.urls(root), whole, file_limit(layout), self.session.reach or PUBLIC_ONLY, split)
+            save_checked(self.urls(root), state_file, file_limit(layout), self.session.reach or PUBLIC_ONLY, split)
         finally:
-            whole.unlink(missing_ok=True)
+            state_file.unlink(missing_ok=True)
         self._share(root, [paths[name] for name in sorted(paths)])
 
     def urls(self, root: bytes) -> list[str]:
         """Return the URLs of a blob or state; none for a worker that follows no URLs."""
-        return [one.url for one in self.locations if one.root == root and self.session.reach is not None]
+        if self.session.reach is None:
+            return []
+        return [location.url for location in self.locations if location.root == root]
 
     def _share(self, root: bytes, blobs: Sequence[bytes | Path]) -> None:
         """Upload to the node what came from a URL."""
-        size = sum(one.stat().st_size if isinstance(one, Path) else len(one) for one in blobs)
+        size = sum(blob.stat().st_size if isinstance(blob, Path) else len(blob) for blob in blobs)
         self.session.journal.event("fetched_by_url", root=root.hex(), bytes=size)
         try:
             for data in blobs:

@@ -19,23 +19,24 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from solvent.client import NodeUnreachable
-from solvent.ml.workers.common.journal import Journal
-from solvent.ml.workers.common.waking import Waking
+from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.waking import WakeTimer
 from solvent.runtime.errors import SolventError
 
 EXPECTED = (SolventError, OSError, MemoryError)
-"""Failures that need no place in the program to be understood."""
-FIRST_PAUSE, LONGEST_PAUSE = 1.0, 60.0
-"""Seconds before a failed job is tried again."""
+"""Failures that are logged without their source line."""
+FIRST_PAUSE = 1.0
+"""Seconds before a failed job is tried again. The pause doubles up to `LONGEST_PAUSE`."""
+LONGEST_PAUSE = 60.0
 RETRIED_SECONDS = 10.0
 """A failure that has not recurred this long after its pause no longer counts as an obstacle."""
 PLACE_SECONDS = 0.2
-"""How soon a worker looks for more to do when a job has made place."""
+"""How soon a worker takes a turn after a job has ended for which another was waiting."""
 JOIN_SECONDS = 10.0
-"""How long jobs may take to stop when the worker does: they look at that between two steps."""
+"""How long a stopping worker waits for its jobs, which check for that between two steps."""
 
 Work = Callable[[], bool]
-"""Does the next thing that is due for a task; whether there was one."""
+"""Does the next thing that is due for a task, and returns whether there was one."""
 
 
 class Jobs(Protocol):
@@ -45,7 +46,7 @@ class Jobs(Protocol):
     def heavy(self) -> int:
         """How many heavy jobs run now."""
 
-    def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
+    def run(self, task_id: bytes, work: Work, heavy: bool = False) -> bool:
         """Start a job, unless the task has one or no slot is free. Return whether something was already done."""
 
     def rest(self, seconds: float) -> bool:
@@ -66,9 +67,10 @@ class ThreadedJobs:
     """Runs jobs on threads. Mutable. ``limit`` is how many heavy ones run at once; ``waking`` is told when a failed one
     may be retried."""
 
-    def __init__(self, limit: int, journal: Journal, waking: Waking | None = None) -> None:
-        self.limit, self._journal = limit, journal
-        self._waking = waking or Waking()
+    def __init__(self, limit: int, journal: EventLog, waking: WakeTimer | None = None) -> None:
+        self.limit = limit
+        self._journal = journal
+        self._waking = waking or WakeTimer()
         self._running: dict[bytes, tuple[threading.Thread, bool]] = {}
         self._failures: dict[bytes, _Failure] = {}
         self._awaited = False
@@ -78,43 +80,48 @@ class ThreadedJobs:
 
     @property
     def heavy(self) -> int:
-        """See `Jobs`."""
-        return sum(heavy for _, heavy in list(self._running.values()))
+        """How many heavy jobs run now."""
+        return sum(1 for _, is_heavy in list(self._running.values()) if is_heavy)
 
     @property
     def failures(self) -> dict[bytes, str]:
         """Why jobs that are still being retried have failed, by task."""
-        now, failures = time.monotonic(), list(self._failures.items())
-        return {task: one.message for task, one in failures if now < one.until + RETRIED_SECONDS}
+        now = time.monotonic()
+        failures = list(self._failures.items())
+        return {task_id: failure.message for task_id, failure in failures if now < failure.until + RETRIED_SECONDS}
 
-    def free_slot(self, task: bytes) -> None:
+    def free_slot(self, task_id: bytes) -> None:
         """Let a heavy job, which has finished computing, give its slot to the next. Only that job may call this."""
-        if task in self._running:
-            self._running[task] = self._running[task][0], False
+        if task_id in self._running:
+            thread, _ = self._running[task_id]
+            self._running[task_id] = (thread, False)
             self.ring()
 
-    def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
+    def run(self, task_id: bytes, work: Work, heavy: bool = False) -> bool:
         """See `Jobs`. Raises what ended an earlier job if that was to end the program."""
         if self._crash is not None:
             raise self._crash
-        failure, now = self._failures.get(task), time.monotonic()
+        failure = self._failures.get(task_id)
+        now = time.monotonic()
         if failure is not None and now < failure.until:
             self._waking.within(failure.until - now)
             return False
-        before, self._awaited = self._awaited, True  # whoever ends while this looks has to see it
-        if task in self._running or (heavy and self.heavy >= self.limit):
+        # Set before the check, so that a job which ends during the check sees it.
+        was_awaited = self._awaited
+        self._awaited = True
+        if task_id in self._running or (heavy and self.heavy >= self.limit):
             return False
-        self._awaited = before
+        self._awaited = was_awaited
         inherit = copy_context().run  # the job's calls get the deadline that `solvent.pacing.due_at` has set here
         thread = threading.Thread(
-            target=inherit, args=(self._do, task, work), name=f"task {task.hex()[:8]}", daemon=True
+            target=inherit, args=(self._do, task_id, work), name=f"task {task_id.hex()[:8]}", daemon=True
         )
-        self._running[task] = thread, heavy
+        self._running[task_id] = thread, heavy
         thread.start()
         return False
 
     def rest(self, seconds: float) -> bool:
-        """See `Jobs`."""
+        """Sleep, at most until a job has done something, and return whether one has."""
         is_news = self._news.wait(seconds)
         self._news.clear()
         return is_news
@@ -129,33 +136,33 @@ class ThreadedJobs:
         for thread, _ in list(self._running.values()):
             thread.join(max(0.0, deadline - time.monotonic()))
 
-    def _do(self, task: bytes, work: Work) -> None:
+    def _do(self, task_id: bytes, work: Work) -> None:
         done = False
         try:
             done = work()
-            self._failures.pop(task, None)
+            self._failures.pop(task_id, None)
         except NodeUnreachable:
-            self._waking.within(FIRST_PAUSE)  # the turns notice it, too, and say so
+            self._waking.within(FIRST_PAUSE)  # the next turn notices the outage too, and logs it
         except Exception as error:
             # Whatever it is, it concerns one task. Else the submitter of an odd one could end the worker, which would
             # be punished for all its others.
-            place = "" if isinstance(error, EXPECTED) else f" ({traceback.extract_tb(error.__traceback__)[-1]})"
-            self._note(task, f"{type(error).__name__}: {error}{place}")
+            source_line = "" if isinstance(error, EXPECTED) else f" ({traceback.extract_tb(error.__traceback__)[-1]})"
+            self._note(task_id, f"{type(error).__name__}: {error}{source_line}")
         except BaseException as error:
             self._crash = error
             done = True
         finally:
-            del self._running[task]
+            del self._running[task_id]
         if done:
             self.ring()
         elif self._awaited:
             self._awaited = False
             self._waking.within(PLACE_SECONDS)
 
-    def _note(self, task: bytes, message: str) -> None:
-        before = self._failures.get(task)
-        pause = min(2 * before.pause, LONGEST_PAUSE) if before else FIRST_PAUSE
-        self._failures[task] = _Failure(message, pause, time.monotonic() + pause)
+    def _note(self, task_id: bytes, message: str) -> None:
+        previous = self._failures.get(task_id)
+        pause = min(2 * previous.pause, LONGEST_PAUSE) if previous else FIRST_PAUSE
+        self._failures[task_id] = _Failure(message, pause, time.monotonic() + pause)
         self._waking.within(pause)
-        if before is None or before.message != message:
-            self._journal.warn("refused", task=task.hex(), error=message)
+        if previous is None or previous.message != message:
+            self._journal.warn("refused", task=task_id.hex(), error=message)

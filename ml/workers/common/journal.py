@@ -20,7 +20,7 @@ from solvent.terminal import printable_json, printable_message
 Field = str | int | float | bool | None | list[int] | list[str]
 
 
-class Journal:
+class EventLog:
     """A worker's log. Mutable: it remembers its last events. Any thread may write to it."""
 
     def __init__(self, role: str, as_json: bool = False, stream: IO[str] | None = None) -> None:
@@ -41,14 +41,15 @@ class Journal:
     def _write(self, severity: str, name: str, fields: dict[str, Field]) -> None:
         now = time.time()
         if self.as_json:
-            head = {
+            header = {
                 "time": f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(now))}.{int(now % 1 * 1000):03d}Z",
                 "level": severity,
                 "logger": f"solvent.worker.{self.role}",
                 "message": name.replace("_", " "),
                 "event": name,
             }
-            line = printable_json({**head, **{key: _finite(value) for key, value in fields.items()}})
+            json_fields = {key: _finite(value) for key, value in fields.items()}
+            line = printable_json(header | json_fields)
         else:
             clock = time.strftime("%H:%M:%S", time.localtime(now))
             details = describe(name, fields, {key: _plain(value) for key, value in fields.items()})
@@ -74,3 +75,7 @@ def _plain(value: Field) -> str:
     if isinstance(value, str) and len(value) == 64 and all(letter in "0123456789abcdef" for letter in value):
         return value[:12] + "…"
     return str(value)
+
+
+Journal = EventLog
+"""The name in releases up to 0.4.0."""

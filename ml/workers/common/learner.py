@@ -23,7 +23,7 @@ class Learner:
     allocation: Allocation
 
     def load(self, state: State) -> None:
-        """Make a state the resident one. Raises `DeviceMissing` if the device does not support the precision."""
+        """Load a state onto the device. Raises `DeviceMissing` if the device does not support the precision."""
         # PyTorch takes hundreds of megabytes, and nothing else in a worker needs it.
         from solvent.ml.tolerant.runner import TorchRunner
 

@@ -60,7 +60,7 @@ class Limits:
 
 
 UNLIKELY_REACHED = Limits(memory=64 * GIB, disk=1024 * GIB)
-"""Those of a program that names none. It states none on the chain either."""
+"""The limits of a program that sets none. They are not declared on chain."""
 
 
 @dataclass(frozen=True)
@@ -83,16 +83,21 @@ class Need:
 def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
     """Return the layout of the data blob: one array [samples, *field shape] for each field."""
     count = spec.data.sample_count
-    return {one.name: (one.dtype, (count, *one.shape)) for one in spec.data.fields}
+    return {data_field.name: (data_field.dtype, (count, *data_field.shape)) for data_field in spec.data.fields}
 
 
 def compute_need(
-    spec: TaskSpec, programs: Sequence[CheckedProgram], trains: bool = False, start: Sequence[Item] = (),
+    spec: TaskSpec,
+    programs: Sequence[CheckedProgram],
+    trains: bool = False,
+    start: Sequence[Item] = (),
     recompute: bool = False,
-) -> Need:  # fmt: skip
+) -> Need:
     """Return a task's maximum needs, from the footprint that the chain's draws use (`tasks.compute_footprint`)."""
-    needed = compute_footprint(spec, programs, start, recompute).of(workers.SOLVER if trains else workers.VERIFIER)
-    return Need(needed.memory, needed.disk, (spec.data_blob, spec.scalars_blob, *(item.root for item in start)))
+    role = workers.SOLVER if trains else workers.VERIFIER
+    footprint = compute_footprint(spec, programs, start, recompute).of(role)
+    blobs = (spec.data_blob, spec.scalars_blob, *(item.root for item in start))
+    return Need(footprint.memory, footprint.disk, blobs)
 
 
 def default_memory() -> int:
@@ -103,13 +108,15 @@ def default_memory() -> int:
 def usable_disk(folder: Path, limit: int) -> int:
     """Return the ``limit``, or the space for a worker's folder if that is less. That is rounded down by up to a
     quarter, or it would change at every start, and declaring it costs a fee."""
-    there = shutil.disk_usage(folder).free + Room(folder, Limits(0, limit)).used_disk()
-    dropped = max(there.bit_length() - 3, 0)
-    return limit if there >= limit else there >> dropped << dropped
+    available = shutil.disk_usage(folder).free + Reservations(folder, Limits(0, limit)).used_disk()
+    if available >= limit:
+        return limit
+    dropped_bits = max(available.bit_length() - 3, 0)  # keep the three leading bits
+    return available >> dropped_bits << dropped_bits
 
 
 @dataclass
-class Room:
+class Reservations:
     """The reservations of one worker, and its folder on the disk. Mutable; any thread may use it."""
 
     folder: Path
@@ -124,78 +131,84 @@ class Room:
     _needs: dict[bytes, Need] = field(default_factory=dict)
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
-    def hold(self, tasks: Collection[bytes]) -> None:
+    def hold(self, task_ids: Collection[bytes]) -> None:
         """Keep the reservations of these tasks, and release all others."""
         with self._lock:
-            self.held = set(tasks)
-            self._needs = {task: need for task, need in self._needs.items() if task in self.held}
+            self.held = set(task_ids)
+            self._needs = {task_id: need for task_id, need in self._needs.items() if task_id in self.held}
 
-    def admit(self, task: bytes, need: Need, is_taken: bool = False) -> None:
+    def admit(self, task_id: bytes, need: Need, is_taken: bool = False) -> None:
         """Reserve what a task needs, freeing disk space if necessary. Raises `TaskRefused`.
 
         A task that ``is_taken`` already is always admitted: dropping it would cost the worker its bond.
         """
         with self._lock:
-            if task in self._needs:
+            if task_id in self._needs:
                 return
-            if self._is_spilled(task):
-                need, is_taken = need.spilled(), True
+            if self._is_spilled(task_id):
+                need = need.spilled()
+                is_taken = True
             if not is_taken:
                 self._spill_for(need)
                 taken = self.reserved_memory()
-                most = self._total_memory if need.memory <= self.limits.memory else self.limits.memory
-                if taken + need.memory > most:
-                    raise NoRoom("memory", need.memory, taken, most, len(self._needs))
+                limit = self._total_memory if need.memory <= self.limits.memory else self.limits.memory
+                if taken + need.memory > limit:
+                    raise NoRoom("memory", need.memory, taken, limit, len(self._needs))
                 self._make_room(need)
-            self._needs[task] = need
-            self.held.add(task)
+            self._needs[task_id] = need
+            self.held.add(task_id)
 
     @contextmanager
-    def working(self, task: bytes) -> Iterator[None]:
+    def working(self, task_id: bytes) -> Iterator[None]:
         """Run a task's job. It is not spilled meanwhile; if it was before, its arrays are allocated on disk."""
         with self._lock:
-            self._working.add(task)
-            token = SPILL_FOLDER.set(self.folder / task.hex() if self._is_spilled(task) else None)
+            self._working.add(task_id)
+            token = SPILL_FOLDER.set(self.folder / task_id.hex() if self._is_spilled(task_id) else None)
         try:
             yield
         finally:
             SPILL_FOLDER.reset(token)
-            self._working.discard(task)
+            self._working.discard(task_id)
 
     @property
     def _total_memory(self) -> int:
         return max(self.limits.memory, self.pooled_memory)
 
-    def _is_spilled(self, task: bytes) -> bool:
-        return (self.folder / task.hex() / SPILLED).exists()
+    def _is_spilled(self, task_id: bytes) -> bool:
+        return (self.folder / task_id.hex() / SPILLED).exists()
 
     def _spill_for(self, need: Need) -> None:
         """Spill idle tasks, the cheapest first, until ``need`` fits. Together they must stake less than it does."""
-        idle = [(one.stake, task) for task, one in self._needs.items() if one.memory and task not in self._working]
-        left = need.stake if need.memory <= self.limits.memory else 0
-        for stake, task in sorted(idle):
-            if stake >= left or self.reserved_memory() + need.memory <= self._total_memory:
+        idle = [
+            (reserved.stake, task_id)
+            for task_id, reserved in self._needs.items()
+            if reserved.memory and task_id not in self._working
+        ]
+        stake_left = need.stake if need.memory <= self.limits.memory else 0
+        for stake, task_id in sorted(idle):
+            if stake >= stake_left or self.reserved_memory() + need.memory <= self._total_memory:
                 return
-            self._make_room(replace(need, disk=need.disk + self._needs[task].memory))
-            if self.unload(task):
-                write_atomically(self.folder / task.hex() / SPILLED, b"")
-                self._needs[task], left = self._needs[task].spilled(), left - stake
+            self._make_room(replace(need, disk=need.disk + self._needs[task_id].memory))
+            if self.unload(task_id):
+                write_atomically(self.folder / task_id.hex() / SPILLED, b"")
+                self._needs[task_id] = self._needs[task_id].spilled()
+                stake_left -= stake
 
-    def keep(self, task: bytes, states: int, is_taken: bool = False) -> None:
+    def keep(self, task_id: bytes, states: int, is_taken: bool = False) -> None:
         """Reserve at least ``states`` bytes of disk for the checkpoints that an auditor keeps of an admitted task.
 
         Raises `NoRoom`, unless the job ``is_taken`` already.
         """
         with self._lock:
-            need = self._needs.get(task)
+            need = self._needs.get(task_id)
             if need is None or states <= need.states:
                 return
-            wanted = replace(need, disk=need.disk + states - need.states, states=states)
+            enlarged = replace(need, disk=need.disk + states - need.states, states=states)
             if not is_taken:
-                if wanted.disk > self.limits.disk:
-                    raise NoRoom("disk", wanted.disk, 0, self.limits.disk, 0)
+                if enlarged.disk > self.limits.disk:
+                    raise NoRoom("disk", enlarged.disk, 0, self.limits.disk, 0)
                 self._make_room(Need(0, states - need.states))
-            self._needs[task] = wanted
+            self._needs[task_id] = enlarged
 
     def reserved_memory(self) -> int:
         """Return the bytes of memory that are reserved for the current tasks."""
@@ -208,7 +221,9 @@ class Room:
 
     def _entries(self) -> Iterator[Path]:
         """List every download and every task's folder."""
-        for path in self.folder.iterdir() if self.folder.exists() else ():
+        if not self.folder.exists():
+            return
+        for path in self.folder.iterdir():
             if path.name == BLOBS:
                 yield from path.iterdir()
             elif len(path.name) == 64:
@@ -216,10 +231,10 @@ class Room:
 
     def _make_room(self, need: Need) -> None:
         """Delete what is left of tasks that are over, the oldest first, until the reservations fit."""
-        reserved = sum(one.disk for one in self._needs.values())
-        kept = {root.hex() for one in (need, *self._needs.values()) for root in one.blobs}
-        unreserved = {task.hex() for task in self.held if task not in self._needs}
-        counted = {task.hex() for task in self._needs}
+        reserved = sum(reservation.disk for reservation in self._needs.values())
+        kept = {root.hex() for reservation in (need, *self._needs.values()) for root in reservation.blobs}
+        unreserved = {task_id.hex() for task_id in self.held if task_id not in self._needs}
+        counted = {task_id.hex() for task_id in self._needs}
         idle: list[tuple[float, Path, int]] = []
         for path in self._entries():
             if path.name in unreserved:
@@ -232,7 +247,10 @@ class Room:
         for _, path, size in sorted(idle):
             if excess <= 0:
                 return
-            shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink(missing_ok=True)
             excess -= size
 
 
@@ -240,9 +258,9 @@ def _size(path: Path) -> int:
     try:
         if not path.is_dir():
             return path.stat().st_size
-        return sum(one.stat().st_size for one in path.iterdir())
+        return sum(file.stat().st_size for file in path.iterdir())
     except FileNotFoundError:
-        return 0  # a temporary file that got its name meanwhile
+        return 0  # a temporary file that was renamed meanwhile
 
 
 def _mib(count: int) -> str:
@@ -252,6 +270,12 @@ def _mib(count: int) -> str:
 def hold_memory(limit: int) -> None:
     """Have the system refuse this process more than the limit and `PROGRAM_BYTES`: a task that needs more than it was
     counted with fails with ``MemoryError``, instead of making the machine swap or stop others."""
-    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
-    wanted = limit + PROGRAM_BYTES
-    resource.setrlimit(resource.RLIMIT_DATA, (wanted if hard < 0 else min(wanted, hard), hard))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_DATA)
+    soft_limit = limit + PROGRAM_BYTES
+    if hard_limit >= 0:  # negative means unlimited
+        soft_limit = min(soft_limit, hard_limit)
+    resource.setrlimit(resource.RLIMIT_DATA, (soft_limit, hard_limit))
+
+
+Room = Reservations
+"""The name in releases up to 0.4.0."""

@@ -85,11 +85,16 @@ class Materials:
         """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes."""
         if self.start_state is None or not self.may_be_lean:
             return ()
-        places, untouched = {one.name: one for one in self.start_state.places}, find_untouched(self.program)
+        places = {tensor.name: tensor for tensor in self.start_state.places}
+        untouched = find_untouched(self.program)
         sources = find_sources(self.init_program or self.program)
-        frozen = {name: sources[name] for name in sorted(untouched) if sources.get(name) in places}
-        listed = (codec.replace(places[source], name=name) for name, source in frozen.items())
-        return list(filter(is_worth_listing, listed))
+        frozen = []
+        for name in sorted(untouched):
+            if sources.get(name) in places:
+                tensor = codec.replace(places[sources[name]], name=name)
+                if is_worth_listing(tensor):
+                    frozen.append(tensor)
+        return frozen
 
     @property
     def layout(self) -> dict[str, tuple[str, tuple[int, ...]]]:
@@ -127,7 +132,9 @@ class Materials:
         return self.trainer if segment else self.initializer
 
     def _runner(self, program: CheckedProgram, segment: int, threads: int) -> StepRunner:
-        recompute = self.schedule if segment and self.schedule else self.schedule is not None
+        recompute: Schedule | bool = self.schedule is not None
+        if segment and self.schedule:  # it is the training program's; the init program's executor finds its own
+            recompute = self.schedule
         executor = Executor(program, backend=self.allocation.backend(threads), recompute=recompute)
         return StepRunner(program, self._job(segment), self.inputs, executor=executor)
 
@@ -165,45 +172,69 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
 
 
 def fetch_materials(
-    session: Session, task: bytes, spec: TaskSpec, trains: bool = False, is_taken: bool = False
+    session: Session, task_id: bytes, spec: TaskSpec, trains: bool = False, is_taken: bool = False
 ) -> Materials:
     """Fetch a task's programs, samples and scalars, reserving space before anything large is downloaded.
 
     A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
     ``is_taken``, or if it needs a newer runtime version than this release supports.
     """
-    needed = session.chain.read(tasks.NEEDS, task) or system.FIRST_RULES
-    known = worker_version(session.chain.read(system.RUNTIME_VERSION))
-    if needed > known:
+    needed = session.chain.read(tasks.NEEDS, task_id) or system.FIRST_RULES
+    supported = worker_version(session.chain.read(system.RUNTIME_VERSION))
+    if needed > supported:
         raise TaskRefused(
-            f"the task needs runtime version {needed}, and this release supports versions up to {known}: "
+            f"the task needs runtime version {needed}, and this release supports versions up to {supported}: "
             "install a newer one"
         )
-    program, programs = _read_program(session, spec.program), []
-    init = _read_program(session, spec.init_program) if spec.init_program else None
+    program = _read_program(session, spec.program)
+    init_program = _read_program(session, spec.init_program) if spec.init_program else None
+    programs = [program]
+    if init_program is not None:
+        programs.append(init_program)
+    distance_program = None
     if spec.mode == tasks.TOLERANT:
-        derived = session.chain.read(tasks.AUDIT_PROGRAMS, task)
-        programs = [_read_program(session, root) for root in (derived.perturbed, derived.distance)]
-    items = session.chain.read(tasks.STARTS, task) or ()
-    hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task) or ())
-    options = read_options(session, task) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
-    recompute = options.recompute
-    need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items, recompute)
-    schedule, need = choose_schedule(program, need, session.room.limits.memory) if recompute else (None, need)
-    start = StartState(session, spec, items, init or program, options.base_url) if items else None
-    sealed = tuple(item.root for item in start.sealed) if start else ()
-    lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
-    session.room.admit(task, replace(need, blobs=(*need.blobs, *sealed), stake=lock.amount if lock else 0), is_taken)
-    inputs = fetch_inputs(blobs_of(session, task, hosted), spec, session.folder / BLOBS)
+        audit_programs = session.chain.read(tasks.AUDIT_PROGRAMS, task_id)
+        programs.append(_read_program(session, audit_programs.perturbed))
+        distance_program = _read_program(session, audit_programs.distance)
+        programs.append(distance_program)
+    start_items = session.chain.read(tasks.STARTS, task_id) or ()
+    hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task_id) or ())
+    options = read_options(session, task_id) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
+
+    need = compute_need(spec, programs, trains, start_items, options.recompute)
+    schedule = None
+    if options.recompute:
+        schedule, need = choose_schedule(program, need, session.room.limits.memory)
+    start = None
+    blobs = need.blobs
+    if start_items:
+        start = StartState(session, spec, start_items, init_program or program, options.base_url)
+        blobs += tuple(item.root for item in start.sealed)
+    lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task_id))
+    stake = lock.amount if lock else 0
+    session.room.admit(task_id, replace(need, blobs=blobs, stake=stake), is_taken)
+
+    inputs = fetch_inputs(blobs_of(session, task_id, hosted), spec, session.folder / BLOBS)
     threads = max(1, min(session.threads, count_cores()))
-    folder = session.folder / task.hex()
-    replays = count_replays(program, programs[1]) if programs else 0
-    if start and not is_taken and (trains or init is not None):
-        start.read()  # nobody should promise to go on from what cannot be had
-    is_newer = needed > system.FIRST_RULES
-    allocation = session.compute.allocation(task)
+    replays = 0 if distance_program is None else count_replays(program, distance_program)
+    if start and not is_taken and (trains or init_program is not None):
+        start.read()  # do not accept a task whose start state is unavailable
+    allocation = session.compute.allocation(task_id)
     allocation.memory = need.memory
-    return Materials(task, spec, program, init, inputs, folder, threads, allocation, replays, start, is_newer, schedule)
+    return Materials(
+        task=task_id,
+        spec=spec,
+        program=program,
+        init_program=init_program,
+        inputs=inputs,
+        folder=session.folder / task_id.hex(),
+        threads=threads,
+        allocation=allocation,
+        replays=replays,
+        start_state=start,
+        may_be_lean=needed > system.FIRST_RULES,
+        schedule=schedule,
+    )
 
 
 def _read_program(session: Session, root: bytes) -> CheckedProgram:

@@ -10,8 +10,9 @@ from solvent.amounts import format_amount, show_amount
 BALANCES = frozenset({"bond", "max_stake"})
 """Amounts that are shown exactly."""
 AMOUNTS = BALANCES | frozenset({"earned", "slashed", "amount", "expected", "cost"})
+"""Fields that hold units of balance."""
 SIZES = frozenset({"memory", "disk"})
-"""Fields that hold units of balance, and bytes."""
+"""Fields that hold bytes."""
 
 SENTENCES = {
     "registered": "Registered {account} with a bond of {bond}, asking {price} nano-SOLV per gas.",
@@ -54,10 +55,14 @@ SENTENCES = {
 
 def describe(event: str, fields: Mapping[str, object], shown: Mapping[str, str]) -> str:
     """Return the text of an event. ``shown`` has its ``fields`` as short strings."""
-    words = {**shown, **{key: _quantity(key, value) for key, value in fields.items() if key in AMOUNTS | SIZES}}
+    texts = dict(shown)
+    for key, value in fields.items():
+        if key in AMOUNTS or key in SIZES:
+            texts[key] = _quantity(key, value)
     with suppress(KeyError):  # a program may log an event of the same name with other fields
-        return (_end_sentence(fields) if event == "task_over" else SENTENCES[event]).format_map(words)
-    return "  ".join(f"{key}={value}" for key, value in words.items())
+        sentence = _end_sentence(fields) if event == "task_over" else SENTENCES[event]
+        return sentence.format_map(texts)
+    return "  ".join(f"{key}={value}" for key, value in texts.items())
 
 
 def _quantity(key: str, value: object) -> str:
@@ -71,4 +76,6 @@ def _quantity(key: str, value: object) -> str:
 def _end_sentence(fields: Mapping[str, object]) -> str:
     if "missed" in fields:
         return "Missed the deadline to {missed} task {task}; fined {slashed}."
-    return "Task {task} is {status}; earned {earned}" + (" and was slashed {slashed}." if fields["slashed"] else ".")
+    if fields["slashed"]:
+        return "Task {task} is {status}; earned {earned} and was slashed {slashed}."
+    return "Task {task} is {status}; earned {earned}."

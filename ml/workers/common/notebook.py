@@ -1,7 +1,7 @@
 """A worker's cached results for a task, as small files in the task's folder.
 
 Everything here can be recomputed from the chain and the key; the cache only saves a replay after a restart. The files
-are deleted with the task's folder (`limits.Room`).
+are deleted with the task's folder (`limits.Reservations`).
 """
 
 from __future__ import annotations
@@ -17,20 +17,24 @@ def finished_note(task: Task) -> str:
     return f"finished-{task.attempt}"
 
 
-class Notebook:
-    """Notes by task and by name. Mutable: it is a folder."""
+class ResultCache:
+    """Small files, called notes, by task and by name. Mutable: it is a folder."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
 
-    def read(self, task: bytes, name: str) -> bytes | None:
+    def read(self, task_id: bytes, name: str) -> bytes | None:
         """Return the note with that name, or None."""
-        path = self._path(task, name)
+        path = self._path(task_id, name)
         return path.read_bytes() if path.is_file() else None
 
-    def write(self, task: bytes, name: str, data: bytes) -> None:
+    def write(self, task_id: bytes, name: str, data: bytes) -> None:
         """Write a note atomically."""
-        write_atomically(self._path(task, name), data)
+        write_atomically(self._path(task_id, name), data)
 
-    def _path(self, task: bytes, name: str) -> Path:
-        return self.folder / task.hex() / f"{name}.note"
+    def _path(self, task_id: bytes, name: str) -> Path:
+        return self.folder / task_id.hex() / f"{name}.note"
+
+
+Notebook = ResultCache
+"""The name in releases up to 0.4.0."""

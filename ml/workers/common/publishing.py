@@ -8,7 +8,7 @@ from queue import SimpleQueue
 from threading import Condition, Thread
 
 from solvent.ml.training.proof import Blobs, Name, name_plainly
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.runtime.errors import SolventError
 
 
@@ -20,11 +20,19 @@ class Publisher:
     """
 
     def __init__(
-        self, blobs: Blobs, seed: bytes, journal: Journal, is_kept: Callable[[int], bool] = lambda step: False,
+        self,
+        blobs: Blobs,
+        seed: bytes,
+        journal: EventLog,
+        is_kept: Callable[[int], bool] = lambda step: False,
         name: Name = name_plainly,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Create a publisher. For a step whose state ``is_kept`` locally, ``name`` only computes the blob's root."""
-        self._blobs, self._seed, self._journal, self._is_kept, self._name = blobs, seed, journal, is_kept, name
+        self._blobs = blobs
+        self._seed = seed
+        self._journal = journal
+        self._is_kept = is_kept
+        self._name = name
         self._waiting = SimpleQueue[tuple[int, Path, bytes | None] | None]()
         self._has_failed = self._is_stopped = False
         self.roots: dict[int, bytes] = {}
@@ -47,7 +55,10 @@ class Publisher:
         self._waiting.put(None)
 
     def _run(self) -> None:
-        while (item := self._waiting.get()) is not None and not self._is_stopped:
+        while True:
+            item = self._waiting.get()
+            if item is None or self._is_stopped:
+                return
             step, path, root = item
             try:
                 if self._is_kept(step):
@@ -67,14 +78,16 @@ class Heartbeats:
     def __init__(self, send: Callable[[int, int], None]) -> None:
         self._send = send
         self._waiting: list[tuple[int, int]] = []
-        self._changed, self._is_over = Condition(), False
+        self._changed = Condition()
+        self._is_over = False
         self._thread = Thread(target=self._run, name="heartbeats", daemon=True)
         self._thread.start()
 
     def add(self, step: int, bits: int) -> None:
         """Send a heartbeat soon."""
         with self._changed:
-            self._waiting = [*(one for one in self._waiting if one[0] == 1), (step, bits)]
+            first = [(waiting_step, loss) for waiting_step, loss in self._waiting if waiting_step == 1]
+            self._waiting = [*first, (step, bits)]
             self._changed.notify()
 
     def finish(self) -> None:

@@ -22,12 +22,12 @@ from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, Submissio
 from solvent.errors import WouldFail
 from solvent.keys import account_of
 from solvent.ml.workers.common.compute import Compute
-from solvent.ml.workers.common.figures import Figures, Unseen
+from solvent.ml.workers.common.figures import Metrics, PendingCall
 from solvent.ml.workers.common.gpus import open_compute
 from solvent.ml.workers.common.jobs import Jobs, ThreadedJobs
-from solvent.ml.workers.common.journal import Journal
-from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Room
-from solvent.ml.workers.common.waking import News, Waking
+from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Reservations
+from solvent.ml.workers.common.waking import Notifications, WakeTimer
 from solvent.moved import forward
 from solvent.outcomes import describe_failure
 from solvent.outdated import describe_outdated_runtime
@@ -44,13 +44,13 @@ __getattr__ = forward(__name__)
 
 POLL_SECONDS = 0.2
 IDLE_POLLS = 10
-"""After so many looks at an unchanged chain a worker takes its turn all the same: some things follow a clock."""
+"""After this many polls of an unchanged chain, a worker takes a turn anyway: some duties depend on the time."""
 LONGEST_SLEEP = 30.0
 """The longest sleep if the node reports changes, in case a notification was lost."""
 FORGOTTEN_SECONDS = 120.0
-"""A call that no block had by then is counted no more."""
+"""A call that is in no block after this long is no longer tracked."""
 RETRY_SECONDS = 1.0
-"""Pause after an error that is not the connection's, and first pause after one that is: it doubles from try to try."""
+"""The pause after a failed turn. While the node is unreachable, it doubles up to `LONGEST_RETRY_SECONDS`."""
 LONGEST_RETRY_SECONDS = 30.0
 CALLS_PER_TURN = 6
 """Under a rate limit, turns are so many calls apart, which leaves most of the limit to the jobs."""
@@ -86,22 +86,22 @@ class Session:
     chain: Chain
     seed: bytes
     folder: Path
-    journal: Journal
+    journal: EventLog
     jobs: Jobs
     threads: int = 1
     """The kernels' threads in each job."""
     device: str = "cpu"
     stopped: Callable[[], bool] = lambda: False
     limits: Limits = UNLIKELY_REACHED
-    figures: Figures = field(default_factory=Figures)
+    figures: Metrics = field(default_factory=Metrics)
     silent_at: InitVar[str] = ""
     garble: InitVar[Callable[[disputes.Play], disputes.Play] | None] = None
     """These two are for programs of 0.1.0 and 0.2.0, and go to `solvent.ml.adversaries.silence.fall_silent`."""
     reach: Reach | None = PUBLIC_ONLY
     """Where URLs in tasks may lead it; None follows none."""
-    waking: Waking = field(default_factory=Waking)
-    news: News | None = None
-    """Without them the worker looks for new blocks."""
+    waking: WakeTimer = field(default_factory=WakeTimer)
+    news: Notifications | None = None
+    """The node's notifications. Without them, the worker polls for new blocks."""
     cluster: Compute | None = None
     """The machines that compute for it, if its own process does not."""
     checks_fees: bool = True
@@ -112,9 +112,9 @@ class Session:
             __getattr__("fall_silent")(self, silent_at, garble)
 
     @cached_property
-    def room(self) -> Room:
+    def room(self) -> Reservations:
         """The memory and disk reservations of this worker's tasks."""
-        return Room(self.folder, self.limits)
+        return Reservations(self.folder, self.limits)
 
     @cached_property
     def compute(self) -> Compute:
@@ -124,10 +124,10 @@ class Session:
             compute.changed = self.jobs.ring
         return compute
 
-    def hold(self, names: Collection[bytes]) -> None:
+    def hold(self, task_ids: Collection[bytes]) -> None:
         """Keep the memory, disk and allocations of these tasks, and release those of all others."""
-        self.room.hold(names)
-        self.compute.hold(names)
+        self.room.hold(task_ids)
+        self.compute.hold(task_ids)
 
     @cached_property
     def account(self) -> bytes:
@@ -182,11 +182,12 @@ class Session:
                 break
         outcomes: list[Outcome] = []
         try:
-            for one in submitted:
-                outcomes.append(self.chain.wait(one))
+            for handle in submitted:
+                outcomes.append(self.chain.wait(handle))
         finally:
-            for one, name in zip(submitted[len(outcomes) :], names[len(outcomes) :], strict=False):
-                self._leave_behind(one, name)
+            answered = len(outcomes)
+            for handle, name in zip(submitted[answered:], names[answered:], strict=False):
+                self._leave_behind(handle, name)
         refusals = []
         for name, outcome in zip(names, outcomes, strict=False):
             self.figures.note_call(name, outcome)
@@ -212,24 +213,24 @@ class Session:
             self._leave_behind(self._send(pallet, args), f"{pallet}.{type(args).__name__}")
 
     def _leave_behind(self, submitted: Any, name: str) -> None:
-        self.figures.unseen.append(Unseen(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))
+        self.figures.unseen.append(PendingCall(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))
 
     def count_fees(self) -> None:
         """Count the fees of the calls that nobody waits for and that are now in a block."""
         for _ in range(len(self.figures.unseen)):
-            one = self.figures.unseen.popleft()
+            pending = self.figures.unseen.popleft()
             try:
-                self.figures.note_call(one.name, self.chain.wait(one.submitted, timeout=0.0))
+                self.figures.note_call(pending.name, self.chain.wait(pending.submitted, timeout=0.0))
             except WaitTimedOut:
-                if time.monotonic() < one.until:
-                    self.figures.unseen.append(one)
+                if time.monotonic() < pending.until:
+                    self.figures.unseen.append(pending)
             except ExtrinsicExpired:
                 continue
 
 
-def read_options(session: Session, task: bytes) -> tasks.Options:
+def read_options(session: Session, task_id: bytes) -> tasks.Options:
     """Return a task's options."""
-    return session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS
+    return session.chain.read(tasks.OPTIONS, task_id) or tasks.NO_OPTIONS
 
 
 class FolderInUse(SolventError):
@@ -278,7 +279,8 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
     ``patience`` seconds. Every other protocol error concerns one task or call: it is logged once, and the worker
     continues.
     """
-    session, journal = worker.session, worker.session.journal
+    session = worker.session
+    journal = worker.session.journal
     lost_at: float | None = None
     pause = RETRY_SECONDS
     complaint = ""
@@ -292,17 +294,21 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
                 is_runtime_checked = True
             busy = worker.turn()
             session.count_fees()
-            complaint = session.figures.refusal = ""
+            complaint = ""
+            session.figures.refusal = ""
             if lost_at is not None:
                 journal.event("node_back", away_seconds=round(time.monotonic() - lost_at, 1))
-                lost_at, pause, session.figures.node_is_away = None, RETRY_SECONDS, False
+                lost_at = None
+                pause = RETRY_SECONDS
+                session.figures.node_is_away = False
             _spare_rate_limit(session)
             if not busy and not _sleep(session):
                 _await_block(session, head)
         except NodeUnreachable as error:
             now = time.monotonic()
             if lost_at is None:
-                lost_at, session.figures.node_is_away = now, True
+                lost_at = now
+                session.figures.node_is_away = True
                 journal.warn("node_away", error=str(error), advice="retrying until it answers")
             if patience is not None and now - lost_at > patience:
                 raise
@@ -312,10 +318,12 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
             journal.event("left_the_market", reason=str(error))
             break
         except SolventError as error:
-            reason = error.reason if isinstance(error, SubmissionRefused) else ""  # its figures change all the time
+            # A refusal's message has amounts that keep changing, so repeats are recognised by its reason.
+            reason = error.reason if isinstance(error, SubmissionRefused) else ""
             session.figures.refusal = f"{type(error).__name__}: {error}"
-            if complaint != (reason or str(error)):
-                complaint = reason or str(error)
+            new_complaint = reason or str(error)
+            if new_complaint != complaint:
+                complaint = new_complaint
                 advice = {"advice": f"send tokens to {session.address}"} if reason == "unaffordable" else {}
                 journal.warn("refused", error=session.figures.refusal, **advice)
             _wait(session, RETRY_SECONDS)
@@ -325,25 +333,34 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
 
 def _warn_of_outdated_runtime(session: Session) -> None:
     version = session.chain.read(system.RUNTIME_VERSION)
-    if reason := describe_outdated_runtime(version):
+    reason = describe_outdated_runtime(version)
+    if reason:
         session.journal.warn("runtime_outdated", version=version, reason=reason)
 
 
 def _spare_rate_limit(session: Session) -> None:
     """Pause after a turn if calls are waiting for the node's rate limit, since a turn's calls go first."""
-    if isinstance(session.chain, CachingClient) and (pacer := session.chain.failover.current.pacer).is_limiting:
-        until = time.monotonic() + min(CALLS_PER_TURN / pacer.rate, LONGEST_SLEEP)
-        while (left := until - time.monotonic()) > 0 and not session.stopped():
-            time.sleep(min(left, 1.0))
+    if not isinstance(session.chain, CachingClient):
+        return
+    pacer = session.chain.failover.current.pacer
+    if not pacer.is_limiting:
+        return
+    until = time.monotonic() + min(CALLS_PER_TURN / pacer.rate, LONGEST_SLEEP)
+    while True:
+        seconds_left = until - time.monotonic()
+        if seconds_left <= 0 or session.stopped():
+            return
+        time.sleep(min(seconds_left, 1.0))
 
 
 def _sleep(session: Session) -> bool:
-    """Sleep until a turn may find something to do. False where that may be with the next block, whatever is in it."""
-    waking, news = session.waking, session.news
+    """Sleep until a turn may find something to do. Return False if the worker must poll for the next block instead."""
+    waking = session.waking
+    news = session.news
     latest = time.monotonic() + LONGEST_SLEEP
     while news is not None and news.is_live and not waking.follows_blocks:
-        left = min(latest, waking.due) - time.monotonic()
-        if left <= 0 or session.jobs.rest(min(left, 1.0)) or session.stopped():
+        seconds_left = min(latest, waking.due) - time.monotonic()
+        if seconds_left <= 0 or session.jobs.rest(min(seconds_left, 1.0)) or session.stopped():
             return True
         session.count_fees()
     return False

@@ -34,14 +34,14 @@ from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs import Proof
 
 AT_ONCE = 16 * 1024 * 1024
-"""Bytes of all states of a task up to which they are handed over as they are made: to ask for them takes longer."""
+"""If a task's states have at most this many bytes together, they are uploaded at once: requests would take longer."""
 
 
 class NotBrought(SolventError):
     """The node asked for a state, and did not take it."""
 
 
-class Kept(NamedTuple):
+class LocalFile(NamedTuple):
     """The file behind a blob of a task. A partial checkpoint ``is_made_whole`` for programs of release 0.1.0. A file
     that ``is_verbatim`` is the blob itself, even in a private task."""
 
@@ -53,15 +53,17 @@ class Kept(NamedTuple):
     """Whether the submitter supplied it."""
 
 
-class Shelf:
-    """The states that one solver keeps. Mutable: it remembers where each lies."""
+class LazyUploader:
+    """Uploads a solver's files when its node is asked for them. Mutable: it remembers the file of each blob."""
 
     def __init__(
         self, session: Session, find_frozen: Callable[[bytes, Sequence[Elsewhere]], Tensors], at_once: int = AT_ONCE
     ) -> None:
-        """Create a shelf. ``find_frozen`` returns the tensors that a task's files leave out."""
-        self._session, self._find_frozen, self.at_once = session, find_frozen, at_once
-        self._kept: dict[bytes, dict[bytes, Kept] | None] = {}
+        """Create an uploader. ``find_frozen`` returns the tensors that a task's files leave out."""
+        self._session = session
+        self._find_frozen = find_frozen
+        self.at_once = at_once
+        self._kept: dict[bytes, dict[bytes, LocalFile] | None] = {}
         """Task -> blob -> file; None where that is not known yet."""
 
     def takes(self, materials: Materials) -> bool:
@@ -71,7 +73,7 @@ class Shelf:
         verifiers their fee. Nor do they if the node does not report requests, as in release 0.1.0.
         """
         parameters = self._session.chain.read(system.PARAMETERS)
-        absent = {one.name for one in materials.left_out}
+        absent = {tensor.name for tensor in materials.left_out}
         size = sum(tensor_bytes(*kind) for name, kind in materials.layout.items() if name not in absent)
         size *= len(checkpoint_steps(materials.spec))
         if size <= self.at_once or not (parameters.blobs.receipts or parameters.block.instant_finality):
@@ -82,22 +84,27 @@ class Shelf:
             return False
         return True
 
-    def bring(self, names: Collection[bytes]) -> None:
+    def bring(self, task_ids: Collection[bytes]) -> None:
         """Start uploading the states that the node was asked for, of these tasks with standing proofs."""
-        known = self._kept
-        self._kept = {name: self._find(name) if known.get(name) is None else known[name] for name in names}
-        places = {root: kept for files in self._kept.values() for root, kept in (files or {}).items()}
-        if not places:
+        files_by_task = {}
+        for task_id in task_ids:
+            task_files = self._kept.get(task_id)
+            files_by_task[task_id] = self._find(task_id) if task_files is None else task_files
+        self._kept = files_by_task
+        files: dict[bytes, LocalFile] = {}
+        for task_files in files_by_task.values():
+            files.update(task_files or {})
+        if not files:
             return
         if self._session.news is not None:
-            self._session.news.keep(places)
-        for root in self._find_wanted(places):
-            name = places[root].task
-            if places[root].is_input:  # all of them: a verifier would find out about one for each attempt
-                inputs = {one: kept for one, kept in (self._kept[name] or {}).items() if kept.is_input}
-                self._session.jobs.run(name + b"inputs", partial(self._hand_over, inputs))
+            self._session.news.keep(files)
+        for root in self._find_wanted(files):
+            task_id = files[root].task
+            if files[root].is_input:  # upload all inputs: a verifier would request only one with each attempt
+                inputs = {blob: file for blob, file in (self._kept[task_id] or {}).items() if file.is_input}
+                self._session.jobs.run(task_id + b"inputs", partial(self._hand_over, inputs))
             else:
-                self._session.jobs.run(root, partial(self._hand_over, {root: places[root]}))
+                self._session.jobs.run(root, partial(self._hand_over, {root: files[root]}))
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         try:
@@ -106,53 +113,64 @@ class Shelf:
         except RpcFailed:  # a node of release 0.1.0, which has got everything
             return []
 
-    def _find(self, name: bytes) -> dict[bytes, Kept] | None:
+    def _find(self, task_id: bytes) -> dict[bytes, LocalFile] | None:
         """Return the files of a proof's states, by the roots in its manifests, and those of the task's inputs."""
-        proof: Proof | None = self._session.chain.read(proofs.PROOFS, name)
+        proof: Proof | None = self._session.chain.read(proofs.PROOFS, task_id)
         if proof is None:
             return None
         try:
-            blobs = blobs_of(self._session, name)
+            blobs = blobs_of(self._session, task_id)
             named = read_manifest(blobs, proof.manifest)
             on_disk = find_lean(blobs, named)
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn, which has other duties, too
             return None
-        return self._find_inputs(name) | {
-            state.blob: Kept(name, self._path(name, state), manifest is not on_disk)
-            for manifest in (named, on_disk)
-            for state in manifest.states
-        }
+        files = self._find_inputs(task_id)
+        for manifest in (named, on_disk):
+            for state in manifest.states:
+                files[state.blob] = LocalFile(
+                    task_id, self._path(task_id, state), is_made_whole=manifest is not on_disk
+                )
+        return files
 
-    def _find_inputs(self, name: bytes) -> dict[bytes, Kept]:
+    def _find_inputs(self, task_id: bytes) -> dict[bytes, LocalFile]:
         """Return the downloads of a task's data, step scalars and start state, by their blobs."""
-        chain, readers = self._session.chain, find_readers(self._session, name)
-        spec = chain.read(tasks.TASKS, name).spec
-        start = readers.start if readers is not None else chain.read(tasks.STARTS, name) or ()
+        chain = self._session.chain
+        readers = find_readers(self._session, task_id)
+        spec = chain.read(tasks.TASKS, task_id).spec
+        start = readers.start if readers is not None else chain.read(tasks.STARTS, task_id) or ()
         verbatim = {spec.data_blob: False, spec.scalars_blob: True} | {item.root: True for item in start}
         paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
         return {
-            root: Kept(name, path, False, verbatim[root], is_input=True)
+            root: LocalFile(task_id, path, False, verbatim[root], is_input=True)
             for root, path in paths.items()
             if path.exists()
         }
 
-    def _path(self, name: bytes, state: StoredState) -> Path:
-        return self._session.folder / name.hex() / checkpoint_name(state.step, state.root)
+    def _path(self, task_id: bytes, state: StoredState) -> Path:
+        return self._session.folder / task_id.hex() / checkpoint_name(state.step, state.root)
 
-    def _hand_over(self, files: Mapping[bytes, Kept]) -> bool:
-        for root, kept in files.items():
+    def _hand_over(self, files: Mapping[bytes, LocalFile]) -> bool:
+        for root, file in files.items():
             try:
-                size = self._put(root, kept)
+                size = self._put(root, file)
             except (BlobFailed, ArtifactError, OSError) as error:
-                raise NotBrought(f"cannot upload the requested file {kept.path} to the node: {error}") from None
-            self._session.journal.event("state_brought", file=kept.path.name, bytes=size)
+                raise NotBrought(f"cannot upload the requested file {file.path} to the node: {error}") from None
+            self._session.journal.event("state_brought", file=file.path.name, bytes=size)
         return True
 
-    def _put(self, root: bytes, kept: Kept) -> int:
+    def _put(self, root: bytes, file: LocalFile) -> int:
         """Upload a blob to the node, and return its file's size in bytes."""
-        blobs = self._session.chain if kept.is_verbatim else blobs_of(self._session, kept.task)
+        blobs = self._session.chain if file.is_verbatim else blobs_of(self._session, file.task)
         seed = self._session.seed
-        if kept.is_made_whole:
-            return put_whole(blobs, seed, kept.path, partial(self._find_frozen, kept.task), root)
-        (blobs.bring if isinstance(blobs, SealedBlobs) else blobs.put_blob)(kept.path, seed, root)
-        return kept.path.stat().st_size
+        if file.is_made_whole:
+            return put_whole(blobs, seed, file.path, partial(self._find_frozen, file.task), root)
+        if isinstance(blobs, SealedBlobs):
+            blobs.bring(file.path, seed, root)
+        else:
+            blobs.put_blob(file.path, seed, root)
+        return file.path.stat().st_size
+
+
+# The names in releases up to 0.4.0.
+Shelf = LazyUploader
+Kept = LocalFile

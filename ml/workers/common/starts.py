@@ -43,16 +43,22 @@ class StartState:
     def __init__(
         self, session: Session, spec: TaskSpec, items: Sequence[Item], first: CheckedProgram, base_url: str = ""
     ) -> None:
-        self._session, self._spec, self._items = session, spec, items
+        self._session = session
+        self._spec = spec
+        self._items = items
         self._layout = {name: (kind.dtype, tuple(kind.shape)) for name, _, kind in first.start_state}
         readers = find_readers(session, task_id(spec))
         self.sealed: Sequence[Item] = readers.start if readers is not None else ()
         """Its blobs where not everybody may read it: the task's own, then packs."""
-        self._base = BaseModel(session, task_id(spec), base_url, self.places) if base_url and not self.sealed else None
+        self._base: BaseModel | None = None
+        if base_url and not self.sealed:
+            self._base = BaseModel(session, task_id(spec), base_url, self.places)
 
     def read(self) -> Tensors:
         """Read the whole state, and check it against the root in the spec."""
-        own, _ = self._read_own() if self.sealed else ({}, ())
+        own: Tensors = {}
+        if self.sealed:
+            own, _ = self._read_own()
         state = dict(sorted((own | self.find(self.places)).items()))
         return check_state(require_layout(state, self._layout), self._spec.start)
 
@@ -62,11 +68,12 @@ class StartState:
         if not self.sealed:
             named = zip(self._layout.items(), self._items, strict=True)
             return [Elsewhere(name, *kind, item.root, item.root, item.size, 0, b"") for (name, kind), item in named]
-        most, (_, listed) = sealed_size(file_limit(self._layout)), self._read_own()
-        for one in listed:
-            is_named = one.key and one.size <= most and Item(one.blob, one.size) in self.sealed
-            if not is_named or self._layout.get(one.name) != (one.dtype, one.shape):
-                raise ArtifactError(f"the start lists a tensor {one.name!r} in a blob that the task does not name")
+        max_size = sealed_size(file_limit(self._layout))
+        _, listed = self._read_own()
+        for tensor in listed:
+            is_named = tensor.key and tensor.size <= max_size and Item(tensor.blob, tensor.size) in self.sealed
+            if not is_named or self._layout.get(tensor.name) != (tensor.dtype, tensor.shape):
+                raise ArtifactError(f"the start lists a tensor {tensor.name!r} in a blob that the task does not name")
         return listed
 
     def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
@@ -83,41 +90,48 @@ class StartState:
 
     def _find(self, wanted: Sequence[Elsewhere]) -> Tensors:
         by_blob = dict[tuple[bytes, bytes], list[Elsewhere]]()
-        for one in self._locate(wanted):
-            by_blob.setdefault((one.blob, one.key), []).append(one)
-        return {name: array for together in by_blob.values() for name, array in self._read_blob(together).items()}
+        for tensor in self._locate(wanted):
+            by_blob.setdefault((tensor.blob, tensor.key), []).append(tensor)
+        arrays: Tensors = {}
+        for tensors in by_blob.values():
+            arrays.update(self._read_blob(tensors))
+        return arrays
 
     def share(self, wanted: Sequence[Elsewhere]) -> None:
         """Make sure that the node has the blobs of some of these tensors, uploading only the missing ones."""
-        shared = {one.blob: one for one in self._locate(wanted)}.values()
-        self.find([one for one in shared if not self._path(one.blob).exists()])
-        for one in shared:
-            self._session.chain.put_blob(self._path(one.blob), self._session.seed, one.blob)
+        shared = {tensor.blob: tensor for tensor in self._locate(wanted)}.values()
+        self.find([tensor for tensor in shared if not self._path(tensor.blob).exists()])
+        for tensor in shared:
+            self._session.chain.put_blob(self._path(tensor.blob), self._session.seed, tensor.blob)
 
     def _locate(self, wanted: Sequence[Elsewhere]) -> Iterator[Elsewhere]:
         """Return where tensors are read from. Locations that a file names are ignored, or its author could make a
         worker fetch anything."""
-        for one in wanted:
-            place = self._by_identity.get(_identity(one))
+        for tensor in wanted:
+            place = self._by_identity.get(_identity(tensor))
             if place is None:
-                raise ArtifactError(f"tensor {one.name!r} is omitted, but is not in the task's start state")
-            yield replace(place, name=one.name)
+                raise ArtifactError(f"tensor {tensor.name!r} is omitted, but is not in the task's start state")
+            yield replace(place, name=tensor.name)
 
     @cached_property
     def _by_identity(self) -> dict[tuple[bytes, str, tuple[int, ...]], Elsewhere]:
-        return {_identity(one): one for one in self.places}
+        return {_identity(tensor): tensor for tensor in self.places}
 
     def _read_own(self) -> tuple[Tensors, tuple[Elsewhere, ...]]:
-        root, limit = self.sealed[0].root, sealed_size(file_limit(self._layout))
+        root = self.sealed[0].root
+        limit = sealed_size(file_limit(self._layout))
         data = fetch_cached(self._session.chain, root, limit, self._session.folder / BLOBS)
-        return split_listing(parse_tensors(b"".join(unseal(find_keys(self._session, task_id(self._spec)), data))))
+        keys = find_keys(self._session, task_id(self._spec))
+        content = b"".join(unseal(keys, data))
+        return split_listing(parse_tensors(content))
 
     def _path(self, blob: bytes) -> Path:
         return self._session.folder / BLOBS / blob.hex()
 
     def _read_blob(self, tensors: Sequence[Elsewhere]) -> Tensors:
         """Read the tensors of one blob, fetching it unless it is cached and undamaged."""
-        first, path = tensors[0], self._path(tensors[0].blob)
+        first = tensors[0]
+        path = self._path(tensors[0].blob)
         try:
             return _cut(path, tensors)
         except (FileNotFoundError, ArtifactError):
@@ -126,15 +140,16 @@ class StartState:
             checked_in(path).add(describe_check(first))
         return _cut(path, tensors)
 
-    def _download(self, one: Elsewhere, path: Path) -> None:
+    def _download(self, tensor: Elsewhere, path: Path) -> None:
         """Download a blob from nodes, or else with all other tensors from a URL."""
         try:
-            self._session.chain.save_blob(one.blob, path, one.size)
+            self._session.chain.save_blob(tensor.blob, path, tensor.size)
         except BlobFailed:
             hosted = HostedBlobs(self._session, self._session.chain.read(tasks.LOCATIONS, task_id(self._spec)) or ())
             if self.sealed or not hosted.urls(self._spec.start):
                 raise
-            hosted.save_state(self._spec.start, self._layout, {one.name: self._path(one.blob) for one in self.places})
+            paths = {place.name: self._path(place.blob) for place in self.places}
+            hosted.save_state(self._spec.start, self._layout, paths)
 
 
 def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
@@ -153,12 +168,13 @@ def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
 
 def _cut(path: Path, tensors: Sequence[Elsewhere]) -> Tensors:
     if not tensors[0].key:
-        return {one.name: map_blob(path, one) for one in tensors}
-    checked, content = checked_in(path), open_blob(path, tensors[0].key)
-    found = {one.name: cut_tensor(content, one, describe_check(one) in checked) for one in tensors}
+        return {tensor.name: map_blob(path, tensor) for tensor in tensors}
+    checked = checked_in(path)
+    content = open_blob(path, tensors[0].key)
+    arrays = {tensor.name: cut_tensor(content, tensor, describe_check(tensor) in checked) for tensor in tensors}
     checked.update(map(describe_check, tensors))
-    return found
+    return arrays
 
 
-def _identity(one: Elsewhere) -> tuple[bytes, str, tuple[int, ...]]:
-    return one.root, one.dtype, one.shape
+def _identity(tensor: Elsewhere) -> tuple[bytes, str, tuple[int, ...]]:
+    return tensor.root, tensor.dtype, tensor.shape

@@ -28,27 +28,27 @@ class Obstacle:
 def read_status(folder: Path) -> dict[str, Any] | None:
     """Return the status file in a worker's folder; None if there is none, or it is damaged."""
     try:
-        found = json.loads((folder / STATUS_FILE).read_bytes())
+        status = json.loads((folder / STATUS_FILE).read_bytes())
         return {
-            "time": float(found["time"]),
-            "running": bool(found["running"]),
-            "node": str(found["node"]),
-            "block": int(found["block"]),
-            "slashed": None if found["slashed"] is None else int(found["slashed"]),
-            "unusable": dict(found["unusable"]),
-            "obstacles": [_read(Obstacle, one) for one in found["obstacles"]],
-            "fines": [_read(Fine, one) | {"cause": str(one["cause"])} for one in found["fines"]],
+            "time": float(status["time"]),
+            "running": bool(status["running"]),
+            "node": str(status["node"]),
+            "block": int(status["block"]),
+            "slashed": None if status["slashed"] is None else int(status["slashed"]),
+            "unusable": dict(status["unusable"]),
+            "obstacles": [_read(Obstacle, entry) for entry in status["obstacles"]],
+            "fines": [_read(Fine, entry) | {"cause": str(entry["cause"])} for entry in status["fines"]],
         }
     except (OSError, ValueError, LookupError, TypeError, OverflowError):
         return None
 
 
-def _read(kind: type[Obstacle | Fine], found: dict[str, Any]) -> dict[str, Any]:
+def _read(kind: type[Obstacle | Fine], entry: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a record, converted to their types."""
     convert: dict[str, Any] = {
         "str": str,
         "int": int,
         "float": float,
-        "float | None": lambda one: None if one is None else float(one),
+        "float | None": lambda value: None if value is None else float(value),
     }
-    return asdict(kind(**{one.name: convert[str(one.type)](found[one.name]) for one in fields(kind)}))
+    return asdict(kind(**{field.name: convert[str(field.type)](entry[field.name]) for field in fields(kind)}))

@@ -17,7 +17,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, keep_unchanged, replay
 from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensors import Tensors, has_nan
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.materials import Materials
 from solvent.runtime.pallets.tasks import MAXIMUM_CURVE_STEPS, segment_job
 
@@ -36,7 +36,7 @@ class Trainer:
 
     materials: Materials
     runner: Runner
-    journal: Journal
+    journal: EventLog
     heartbeat: Heartbeat
     stopped: Callable[[], bool]
     saved: Saved
@@ -51,7 +51,8 @@ class Trainer:
         """Load the last state on disk, or else the first one, and return its step."""
         last = self.materials.store.last()
         if last is None:
-            step, state = checkpoint_steps(self.materials.spec)[0], initial_state(self.materials)
+            step = checkpoint_steps(self.materials.spec)[0]
+            state = initial_state(self.materials)
         else:
             step, _, state = last
             self.journal.event("resumed", step=step, steps=self.materials.spec.steps)
@@ -68,9 +69,12 @@ class Trainer:
 
     def _advance(self, saver: Saver, step: int) -> bool:
         """Train from a step to the end. Return False if told to stop before."""
-        wanted = checkpoint_steps(self.materials.spec)
-        first, end, ends = wanted[0], wanted[-1], frozenset(wanted)
-        began = beat = time.monotonic()
+        checkpoints = checkpoint_steps(self.materials.spec)
+        first = checkpoints[0]
+        end = checkpoints[-1]
+        segment_ends = frozenset(checkpoints)
+        began = time.monotonic()
+        last_heartbeat = began
         shortest, longest = HEARTBEAT_SECONDS
         losses = LossLog(self.materials.folder, step - first) if end - first <= MAXIMUM_CURVE_STEPS else None
         latest = Tensors()  # the metrics with a loss, which stand in for those of a last batch without labels
@@ -82,15 +86,17 @@ class Trainer:
             metrics = self.runner.advance(step)
             step += 1
             now = time.monotonic()
-            is_due = now - beat > min(longest, max(shortest, (now - began) / 10)) or step in (first + 1, end)
-            latest = metrics if not math.isnan(loss_of(metrics)) else latest
-            if metrics and is_due:  # a mere merge of models has no loss to tell
-                beat = now
+            interval = min(longest, max(shortest, (now - began) / 10))
+            is_due = now - last_heartbeat > interval or step in (first + 1, end)
+            if not math.isnan(loss_of(metrics)):
+                latest = metrics
+            if metrics and is_due:  # a task that only merges models has no loss
+                last_heartbeat = now
                 is_unlabelled = step == end and latest and latest is not metrics and not has_nan(self.runner.state())
                 self.heartbeat(step - first, loss_bits(latest if is_unlabelled else metrics))
             if metrics and losses:
                 losses.add(loss_bits(metrics))
-            if step in ends:
+            if step in segment_ends:
                 if losses:
                     losses.flush()
                 saver.take(self.runner.state)

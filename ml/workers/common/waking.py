@@ -1,8 +1,8 @@
 """A worker's wake-ups: it reads the chain again only when something may be due.
 
 A turn depends on the chain's state, and partly on the clock. So an idle worker sleeps until its node reports a change
-in the market or a request for one of the worker's blobs (`News`), one of its jobs makes progress, or a requested time
-has come (`Waking`). If the node reports no changes, as in release 0.1.0, the worker polls for new blocks.
+in the market or a request for one of the worker's blobs (`Notifications`), one of its jobs makes progress, or a
+requested time has come (`WakeTimer`). If the node reports no changes, as in release 0.1.0, the worker polls for blocks.
 """
 
 from __future__ import annotations
@@ -36,8 +36,9 @@ MARKET = (blobs, disputes, groups, jackpot, profiles, proofs, reports, tasks, wo
 UNREMARKABLE = ("_cursor", "_counts", "progress", "curves", "_nodes", "_next_node", "_versions", "_offers", "_obsolete")
 """Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, and the trees of
 the sortition. A node lets a subscription watch 100 items at most."""
-RECONNECT_SECONDS, LONGEST_PAUSE = 1.0, 30.0
-"""Between two tries to hear of news: longer and longer where nobody answers."""
+RECONNECT_SECONDS = 1.0
+"""The pause before subscribing again. It doubles up to `LONGEST_PAUSE` while no node answers."""
+LONGEST_PAUSE = 30.0
 UNKNOWN_SECONDS = 60.0
 """The pause if the node lacks the subscription. It may be upgraded, or the worker may fail over to another."""
 
@@ -51,7 +52,7 @@ def watched_prefixes() -> list[str]:
     return ["0x" + key.hex() for key in keys]
 
 
-class Waking:
+class WakeTimer:
     """Until when a worker may sleep. Mutable; any thread may use it."""
 
     def __init__(self) -> None:
@@ -62,23 +63,25 @@ class Waking:
 
     def begin(self) -> None:
         """Start a turn, which reads everything again."""
-        self.due, self.follows_blocks = inf, False
+        self.due = inf
+        self.follows_blocks = False
 
     def within(self, seconds: float) -> None:
         """Request another turn within a number of seconds."""
         self.due = min(self.due, time.monotonic() + seconds)
 
 
-class News:
+class Notifications:
     """A node's notifications that the market has changed, or that one of this worker's blobs was requested. Mutable: a
     thread listens for each kind and calls ``ring``, also when the node is lost or found."""
 
     def __init__(self, client: Client, ring: Callable[[], None]) -> None:
         self.is_live = False
-        """Whether the node would tell."""
-        self._client, self._ring = client, ring
+        """Whether the subscription to changes works now."""
+        self._client = client
+        self._ring = ring
         self._kept: frozenset[bytes] | None = None
-        """Blobs of which it matters whether somebody asks for them."""
+        """The blobs whose requests matter to this worker."""
         self._requests = 0
         """Grows with each request for a kept blob, and whenever requests may have been missed."""
         self._hears_requests = False
@@ -88,14 +91,16 @@ class News:
 
     def keep(self, roots: Iterable[bytes]) -> None:
         """Ring when the node is asked for one of these blobs and does not have it."""
-        is_first, self._kept = self._kept is None, frozenset(roots)
+        is_first = self._kept is None
+        self._kept = frozenset(roots)
         if is_first:
             self._begin(self._heed, "blobs_subscribeWanted")
 
     def find_wanted(self, roots: Collection[bytes]) -> set[bytes]:
         """Return those of the kept blobs that the node was asked for. It is asked only if that may have changed."""
-        requests, (then, unwanted) = self._requests, self._unwanted
-        if self._hears_requests and requests == then and unwanted.issuperset(roots):
+        requests = self._requests
+        requests_at_last_check, unwanted = self._unwanted
+        if self._hears_requests and requests == requests_at_last_check and unwanted.issuperset(roots):
             return set()
         wanted = self._client.wanted_blobs(roots)
         self._unwanted = requests, frozenset(roots) - wanted
@@ -108,9 +113,9 @@ class News:
         pause = RECONNECT_SECONDS
         while True:
             try:
-                with due_at(NOW), self._client.subscribe(method, *params) as told:
+                with due_at(NOW), self._client.subscribe(method, *params) as subscription:
                     pause = RECONNECT_SECONDS
-                    follow(told)
+                    follow(subscription)
             except ClientError as error:
                 if isinstance(error, RpcFailed) and not isinstance(error, RateLimited):
                     pause = UNKNOWN_SECONDS
@@ -139,3 +144,8 @@ class News:
                     self._ring()
         finally:
             self._hears_requests = False
+
+
+# The names in releases up to 0.4.0.
+Waking = WakeTimer
+News = Notifications

@@ -20,7 +20,7 @@ from solvent.cli.chains import PINNED, load_chain, load_chain_for, pin_genesis
 from solvent.cli.families import solvent
 from solvent.cli.node.outdated import warn_of_outdated_runtime
 from solvent.client import Client
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Session, run
 from solvent.node import networks
 from solvent.node.networks import LATEST
@@ -138,7 +138,7 @@ def test_a_worker_and_a_submitter_warn_once(
 ) -> None:
     chain = LedgerConnection({}, rules=version)
     chain.skip(blocks)
-    journal = Journal("solver", stream=io.StringIO())
+    journal = EventLog("solver", stream=io.StringIO())
     turns = [True, True, True]
     session = Session(chain, seed("//Solver"), Path(), journal, AtOnce(), stopped=lambda: not turns)
     run(cast(Any, SimpleNamespace(session=session, turn=turns.pop)))

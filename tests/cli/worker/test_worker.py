@@ -17,7 +17,7 @@ from solvent.cli.worker import main as worker
 from solvent.cli.worker.earnings import collect_earnings, print_earnings
 from solvent.cli.worker.metrics import MetricsPortTaken, serve_metrics
 from solvent.ml.workers.common.figures import TaskProgress
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.limits import Limits, Need
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.crypto import to_ss58
@@ -108,7 +108,7 @@ def test_options_above_a_containers_limits_are_named(
 
 def session_of(folder: Path) -> Session:
     chain: Any = None
-    journal = Journal("solver", stream=io.StringIO())
+    journal = EventLog("solver", stream=io.StringIO())
     return Session(chain, seed("//Solver1"), folder, journal, AtOnce(), limits=Limits(1000, 2000))
 
 

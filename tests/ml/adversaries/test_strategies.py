@@ -17,7 +17,7 @@ from solvent.ml.adversaries.solvers import DeviantSolver
 from solvent.ml.adversaries.strategies import HONEST, SOLVER
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.adversaries.whistleblowers import ShamWhistleblower, whistleblower_strategy
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
@@ -29,7 +29,7 @@ OFFER = Offer(10, 1_000)
 
 
 def open_session(folder: Path, **more: Any) -> Session:
-    return Session(mock.Mock(), bytes(32), folder, Journal(SOLVER, stream=io.StringIO()), AtOnce(), **more)
+    return Session(mock.Mock(), bytes(32), folder, EventLog(SOLVER, stream=io.StringIO()), AtOnce(), **more)
 
 
 def test_the_honest_strategy_runs_the_honest_classes(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import solvent.ml.workers.caution
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.caution import CautiousLearner, TooCoarse
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.tolerance import PARTS, Judgement
 from tests.ml.tolerant.test_measuring import meter_of
@@ -36,7 +36,7 @@ class Skewed(TorchRunner):
 def cautious(ordinary: TorchRunner, task: Task, tau_max: int) -> CautiousLearner:
     """Who trains three segments of three steps."""
     spec = replace(tolerant_task("fp32", tau_max).spec, steps=9, checkpoint_interval=3)
-    learner = CautiousLearner(ordinary, meter_of(task, "fp32"), spec, Journal("solver", stream=io.StringIO()))
+    learner = CautiousLearner(ordinary, meter_of(task, "fp32"), spec, EventLog("solver", stream=io.StringIO()))
     learner.load(task.start)
     return learner
 

@@ -20,7 +20,7 @@ from solvent.ml.workers.cluster.messages import Unpacker, pack
 from solvent.ml.workers.cluster.segments import train_steps
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.limits import Limits, Need, NoRoom, Room
+from solvent.ml.workers.common.limits import Limits, Need, NoRoom, Reservations
 from solvent.runtime.pallets.tasks import segment_job
 from solvent.runtime.vm.schedule import compute_schedule
 from tests.cli.worker.test_worker import session_of
@@ -75,7 +75,7 @@ def test_a_damaged_tensor_is_refused_and_can_be_stored_again(tmp_path: Path) -> 
 
 
 def test_a_task_must_fit_one_machine_and_all_tasks_the_cluster(tmp_path: Path) -> None:
-    room = Room(tmp_path, Limits(100, 100), pooled_memory=250)
+    room = Reservations(tmp_path, Limits(100, 100), pooled_memory=250)
     with pytest.raises(NoRoom) as large:
         room.admit(b"large", Need(101, 0))
     for name in (b"a", b"b"):

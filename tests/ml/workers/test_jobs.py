@@ -10,7 +10,7 @@ import pytest
 from solvent.client import NodeUnreachable
 from solvent.ml.workers.common import jobs
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.runtime.errors import SolventError
 
 A, B, C = (bytes([number]) * 32 for number in range(3))
@@ -32,7 +32,7 @@ class Gate:
 
 @pytest.fixture
 def runner() -> ThreadedJobs:
-    return ThreadedJobs(1, Journal("solver", stream=io.StringIO()))
+    return ThreadedJobs(1, EventLog("solver", stream=io.StringIO()))
 
 
 def finish(runner: ThreadedJobs, gate: Gate) -> None:

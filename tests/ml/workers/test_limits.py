@@ -14,8 +14,16 @@ import pytest
 from solvent.client import BlobFailed
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import file_limit
-from solvent.ml.workers.common.journal import Journal
-from solvent.ml.workers.common.limits import Limits, Need, Room, TaskRefused, compute_need, data_layout, usable_disk
+from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.limits import (
+    Limits,
+    Need,
+    Reservations,
+    TaskRefused,
+    compute_need,
+    data_layout,
+    usable_disk,
+)
 from solvent.ml.workers.common.materials import fetch_materials
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.registration import Offer, attend
@@ -45,7 +53,7 @@ def put(folder: Path, number: int, size: int, age: int) -> Path:
 
 
 def test_tasks_that_do_not_fit_into_memory_together_are_refused_with_the_sums(tmp_path: Path) -> None:
-    room = Room(tmp_path, Limits(memory=100 * 2**20, disk=2**30))
+    room = Reservations(tmp_path, Limits(memory=100 * 2**20, disk=2**30))
     room.admit(name_of(1), Need(60 * 2**20, 10))
     with pytest.raises(
         TaskRefused, match=r"60\.0 MiB of memory; the limit is 100\.0 MiB .* 1 other task may take 60\.0"
@@ -58,7 +66,7 @@ def test_tasks_that_do_not_fit_into_memory_together_are_refused_with_the_sums(tm
 
 
 def test_what_settled_tasks_left_goes_oldest_first_and_only_as_far_as_needed(tmp_path: Path) -> None:
-    room = Room(tmp_path, Limits(memory=10, disk=1000))
+    room = Reservations(tmp_path, Limits(memory=10, disk=1000))
     oldest, newer = put(tmp_path, 1, 300, age=50), put(tmp_path, 2, 300, age=10)
     room.admit(name_of(3), Need(0, 600))
     assert not oldest.exists()
@@ -67,7 +75,7 @@ def test_what_settled_tasks_left_goes_oldest_first_and_only_as_far_as_needed(tmp
 
 
 def test_the_files_of_a_task_at_hand_are_never_deleted(tmp_path: Path) -> None:
-    room = Room(tmp_path, Limits(memory=10, disk=1000))
+    room = Reservations(tmp_path, Limits(memory=10, disk=1000))
     kept = put(tmp_path, 1, 700, age=50)
     room.hold([name_of(1)])
     with pytest.raises(TaskRefused, match="disk"):
@@ -79,7 +87,7 @@ def test_the_files_of_a_task_at_hand_are_never_deleted(tmp_path: Path) -> None:
 
 
 def test_downloads_that_a_task_at_hand_uses_stay_and_others_go(tmp_path: Path) -> None:
-    room = Room(tmp_path, Limits(memory=10, disk=100))
+    room = Reservations(tmp_path, Limits(memory=10, disk=100))
     (tmp_path / "blobs").mkdir()
     used, unused = tmp_path / "blobs" / name_of(8).hex(), tmp_path / "blobs" / name_of(9).hex()
     used.write_bytes(bytes(40))
@@ -91,13 +99,13 @@ def test_downloads_that_a_task_at_hand_uses_stay_and_others_go(tmp_path: Path) -
 
 
 def test_a_task_that_was_taken_before_stays_when_the_limit_is_lowered(tmp_path: Path) -> None:
-    room = Room(tmp_path, Limits(memory=1, disk=1))
+    room = Reservations(tmp_path, Limits(memory=1, disk=1))
     room.admit(name_of(1), Need(60, 60), is_taken=True)
     assert room.reserved_memory() == 60
 
 
 def test_kept_states_count_once_and_leave_less_room_for_other_tasks(tmp_path: Path) -> None:
-    room = Room(tmp_path, Limits(memory=10, disk=100))
+    room = Reservations(tmp_path, Limits(memory=10, disk=100))
     room.admit(name_of(1), Need(0, 20))
     for states in (50, 50, 10):
         room.keep(name_of(1), states)
@@ -115,7 +123,7 @@ def session_of(folder: Path, limits: Limits) -> Session:
     chain = DirectChain()
     programs = {checked.root: program_bytes(checked) for checked in (TINY.program, TINY.init_program)}
     chain.read = lambda one, key=None, at=None: programs.get(key) if key else one.default  # type: ignore[method-assign, assignment, misc]
-    return Session(chain, seed("//Solver1"), folder, Journal("solver", stream=io.StringIO()), AtOnce(), limits=limits)
+    return Session(chain, seed("//Solver1"), folder, EventLog("solver", stream=io.StringIO()), AtOnce(), limits=limits)
 
 
 def test_nothing_is_fetched_for_a_task_that_does_not_fit(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from solvent.cli.worker.troubles import read_processes
 from solvent.client import Client, NodeUnreachable
 from solvent.ml.workers.common import monitor as monitors
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.monitor import Monitor
 from solvent.ml.workers.common.publishing import Heartbeats
 from solvent.ml.workers.common.session import Session
@@ -59,7 +59,7 @@ class Rig:
         """Start the solver, or restart it."""
         self.client, self.journal = (
             CachingClient(Client(self.front.url, patience=0.0)),
-            Journal("", stream=io.StringIO()),
+            EventLog("", stream=io.StringIO()),
         )
         self.jobs, folder = ThreadedJobs(1, self.journal), self.work_dir / "solver" / to_ss58(public_key(SOLVER))
         self.session = Session(self.client, SOLVER, folder, self.journal, self.jobs)

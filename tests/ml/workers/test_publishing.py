@@ -7,7 +7,7 @@ from pathlib import Path
 from threading import Event
 
 from solvent.client import BlobFailed
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.publishing import Publisher
 from solvent.runtime.commitments import tensor_root
 from tests.scenarios.market import BlobsInMemory
@@ -34,7 +34,7 @@ def checkpoints(folder: Path, count: int) -> list[Path]:
 
 
 def test_a_publisher_hands_over_every_checkpoint_and_knows_their_roots(tmp_path: Path) -> None:
-    node, journal = BlobsInMemory(), Journal("solver", stream=io.StringIO())
+    node, journal = BlobsInMemory(), EventLog("solver", stream=io.StringIO())
     publisher = Publisher(node, b"", journal)
     for step, path in enumerate(checkpoints(tmp_path, 3)):
         publisher.add(step, path)
@@ -45,7 +45,7 @@ def test_a_publisher_hands_over_every_checkpoint_and_knows_their_roots(tmp_path:
 
 
 def test_what_cannot_be_published_is_told_of_once_and_left_for_later(tmp_path: Path) -> None:
-    node, journal = Node(), Journal("solver", stream=io.StringIO())
+    node, journal = Node(), EventLog("solver", stream=io.StringIO())
     publisher = Publisher(node, b"", journal)
     for step, path in enumerate(checkpoints(tmp_path, 3)):
         publisher.add(step, path)
@@ -65,7 +65,7 @@ def test_a_stopped_publisher_begins_with_no_other_checkpoint(tmp_path: Path) -> 
             may_go_on.wait(30)
             return super().put_blob(data, seed32, root)
 
-    publisher = Publisher(Slow(), b"", Journal("solver", stream=io.StringIO()))
+    publisher = Publisher(Slow(), b"", EventLog("solver", stream=io.StringIO()))
     for step, path in enumerate(checkpoints(tmp_path, 3)):
         publisher.add(step, path)
     assert is_busy.wait(30)

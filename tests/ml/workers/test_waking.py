@@ -11,9 +11,9 @@ import pytest
 from solvent.client import BlobFailed
 from solvent.ml.workers.common import session as sessions
 from solvent.ml.workers.common import waking
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Session, run
-from solvent.ml.workers.common.waking import News, watched_prefixes
+from solvent.ml.workers.common.waking import Notifications, watched_prefixes
 from solvent.rpc.methods.subscriptions import MAX_KEYS
 from solvent.runtime.pallets import system, tasks
 from tests.scenarios.market import AtOnce, DirectChain
@@ -35,7 +35,7 @@ class Clock(AtOnce):
         return due <= until
 
 
-class Told(News):
+class Told(Notifications):
     """News of a node that tells of changes."""
 
     def __init__(self) -> None:
@@ -45,9 +45,9 @@ class Told(News):
 class Sleeper:
     """A worker that notes when it has its turns, and does nothing; ``acts`` are what it does in them."""
 
-    def __init__(self, clock: Clock, news: News | None, *acts: str) -> None:
+    def __init__(self, clock: Clock, news: Notifications | None, *acts: str) -> None:
         self.clock, self.acts, self.turns = clock, list(acts), list[float]()
-        journal = Journal("sleeper", stream=io.StringIO())
+        journal = EventLog("sleeper", stream=io.StringIO())
         self.session = Session(
             DirectChain(), seed("//Solver1"), Path(), journal, clock, stopped=lambda: not self.acts, news=news
         )
@@ -66,7 +66,7 @@ class Sleeper:
 
 
 def turns_of(
-    monkeypatch: pytest.MonkeyPatch, news: News | None, *acts: str, rings: tuple[float, ...] = ()
+    monkeypatch: pytest.MonkeyPatch, news: Notifications | None, *acts: str, rings: tuple[float, ...] = ()
 ) -> list[float]:
     clock = Clock(*rings)
     for module in (sessions, waking):
@@ -103,7 +103,7 @@ def test_a_worker_hears_when_its_node_is_asked_for_what_it_keeps(tmp_path: Path)
     with running_node(tmp_path) as (_, client):
         for _ in range(3):  # the rules change with the first blocks, which is news, too
             client.submit_and_wait(seed("//Alice"), "system", system.Remark(b"a block"))
-        news = News(client, lambda: rings.put(None))
+        news = Notifications(client, lambda: rings.put(None))
         news.keep([kept])
         for _ in ("the first word of the market", "that requests are heard"):
             rings.get(timeout=10)
@@ -122,7 +122,7 @@ def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_told_of_a_request(
     with running_node(tmp_path) as (_, client):
         wanted = client.wanted_blobs
         monkeypatch.setattr(client, "wanted_blobs", lambda roots: asked.append(roots) or wanted(roots))
-        news = News(client, lambda: rings.put(None))
+        news = Notifications(client, lambda: rings.put(None))
         news.keep([kept])
         while not news._hears_requests:
             rings.get(timeout=10)

@@ -15,7 +15,7 @@ from solvent.errors import TooPoor
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common import training
-from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.materials import fetch_inputs
 from solvent.ml.workers.common.session import CallFailed, FolderInUse, Session, claim_folder, run
 from solvent.ml.workers.registration import BondNotPossible, Offer, OfferNotPossible, ensure_registered
@@ -35,7 +35,7 @@ class Script:
 
     def __init__(self, *turns: Exception | None) -> None:
         self.turns = list(turns)
-        self.journal = Journal("script", as_json=True, stream=io.StringIO())
+        self.journal = EventLog("script", as_json=True, stream=io.StringIO())
         self.session = Session(
             DirectChain(), seed("//Solver1"), Path(), self.journal, AtOnce(), stopped=lambda: not self.turns
         )
@@ -192,7 +192,7 @@ def test_a_refused_call_raises_with_the_chains_reason() -> None:
 def test_events_are_json_lines_for_programs_and_short_lines_for_people() -> None:
     streams = io.StringIO(), io.StringIO()
     for stream, as_json in zip(streams, (True, False), strict=True):
-        Journal("solver", as_json, stream).event("checkpoint", step=3, loss=0.25, root="ab" * 32)
+        EventLog("solver", as_json, stream).event("checkpoint", step=3, loss=0.25, root="ab" * 32)
     event = json.loads(streams[0].getvalue())
     assert (event["event"], event["step"], event["loss"], event["root"]) == ("checkpoint", 3, 0.25, "ab" * 32)
     assert (event["level"], event["logger"], event["message"]) == ("info", "solvent.worker.solver", "checkpoint")
@@ -202,7 +202,7 @@ def test_events_are_json_lines_for_programs_and_short_lines_for_people() -> None
 
 def test_a_fine_is_logged_with_its_reason_and_in_tokens() -> None:
     stream = io.StringIO()
-    Journal("solver", stream=stream).event(
+    EventLog("solver", stream=stream).event(
         "task_over", task="ab" * 32, status="pooled", earned=0, slashed=250_000, missed="accept"
     )
     assert stream.getvalue().endswith("Missed the deadline to accept task abababababab…; fined 0.00025 SOLV.\n")
@@ -258,6 +258,6 @@ def test_a_wrong_table_of_scalars_is_refused(tmp_path: Path) -> None:
 
 def test_a_loss_that_is_no_number_is_json_all_the_same() -> None:
     stream = io.StringIO()
-    Journal("solver", True, stream).warn("progress", loss=float("nan"))
+    EventLog("solver", True, stream).warn("progress", loss=float("nan"))
     event = json.loads(stream.getvalue(), parse_constant=pytest.fail)
     assert (event["level"], event["loss"]) == ("warning", "nan")
