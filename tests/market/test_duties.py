@@ -313,6 +313,21 @@ def test_a_tab_is_limited_and_is_paid_from_the_bond_by_a_worker_that_earns_nothi
         market.check()
 
 
+def test_a_tab_does_not_raise_what_a_stolen_key_costs_after_it_is_revoked() -> None:
+    with Market() as market:
+        task = without_means(market, VERIFIER, True, PLAN._replace(price_limit=1, fee=0), verifier="accuse")
+        key = caps.find(market.state, account(VERIFIER), caps.WORK)
+        assert key is not None
+        before = market.wealth(VERIFIER) + key.lost
+        market.run(lambda: len(market.sent(disputes.Play)) >= 6)
+        market.set_conduct(VERIFIER, away=True)
+        market.as_owner(VERIFIER, proxy.RemoveProxy(key.key))
+        assert TABS.get(market.state, (account(VERIFIER), task))
+        market.run(lambda: account(VERIFIER) in market.slashes(task))
+        assert before - market.wealth(VERIFIER) == key.cap
+        market.check()
+
+
 # --- runtime version 4, where a solver pays for its answers
 
 

@@ -145,15 +145,18 @@ def owe(state: State, who: bytes, job: bytes, fee: int) -> None:
         TABS.put(state, (who, job), (TABS.get(state, (who, job)) or 0) + fee)
 
 
-def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes) -> None:
-    """Pay the treasury the tab of a job that has ended: from the free balance, then from the bond, within a proxy's
-    cap."""
+def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes, unlocked: int) -> None:
+    """Pay the treasury the tab of a job that has ended: from the free balance, then from the bond.
+
+    It takes no more than the job has ``unlocked``. So a job never costs more than it locked, which is what a proxy's
+    cap has counted, also if the proxy is revoked by then.
+    """
     owed = TABS.get(ctx.state, (who, job))
     if owed is None:
         return
     TABS.delete(ctx.state, (who, job))
     ctx.consume(2 * CALLS["balances.transfer"])
-    owed = caps.limit(ctx.state, who, owed)
+    owed = min(owed, unlocked)
     missing = max(owed - balances.spendable(ctx.state, who), 0)
     free_spare(ctx, who, role, min(missing, spare_bond(ctx.state, who, role)))
     paid = min(owed, balances.spendable(ctx.state, who))
@@ -245,7 +248,7 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
     done = worker.completed + int(completed)
     put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=left, completed=done))
     ctx.deposit(BondUnlocked(who, found.role, job, total))
-    _pay_tab(ctx, who, found.role, job)
+    _pay_tab(ctx, who, found.role, job, total)
 
 
 def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequence[tuple[bytes, int]] = ()) -> int:
