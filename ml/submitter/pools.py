@@ -28,9 +28,9 @@ def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws
     """Return the least chance, in parts, that a drawn verifier is honest, whichever of the ``draws`` it is.
 
     Verifiers are drawn by stake without replacement. So the last one is honest less often than the first if the honest
-    stake is in a few large bonds, and a cheat would falsify the last share. After k draws, at least ``stake`` less the
-    k largest bonds is left, and a given verifier is among those left with at most the chance 1 - k * smallest / stake.
-    The bound is exact if all bonds are equal.
+    stake is in a few large bonds. After k draws, at least ``stake`` less the k largest bonds is left, and a given
+    verifier is among those left with at most the chance 1 - k * smallest / stake. The bound is exact if all bonds are
+    equal.
 
     :param bonds: the pool's bonds, the largest first.
     :param stake: their sum, or less, for whatever part of the pool has that much.
@@ -78,15 +78,35 @@ class Pools:
         if estimate is None or not estimate.bonds:
             return 0
         pool = estimate.pool
-        counted = pool.all_stake
-        if chosen:
-            counted -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
+        if stake is None:
+            stake = pool.stake
+        if not self.compute_safe_stake(estimate, chosen) <= stake <= pool.stake:
+            return 0
         # A verifier that cannot demand a withheld checkpoint catches no more than a careless one.
-        bad_stake = counted * (PARTS - self.market.catch_chance) + estimate.undeclared * PARTS
+        bad_stake = self._compute_bad_stake(pool, chosen) + estimate.undeclared * PARTS
         if options.full_audit and spec.verifiers > pool.verifiers:  # any of them may take the shares that are left
             return compute_catch_chance(estimate.bonds[-1:], estimate.bonds[-1], bad_stake, 1)
         draws = min(spec.verifiers, pool.verifiers)
-        return compute_catch_chance(estimate.bonds, pool.stake if stake is None else stake, bad_stake, draws)
+        return compute_catch_chance(estimate.bonds, stake, bad_stake, draws)
+
+    def compute_floor(self, estimate: tasks.PoolEstimate) -> int:
+        """Return the stake that a task requires of its pool; 0 if the chain takes no requirements."""
+        return estimate.floor if self.rules >= tasks.REQUIREMENTS_SINCE else 0
+
+    def compute_safe_stake(self, estimate: tasks.PoolEstimate, chosen: bool = False) -> int:
+        """Return the least stake of a pool that stays above its floor without the bad stake.
+
+        In a smaller pool no chance holds. Colluding verifiers can step out whenever they dislike a beacon, so that the
+        task waits and takes another one.
+        """
+        return self.compute_floor(estimate) + -(-self._compute_bad_stake(estimate.pool, chosen) // PARTS)
+
+    def _compute_bad_stake(self, pool: tasks.Pool, chosen: bool) -> int:
+        """Return the stake that may be careless or collude, in units times parts."""
+        counted = pool.all_stake
+        if chosen:
+            counted -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
+        return counted * (PARTS - self.market.catch_chance)
 
     def can_require_slashable(
         self, spec: TaskSpec, options: Options, lock: Reservation, needed: workers.Limits

@@ -45,8 +45,10 @@ class Promise:
     """The stake that a caught solver is sure to lose."""
     risk: Risk
     """It holds for ``pool``."""
+    safe_stake: int
+    """The least stake of a pool in which colluding verifiers cannot make the task wait."""
     shrunk_risk: Risk
-    """It holds for any part of that pool which meets the ``requirements``."""
+    """It holds for any part of ``pool`` that has ``safe_stake``."""
     allowlist_risk: Risk | None
     """For a private task, what holds if only ``bad_share`` of its allowlist's stake is bad."""
     wait_seconds: int
@@ -68,12 +70,7 @@ class Promise:
             condition = f"If only {show_percent(self.bad_share)} of the allowlist's stake is careless or colludes"
             sentences.append(f"{condition}, {self._describe_risk(self.allowlist_risk)}.")
         if self.requirements.pool_stake:
-            sentences.append(
-                f"The task waits if this pool falls below {show_amount(self.requirements.pool_stake, 'up')} of stake; "
-                f"at that size {self._describe_risk(self.shrunk_risk)}. If it has waited "
-                f"{_show_duration(self.wait_seconds)} after its proof, any verifier may audit it, and its certificate "
-                "warns of that."
-            )
+            sentences.append(self._describe_wait())
         elif self.pool.verifiers:
             sentences.append("The task does not wait if this pool shrinks before the draw; the figures are then lower.")
         return sentences
@@ -125,6 +122,17 @@ class Promise:
             return f"{loss}, but tampering may still pay"
         return f"{loss}, so tampering worth up to {show_amount(self.risk.deterred, 'down')} does not pay"
 
+    def _describe_wait(self) -> str:
+        floor = show_amount(self.requirements.pool_stake, "up")
+        safe_stake = show_amount(self.safe_stake, "up")
+        shrunk = f"; at that size {self._describe_risk(self.shrunk_risk)}" if self.shrunk_risk.detection else ""
+        return (
+            f"The task waits if this pool falls below {floor} of stake. Below {safe_stake}, colluding verifiers can "
+            f"have the draw repeated{shrunk}. Verifiers that decline it or miss a deadline count as careless, and it "
+            f"does not wait for them. If it has waited {_show_duration(self.wait_seconds)} after its proof, any "
+            "verifier may audit it, and its certificate warns of that."
+        )
+
     def _describe_risk(self, risk: Risk) -> str:
         value = f", which deters {show_amount(risk.deterred, 'down')}" if risk.deterred else ""
         bound = "at least" if risk.detection else "as low as"
@@ -156,12 +164,11 @@ def make_promise(
     loss = estimate.solver_lock if is_slashable else 0
     segments, audits, verifiers = coverage_of(spec, options)
     floor = 0
+    safe_stake = 0
     if drawn is not None:
         verifiers = min(verifiers, drawn.pool.verifiers)
-        # A full audit that requires its pool also waits for a verifier for each share, and this pool lacks them.
-        is_short = options.full_audit and spec.verifiers > drawn.pool.verifiers
-        if pools.rules >= tasks.REQUIREMENTS_SINCE and not is_short:
-            floor = drawn.floor
+        floor = pools.compute_floor(drawn)
+        safe_stake = pools.compute_safe_stake(drawn)
 
     def compute_risk(catch_chance: int, verifiers: int) -> Risk:
         detection = detection_of_one(segments, audits, verifiers, catch_chance)
@@ -170,8 +177,8 @@ def make_promise(
         market = codec.replace(pools.market, catch_chance=catch_chance)
         return Risk(detection, deterred_gain(loss, estimate.solver_fee, segments, audits, verifiers, market))
 
-    # A pool that has shrunk to its floor may have fewer members than the task asks for.
-    fewest = _count_fewest(drawn.bonds, floor) if drawn else 0
+    # A pool that has shrunk may have fewer members than the task asks for.
+    fewest = _count_fewest(drawn.bonds, safe_stake) if drawn else 0
     allowlist_risk = None
     if pools.allowlist is not None:
         allowlist_risk = compute_risk(pools.catch_chance(spec, options, chosen=True), verifiers)
@@ -186,7 +193,8 @@ def make_promise(
         honest_detection=detection_of_one(segments, audits, verifiers, PARTS),
         loss=loss,
         risk=compute_risk(pools.catch_chance(spec, options), verifiers),
-        shrunk_risk=compute_risk(pools.catch_chance(spec, options, floor), min(verifiers, fewest)),
+        safe_stake=safe_stake,
+        shrunk_risk=compute_risk(pools.catch_chance(spec, options, safe_stake), min(verifiers, fewest)),
         allowlist_risk=allowlist_risk,
         wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000 if drawn else 0,
     )
@@ -211,6 +219,7 @@ def find_weakest(promises: Sequence[Promise]) -> Promise:
         honest_detection=min(promise.honest_detection for promise in promises),
         loss=min(promise.loss for promise in promises),
         risk=_find_lowest([promise.risk for promise in promises]),
+        safe_stake=max(promise.safe_stake for promise in promises),
         shrunk_risk=_find_lowest([promise.shrunk_risk for promise in promises]),
         allowlist_risk=_find_lowest(allowlist_risks) if allowlist_risks else None,
     )

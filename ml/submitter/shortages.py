@@ -12,10 +12,8 @@ from solvent.runtime.pallets.workers import consent
 from solvent.runtime.releases.quotes import pool_as_of
 
 
-def describe_shortage(spec: tasks.TaskSpec, stake: int, wanted: int) -> str:
+def describe_shortage(stake: int, wanted: int) -> str:
     """Describe a pool that has ``stake``, and that a task does not accept."""
-    if stake >= wanted:
-        return f"{spec.verifiers} verifiers, one for each share of its audit"
     return f"verifiers with {show_amount(wanted, 'up')} of stake (those that can audit it have {show_amount(stake)})"
 
 
@@ -36,7 +34,7 @@ def find_shortage(client: Client, name: bytes, task: tasks.Task) -> str:
         except DispatchError:  # since a change of the parameters, such a task could not be submitted
             drawn = None
         if drawn is not None and drawn.pool.stake < requirements.pool_stake:
-            return describe_shortage(task.spec, drawn.pool.stake, requirements.pool_stake)
+            return describe_shortage(drawn.pool.stake, requirements.pool_stake)
     solvers = workers.roster(state, workers.SOLVER)
     active = [who for who in solvers if workers.require_worker(state, who, workers.SOLVER).capacity]
     needs_declared = requirements is None or requirements.slashable

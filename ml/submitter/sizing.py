@@ -76,12 +76,14 @@ def split_audit(pools: Pools, spec: TaskSpec, options: Options) -> TaskSpec:
         return spec
     if not any(exclusion.reason in LOCK_REASONS for exclusion in whole.pool.exclusions):
         return spec
-    splits = [spec]
+    splits = {spec: whole.pool.stake}
     for split in _list_splits(spec, options, pools.market):
         pool = (pools.estimate(split, options) or whole).pool
         if pool.stake > whole.pool.stake and pool.verifiers >= split.verifiers:
-            splits.append(split)
+            splits[split] = pool.stake
     chances = {split: pools.catch_chance(split, options, chosen=True) for split in splits}
+    if not any(chances.values()):  # nothing can be promised, but a wider pool is still harder to capture
+        return max(splits, key=splits.__getitem__)
     enough = NEARLY_BEST * max(chances.values())
     good = [split for split in splits if chances[split] >= enough]
     return min(good, key=lambda split: split.verifiers * (count_audited(split, pools.market, options) + 1))

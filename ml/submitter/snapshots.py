@@ -155,7 +155,7 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
     if board is not None and board.phase == "searching" and task.status in LIVE:
         wait: proofs.Shortage | None = client.read(proofs.SHORTAGES, name, at)
         if wait is not None and wait.is_waiting and wait.attempt == task.attempt:
-            shortage = describe_shortage(task.spec, wait.stake, wait.wanted)
+            shortage = describe_shortage(wait.stake, wait.wanted)
     return Snapshot(task, step, loss, board, found, rules, left, is_demanded, min_speed=speed, shortage=shortage)
 
 

@@ -203,8 +203,8 @@ def test_a_redraw_waits_too_and_the_record_keeps_the_worst_pool() -> None:
     assert market.drawn_pool.pool.exclusions == (Exclusion("paused", 3, 3 * BOND),)
 
 
-def test_a_full_audit_waits_for_a_verifier_for_each_share_and_offers_none_meanwhile() -> None:
-    market = Pooled(replace(SPEC, verifiers=4, audits=1), Options(full_audit=True)).prove_without(VERIFIERS[3:])
+def test_a_full_audit_that_waits_offers_no_share_meanwhile() -> None:
+    market = Pooled(replace(SPEC, verifiers=4, audits=1), Options(full_audit=True)).prove_without(VERIFIERS[2:])
     for _ in range(WAIT - 1):
         market.skip(1)
         assert market.board.audits == ()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import MemoryChain
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan
@@ -69,6 +70,51 @@ def test_a_cheat_that_proves_while_only_its_accomplice_could_be_drawn_must_wait(
             assert (slashed, record.pool.verifiers, record.waited_out) == ([account(CHEAT)], 5, False)
         else:
             assert (slashed, record.pool.verifiers, record.waited_out) == ([], 1, True)
+
+
+def run_to_public_beacon(market: PalletMarket) -> bytes:
+    """Submit a full audit with a share for each verifier, and play until anybody can compute their order."""
+    market.solver(CHEAT, bond=50 * BOND)
+    for name in (ACCOMPLICE, *HONEST):
+        market.verifier(name, bond=BOND)
+    task = submit(market, TaskPlan(full_audit=True, audits=1, verifiers=5), tasks.Requirements(5 * BOND // 2))
+    market.run_to_status(task, "proved")
+    board = proofs.AUDITS.get(market.state, task)
+    assert board is not None
+    while market.number < system.beacon_due(market.state, board.since):
+        market.step()
+    return task
+
+
+def draw_audits(chain: MemoryChain, task: bytes) -> tuple[proofs.Audit, ...]:
+    """Return the audits once the beacon is final."""
+    for _ in range(3):
+        chain.step()
+    board = proofs.AUDITS.get(chain.state, task)
+    assert board is not None
+    return board.audits
+
+
+def test_an_accomplice_that_dislikes_the_beacon_cannot_have_a_full_audit_drawn_again() -> None:
+    with build_market() as market:
+        task = run_to_public_beacon(market)
+        assert market.chain.step([(ACCOMPLICE, workers.SetAsk("verifier", market.price, 0))])[0].ok
+        assert {audit.verifier for audit in draw_audits(market.chain, task)} == set(map(account, HONEST))
+
+
+def test_the_beacon_tells_who_is_drawn_but_not_for_which_share() -> None:
+    with build_market() as market:
+        task = run_to_public_beacon(market)
+        orders = set()
+        shares = set()
+        for seed in range(2, 40):
+            chain = market.chain.fork()
+            chain.seed = seed  # only the VRF outputs of later blocks differ
+            audits = draw_audits(chain, task)
+            orders.add(tuple(audit.verifier for audit in audits))
+            shares.add(audits[0].required)
+        assert len(orders) == 1
+        assert shares == set(proofs.list_shares(market.task(task).spec))
 
 
 def test_a_solver_that_undeclares_after_the_draw_and_withholds_a_state_loses_its_stake() -> None:

@@ -88,7 +88,7 @@ def add_undeclared(market: PalletMarket, name: str, strategy: str = "honest", st
 @VERSIONS
 def test_an_accomplice_with_the_only_large_bond_audits_about_its_share(version: int) -> None:
     with open_market(version, VERIFIERS, "mainnet") as market:
-        market.solver(CHEAT, "corrupt", step=38, bond=5_000 * TOKEN)  # in the last share, which is the cheat's best
+        market.solver(CHEAT, "corrupt", step=38, bond=5_000 * TOKEN)
         market.verifier(ACCOMPLICE, "accomplice", friend=CHEAT, bond=1_200 * TOKEN)
         market.step()
         before = market.wealth(CHEAT)
@@ -138,6 +138,25 @@ def test_a_value_is_deterred_in_a_pool_that_a_price_has_narrowed(version: int) -
             "Under half of all verifier stake can audit this task. A higher price limit admits more."
         ]
         assert market.task(send(market, order)).estimate.solver_lock == narrow.assurance.loss
+
+
+@pytest.mark.parametrize(("outside", "detection"), [(1_000, PARTS * 22 // 100), (7_000, 0)])
+def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repeated(
+    outside: int, detection: int
+) -> None:
+    with open_market(DRAFT, VERIFIERS[:3], price=SMALL.limit) as market:
+        market.solver(SOLVER)
+        market.verifier(CHEAT, price=2 * SMALL.limit, bond=outside * TOKEN)
+        order, promise = estimate(market, SMALL)
+        assert promise.risk.detection == pytest.approx(detection, abs=1)
+        assert f"Below {promise.safe_stake // TOKEN:,} SOLV, colluding verifiers can have" in promise.sentences[-1]
+
+        # A fifth of all stake leaves the pool after the proof.
+        colluding = VERIFIERS[: -(-(3_000 + outside) // 5_000)]
+        market.run_to_status(send(market, order), "proved")
+        market.leave(*colluding)
+        market.play(lambda: False, 25)
+        assert proofs.SHORTAGES.contains(market.state, order.task) == (detection == 0)
 
 
 def test_a_sampled_audit_is_split_without_replaying_less() -> None:

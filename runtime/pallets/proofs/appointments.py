@@ -28,7 +28,7 @@ from solvent.runtime.pallets.proofs.endings import conclude
 from solvent.runtime.pallets.proofs.events import AuditOpened, SearchEnded, VerifierDrawn, WitnessCalled
 from solvent.runtime.pallets.proofs.pools import Shortage, apply_wait, is_wait_over, note_pool
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot
-from solvent.runtime.pallets.proofs.shares import list_open_shares
+from solvent.runtime.pallets.proofs.shares import list_open_shares, shuffle_shares
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
     APPOINTMENTS,
@@ -183,7 +183,7 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     # A share that a draw leaves open goes to one of those who were drawn earlier.
     may_be_taken = options.full_audit and len(replaced) < len(drawn_before) and count_missing(task, board, options)
     if len(board.audits) > len(drawn_before) or may_be_taken:
-        note_pool(ctx.state, item.task, task, before, pool)
+        note_pool(ctx.state, item.task, before, pool)
     task = refresh_status(ctx, task, board)
     missing, waited = count_missing(task, board, options), ctx.clock - board.begun
     has_room = len(board.audits) < MAXIMUM_BOARD or options.full_audit  # to take over a share needs no new audit
@@ -240,8 +240,10 @@ def _draw_verifiers(
 ) -> Board:
     """Fill the board with verifiers, as far as they can be found."""
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
-    is_full = tasks.options_of(ctx.state, name).full_audit
-    shares = list_open_shares(task.spec, board) if is_full else [board.required] * count_missing(task, board)
+    if tasks.options_of(ctx.state, name).full_audit:
+        shares = shuffle_shares(list_open_shares(task.spec, board), randomness + ctx.output)
+    else:
+        shares = [board.required] * count_missing(task, board)
     wanted = min(len(shares), MAXIMUM_BOARD - len(board.audits))
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
     for verifier, required in zip(verifiers.draw(randomness, wanted), shares, strict=False):

@@ -3,6 +3,9 @@
 While the pool is below the task's ``pool_stake``, nobody is drawn. The wait ends after ``pool_blocks``: the solver has
 done its work, and a submitter whose own verifiers leave must not get it for free. Whoever is there is then drawn, since
 any audit is better than none, and the record says so.
+
+A wait discards a beacon that is already public. So whoever can cause one can have a draw repeated until it likes the
+result, and only stake may decide about it: under a least *number* of verifiers, the smallest bond could.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from solvent.runtime.codec import U32, U63, Hash, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.proofs.storage import PALLET, Board
-from solvent.runtime.pallets.tasks import Pool, Reason, Task
+from solvent.runtime.pallets.tasks import Pool, Task
 from solvent.runtime.pallets.tasks.pool import count_towards_floor
 from solvent.runtime.state import Map, State
 
@@ -44,14 +47,6 @@ SHORTAGES: Map[bytes, Shortage] = PALLET.map("shortages", Hash, Shortage)
 """Task -> the wait of its latest proof, if that has had to wait."""
 
 
-def is_short(state: State, name: bytes, task: Task, pool: Pool, wanted: int) -> bool:
-    """Return whether a pool is too small for a task that wants this stake. A full audit also needs a verifier for each
-    share, or whoever passes first could take over the others."""
-    verifiers = pool.verifiers + pool.excluded_for(Reason.REPLACED).verifiers
-    lacks_verifiers = tasks.options_of(state, name).full_audit and verifiers < task.spec.verifiers
-    return wanted > 0 and (count_towards_floor(pool) < wanted or lacks_verifiers)
-
-
 def is_wait_over(ctx: Context, name: bytes) -> bool:
     """Return whether a proof has waited for its pool as long as it may."""
     shortage = SHORTAGES.get(ctx.state, name)
@@ -69,7 +64,7 @@ def apply_wait(ctx: Context, name: bytes, task: Task, pool: Pool) -> Shortage | 
     earlier = SHORTAGES.get(ctx.state, name)
     was_waiting = earlier is not None and earlier.is_waiting
     required = tasks.requirements_of(ctx.state, name).pool_stake
-    is_waiting = is_short(ctx.state, name, task, pool, _resuming_stake(required) if was_waiting else required)
+    is_waiting = count_towards_floor(pool) < (_resuming_stake(required) if was_waiting else required)
     if not is_waiting and not was_waiting:
         return None
     until = earlier.until if earlier else ctx.clock + workers.parameters(ctx.state).pool_blocks
@@ -82,7 +77,7 @@ def _resuming_stake(required: int) -> int:
     return min(required + required // 2, 2**63 - 1)
 
 
-def note_pool(state: State, name: bytes, task: Task, board: Board, pool: Pool) -> None:
+def note_pool(state: State, name: bytes, board: Board, pool: Pool) -> None:
     """Record the pool of a draw, unless an earlier one was worse. ``board`` is as it was before this draw."""
     earlier = POOLS.get(state, name)
     if earlier is None and board.audits:
@@ -90,7 +85,7 @@ def note_pool(state: State, name: bytes, task: Task, board: Board, pool: Pool) -
     required = tasks.requirements_of(state, name).pool_stake
     record = earlier or DrawnPool(board.attempt, pool, required, False)
     worst = pool if pool.share < record.pool.share else record.pool
-    waited_out = record.waited_out or is_short(state, name, task, pool, required)
+    waited_out = record.waited_out or count_towards_floor(pool) < required
     POOLS.put(state, name, replace(record, pool=worst, waited_out=waited_out))
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from solvent.runtime.codec import encode
 from solvent.runtime.pallets.proofs.draw import draw_segments
 from solvent.runtime.pallets.proofs.storage import PASSED, UNDECIDED, Audit, Board
 from solvent.runtime.pallets.tasks.spec import Options, TaskSpec, segment_count, segment_steps
@@ -28,6 +29,15 @@ def list_open_shares(spec: TaskSpec, board: Board) -> list[tuple[int, ...]]:
     live = (audit for audit in board.audits if audit.status in (*UNDECIDED, PASSED))
     taken = frozenset(segment for audit in live for segment in audit.required)
     return [share for share in list_shares(spec) if share[0] not in taken]
+
+
+def shuffle_shares(shares: Sequence[tuple[int, ...]], randomness: bytes) -> list[tuple[int, ...]]:
+    """Return shares in the order in which they are dealt to the verifiers of a draw.
+
+    The ``randomness`` must be unknown while verifiers can still leave the draw, which its beacon is not. Otherwise a
+    cheat's accomplices could step out, and so move one of them up to the share with the false segment.
+    """
+    return sorted(shares, key=lambda share: hash_tagged(b"solvent:draw", encode((b"share", randomness, share[0]))))
 
 
 def list_sampled(spec: TaskSpec, segments: Sequence[int]) -> list[int]:

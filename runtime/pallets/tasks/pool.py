@@ -124,7 +124,8 @@ def compute_floor(bonds: Sequence[int]) -> int:
     """Return half of the stake of a pool with these bonds, the largest first.
 
     The largest counts for at most twice the next. Otherwise one rich account could join before an estimate and leave
-    after it, and every task would wait.
+    after it, and every task would wait. It still can if that next bond is larger than all the rest: a lower floor would
+    let that one verifier audit alone.
     """
     if len(bonds) < 2:
         return sum(bonds) // 2
