@@ -1,5 +1,1 @@
 """The ``solvent`` command line, with one module or package per subcommand."""
-
-from solvent.moved import install
-
-install()

@@ -13,10 +13,10 @@ import click
 from solvent.cli.options import SizeType
 from solvent.cli.output import print_json, print_table, say
 from solvent.cli.paths import UserPath
+from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.submitter.caches import list_weights, prune_weights, read_limit
 from solvent.ml.workers.common.limits import BLOBS
-from solvent.places import data_path
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 WORK_DIR = click.option(

@@ -15,10 +15,10 @@ from solvent.chain.slots import is_primary
 from solvent.chain.store import Store
 from solvent.cli.output import fail
 from solvent.cli.paths import UserPath, default_base_path
+from solvent.machine.directories import expand_home
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.node.keystore import write_private
 from solvent.node.networks import CHAINS, LATEST, compute_genesis_hash, local_genesis, read_bootnodes, upgraded_genesis
-from solvent.places import expand_home
 from solvent.runtime.block import Block
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis

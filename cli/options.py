@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from solvent.sizes import InvalidSize, parse_size
+from solvent.machine.sizes import InvalidSize, parse_size
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 """An option or argument of click, or several of them."""

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from solvent.places import data_path, expand_home
+from solvent.machine.directories import data_path, expand_home
 
 KEYSTORE_VARIABLE = "SOLVENT_KEYSTORE"
 """Environment variable that names another keystore than the default one."""

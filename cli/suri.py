@@ -10,8 +10,8 @@ from pathlib import Path
 
 from solvent.cli.asking import ask_unseen
 from solvent.cli.paths import default_keystore
+from solvent.machine.directories import expand_home
 from solvent.node.keystore import PASSWORD_VARIABLE, open_key
-from solvent.places import expand_home
 from solvent.runtime.crypto import KeyFormatError, derive_seed
 from solvent.runtime.errors import SolventError
 from solvent.text_files import UnreadableFile, read_text_file

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from solvent.cli.options import combine
-from solvent.reach import PUBLIC_GATEWAY, Reach
+from solvent.downloads.url_policy import PUBLIC_GATEWAY, Reach
 
 ALLOWED_VARIABLE = "SOLVENT_ALLOW_URLS"
 """More prefixes, separated by spaces. They add to those of ``--allow-url``."""

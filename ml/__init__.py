@@ -1,5 +1,1 @@
 """The machine-learning side of Solvent: capture, kernels, proofs, replay, disputes and workers."""
-
-from solvent.moved import install
-
-install()

@@ -101,7 +101,7 @@ def stage(name: str, total: int | None = None, unit: str = "") -> Iterator[Advan
 @contextmanager
 def transferring(name: str, total: int | None = None) -> Iterator[None]:
     """Report this block as a stage that counts the bytes of its blob transfers, of which there are about ``total``."""
-    from solvent.blobs import ON_TRANSFER
+    from solvent.connection.blobs import ON_TRANSFER
 
     done = 0
     with stage(name, total, "bytes") as advance, ExitStack() as stack:

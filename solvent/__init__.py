@@ -7,6 +7,8 @@ JSON-RPC client: it reads the chain, signs and submits extrinsics, transfers blo
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from solvent import moved
+
 if TYPE_CHECKING:
     from solvent.client import Client, Outcome, Submitted
     from solvent.ml.submitter.interactive import train
@@ -26,12 +28,14 @@ _MODULES = {
     "client": ("Client", "Outcome", "Submitted"),
 }
 
+moved.install()
+
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> Any:
         """Import an exported name on first use, so that a node, which imports this package, never loads PyTorch."""
-        if name == "client":
-            return import_module("solvent.client")
+        if name == "client" or f"solvent.{name}" in moved.SINCE_0_4:
+            return import_module(f"solvent.{name}")
         for module, names in _MODULES.items():
             if name in names:
                 return getattr(import_module(f"solvent.{module}"), name)

@@ -10,18 +10,18 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, NamedTuple
 
-from solvent.arguments import NO_KEY, storage_key
 from solvent.client import ERA_BLOCKS, Client, Submitted, _decode_entry
+from solvent.connection.failover import Failover
+from solvent.connection.inclusion import is_unknown_block
+from solvent.connection.storage_snapshots import Snapshot, Snapshots
 from solvent.errors import ClientError, RpcFailed
-from solvent.failover import Failover
-from solvent.inclusion import is_unknown_block
+from solvent.extrinsics.arguments import NO_KEY, storage_key
 from solvent.outcomes import Outcome
 from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.state import Map, Value
-from solvent.snapshots import Snapshot, Snapshots
 
 FRESH_SECONDS = 1.0
 """How long a snapshot may serve after a new block, and a polled head without a subscription."""

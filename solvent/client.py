@@ -21,9 +21,11 @@ from typing import Any
 
 import httpx
 
-from solvent.arguments import NO_KEY as NO_KEY
-from solvent.arguments import build_call, require_seed, storage_key
-from solvent.blobs import get_blob, put_blob, save_blob
+from solvent.connection.blob_reupload import Uploads
+from solvent.connection.blobs import get_blob, put_blob, save_blob
+from solvent.connection.heads import Heads
+from solvent.connection.inclusion import Blocks, is_unknown_block
+from solvent.connection.transport import RATE_PATIENCE, Transport
 from solvent.errors import (
     BadAddress,
     BadAnswer,
@@ -37,12 +39,11 @@ from solvent.errors import (
     SubmissionRefused,
     WaitTimedOut,
 )
-from solvent.heads import Heads
-from solvent.inclusion import Blocks, is_unknown_block
+from solvent.extrinsics.arguments import NO_KEY as NO_KEY
+from solvent.extrinsics.arguments import build_call, require_seed, storage_key
 from solvent.outcomes import Outcome, bytes_of_hex, decode_event, foresee_failure
 from solvent.pacing import NOW, DeadlineLock, due_at
 from solvent.proxies import require_proxies, wrap_call
-from solvent.republishing import Uploads
 from solvent.runtime.block import (
     Extrinsic,
     Header,
@@ -59,7 +60,6 @@ from solvent.runtime.executive import Failure
 from solvent.runtime.merkle import Proof, verify_proof
 from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, Value
-from solvent.transport import RATE_PATIENCE, Transport
 from solvent.websocket import Subscription
 
 __all__ = [

@@ -152,7 +152,8 @@ class BlobFailed(ClientError):
 
 
 class UrlRefused(ClientError):
-    """A URL is malformed, or the URL policy (`solvent.reach.Reach`, ``--allow-url``) does not allow it."""
+    """A URL is malformed, or the URL policy (`solvent.downloads.url_policy.Reach`, ``--allow-url``) does not allow
+    it."""
 
 
 class FetchFailed(ClientError):

@@ -4,8 +4,8 @@ The top-level names of 0.1.0 still import, with a warning that gives the new nam
 ``solvent.pth`` installs a finder at interpreter start that handles only these nine names, so a project can have its own
 ``ml/``. In a checkout, whose folders have the same names, they resolve to the same modules.
 
-`SINCE_0_2` lists the modules inside `solvent` that have moved since 0.2.0. `solvent.ml` and `solvent.cli` install the
-finder for those.
+`SINCE_0_2` lists the modules inside `solvent` that have moved since 0.2.0. Importing `solvent` installs the finder
+for those.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Sequence
 from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder
-from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -126,7 +126,29 @@ ROWS_SINCE_0_2 = (
 )  # fmt: skip
 """As `ROWS`, for modules of 0.2.0 that moved as a whole, or into another one."""
 
+SINCE_0_4 = {
+    "solvent.arguments": "solvent.extrinsics.arguments",
+    "solvent.blobs": "solvent.connection.blobs",
+    "solvent.endpoint": "solvent.connection.endpoint",
+    "solvent.failover": "solvent.connection.failover",
+    "solvent.half_names": "solvent.formats.half_precision",
+    "solvent.heads": "solvent.connection.heads",
+    "solvent.inclusion": "solvent.connection.inclusion",
+    "solvent.means": "solvent.extrinsics.balance_checks",
+    "solvent.model_format": "solvent.formats.model_format",
+    "solvent.places": "solvent.machine.directories",
+    "solvent.reach": "solvent.downloads.url_policy",
+    "solvent.remote": "solvent.downloads.remote",
+    "solvent.republishing": "solvent.connection.blob_reupload",
+    "solvent.resources": "solvent.machine.resources",
+    "solvent.sending": "solvent.extrinsics.sending",
+    "solvent.snapshots": "solvent.connection.storage_snapshots",
+    "solvent.transport": "solvent.connection.transport",
+}
+"""Module of 0.4.0 or earlier -> the same module today."""
+
 SINCE_0_2 = {
+    **SINCE_0_4,
     "solvent.cli.task.result": "solvent.cli.task.market",
     "solvent.cli.task.readers": "solvent.cli.task.options solvent.cli.task.market",
     "solvent.cli.task.stacking": "solvent.cli.task.options solvent.cli.task.market solvent.cli.task.report",
@@ -180,7 +202,7 @@ SINCE_0_2 = {
     "solvent.ml.capture.telling": "solvent.ml.capture.process solvent.ml.progress solvent.ml.capture.released",
     "solvent.ml.submitter.live": "solvent.ml.capture.frontends.objects solvent.ml.capture.released",
 }
-"""Module of 0.2.0 -> the modules that have its names now, separated by spaces.
+"""Module of 0.2.0 or later -> the modules that have its names now, separated by spaces.
 
 A module that still exists, but has lost names, says ``__getattr__ = forward(__name__)``.
 """
@@ -190,8 +212,9 @@ FINDER = "SolventsOldNames"
 
 
 def new_name(old: str) -> str:
-    """Return the 0.2.0 name of a module of 0.1.0."""
-    return MOVED.get(old, f"solvent.{old}")
+    """Return the name under which a module of 0.1.0 imports today."""
+    name = MOVED.get(old, f"solvent.{old}")
+    return SINCE_0_4.get(name, name)
 
 
 def forward(old: str) -> Callable[[str], Any]:
@@ -223,9 +246,10 @@ class MovedModules(MetaPathFinder, Loader):
 
 
 def install() -> None:
-    """Install `MovedModules` as the last import finder."""
+    """Install `MovedModules` right after the finder of real files."""
     if not any(isinstance(finder, MovedModules) for finder in sys.meta_path):
-        sys.meta_path.append(MovedModules())
+        # Not last: an editable installation of another checkout would answer with its own file of the old name.
+        sys.meta_path.insert(sys.meta_path.index(PathFinder) + 1, MovedModules())
 
 
 class OldName(Loader):

@@ -8,10 +8,10 @@ A `solvent.keys.ProxySeed` goes wherever a seed does::
 
 from __future__ import annotations
 
-from solvent.arguments import build_call
 from solvent.errors import BadArgument
+from solvent.extrinsics.arguments import build_call
+from solvent.extrinsics.balance_checks import Reader
 from solvent.keys import ProxySeed
-from solvent.means import Reader
 from solvent.runtime.block import Call
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key, to_ss58

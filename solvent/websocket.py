@@ -26,6 +26,8 @@ from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, CloseConnection, Event, Message, Ping, RejectConnection, Request
 from wsproto.utilities import RemoteProtocolError
 
+from solvent.connection.http_proxy import find_http_proxy
+from solvent.connection.transport import Transport
 from solvent.errors import (
     BadAddress,
     BadAnswer,
@@ -35,8 +37,6 @@ from solvent.errors import (
     WaitTimedOut,
     rpc_error,
 )
-from solvent.http_proxy import find_http_proxy
-from solvent.transport import Transport
 
 RECEIVE_BYTES = 64 * 1024
 RECONNECT_SECONDS = 0.2

@@ -23,7 +23,7 @@ ARROWS: dict[str, set[str]] = {
 }
 """Package -> the packages it may import."""
 
-SHARED = ("solvent.amounts", "solvent.terminal", "solvent.text_files")
+SHARED = ("solvent.amounts", "solvent.moved", "solvent.terminal", "solvent.text_files")
 """Modules of the SDK that import only the runtime, and that every package but the runtime may use."""
 
 ON_DEMAND = {
@@ -56,11 +56,11 @@ HOMES: dict[str, set[str]] = {
     "hypercorn": {"rpc"},
     "prometheus_client": {"rpc", "cli/worker/metrics.py"},
     "httpx": {"solvent"},
-    "fsspec": {"solvent/remote.py", "node/blobs/bucket.py", "ml/workers/cluster/storage.py"},
+    "fsspec": {"solvent/downloads/remote.py", "node/blobs/bucket.py", "ml/workers/cluster/storage.py"},
     "distributed": {"ml/workers/cluster"},
-    "aiohttp": {"solvent/remote.py"},
-    "yarl": {"solvent/remote.py"},
-    "botocore": {"solvent/remote.py"},
+    "aiohttp": {"solvent/downloads/remote.py"},
+    "yarl": {"solvent/downloads/remote.py"},
+    "botocore": {"solvent/downloads/remote.py"},
     "wsproto": {"solvent"},
     "mnemonic": {"solvent/keys.py"},
     "click": {"cli"},
@@ -240,7 +240,7 @@ def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() 
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and not path.startswith(exempt):
                 is_line = ast.unparse(node.func.value).endswith(("client", "chain"))
                 if node.func.attr == "submit_and_wait" or (node.func.attr == "submit" and is_line):
-                    wrong.append(f"{path}:{node.lineno}: use solvent.sending")
+                    wrong.append(f"{path}:{node.lineno}: use solvent.extrinsics.sending")
     assert not wrong, "\n".join(wrong)
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.moved import SINCE_0_2
+from solvent.moved import SINCE_0_2, SINCE_0_4
 
 ROOT = Path(__file__).resolve().parent.parent
 FOLDERS = {link.name for link in (ROOT / "solvent").iterdir() if link.is_symlink()}
@@ -62,6 +62,18 @@ def test_modules_of_0_2_0_have_all_their_names() -> None:
     assert not [f"{old}.{name}" for old, *names in rows for name in names if not hasattr(import_module(old), name)]
     assert all(import_module(old) for old in SINCE_0_2)
     assert import_module("solvent.ml.capture.tracing") is import_module("solvent.ml.capture.trace.tracer")
+
+
+@pytest.mark.extended
+def test_a_module_of_0_4_0_is_the_same_module_under_its_old_name() -> None:
+    for old, new in SINCE_0_4.items():
+        old_module = import_module(old)
+        new_module = import_module(new)
+        if hasattr(old_module, "__path__"):  # it has become a package
+            names = [name for name in vars(new_module) if not name.startswith("_")]
+            assert all(hasattr(old_module, name) for name in names), old
+        else:
+            assert old_module is new_module, old
 
 
 @pytest.mark.extended

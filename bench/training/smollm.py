@@ -43,9 +43,9 @@ def build_trainer(name: str, dtype: str, steps: int, batch_size: int, tokens: in
 def train_with_solvent(trainer: Any) -> None:
     """Train on the chain at SOLVENT_URL, with the URL policy that its workers have."""
     import solvent
+    from solvent.downloads.url_policy import Reach
     from solvent.ml.submitter.files import Hosting
     from solvent.ml.submitter.terms import Request
-    from solvent.reach import Reach
 
     reach = Reach(allowed=tuple(os.environ.get("SOLVENT_ALLOW_URLS", "").split()))
     solvent.train(trainer, budget=100_000, request=Request(hosting=Hosting(reach=reach)))

@@ -19,9 +19,9 @@ from solvent.bench.processor import Spent, timing
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.checkpoints import gpt2_layout, measure_parts, tabulate
 from solvent.bench.training.frozen import measure_frozen
-from solvent.blobs import root_of_file
 from solvent.cli.processes import ANY_RPC_PORT, Family
 from solvent.client import Client
+from solvent.connection.blobs import root_of_file
 from solvent.ml.training.checkpoints import CheckpointStore
 from solvent.ml.training.tensor_files import decode_state
 from solvent.ml.training.tensors import layout_of

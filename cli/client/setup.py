@@ -23,8 +23,9 @@ from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret
 from solvent.client import Client, NodeUnreachable
 from solvent.errors import TooPoor
+from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.sending import describe_refusal, send_and_wait
 from solvent.keys import PROXY_PREFIX, ProxySeed
-from solvent.means import require_means
 from solvent.node.keystore import write_private
 from solvent.outcomes import bytes_of_hex
 from solvent.proxies import find_worker_key
@@ -32,7 +33,6 @@ from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import caps, proxy, session, staking, system, timestamp, workers
 from solvent.runtime.parameters import TOKEN
-from solvent.sending import describe_refusal, send_and_wait
 
 FRESH_SECONDS = 60.0
 """A node whose finalized block is younger than this has caught up."""

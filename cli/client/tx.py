@@ -13,13 +13,13 @@ from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_a
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client, Outcome, Submitted
 from solvent.errors import SubmissionRefused, TooPoor, WouldFail
+from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.sending import send
 from solvent.keys import account_of
-from solvent.means import require_means
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, system
-from solvent.sending import send
 
 TOO_POOR = balances.InsufficientBalance.__name__
 

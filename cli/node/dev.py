@@ -20,6 +20,7 @@ from solvent.cli.output import Styled, fail, format_amount, say
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.processes import Family
 from solvent.cli.service import Service
+from solvent.machine.resources import count_cores
 from solvent.node.config import (
     DEVELOPMENT_ACCOUNTS,
     DEVELOPMENT_BALANCE,
@@ -31,7 +32,6 @@ from solvent.node.genesis_check import validate_startable
 from solvent.node.keystore import development_signer
 from solvent.node.service import BlockReport, Node, run_node
 from solvent.node.upgrades import describe_rules
-from solvent.resources import count_cores
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 

@@ -22,7 +22,7 @@ import click
 from solvent.cli.chains import PINNED
 from solvent.cli.output import warn
 from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
-from solvent.endpoint import to_http_url
+from solvent.connection.endpoint import to_http_url
 from solvent.errors import ProxyFailed
 from solvent.node.config import has_one_author
 from solvent.node.networks import compute_genesis_hash, read_bootnodes

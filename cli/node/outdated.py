@@ -6,7 +6,7 @@ import logging
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.upgrades import upgrades_to_come
-from solvent.outdated import describe_outdated_runtime
+from solvent.connection.outdated_runtime import describe_outdated_runtime
 from solvent.runtime.pallets import system
 
 logger = logging.getLogger("solvent.node")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from solvent.cli.checks import Check
-from solvent.places import expand_home
+from solvent.machine.directories import expand_home
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:

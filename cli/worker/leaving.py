@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from solvent.cli.output import format_amount
 from solvent.cli.worker.status import free_at, read_standings
 from solvent.client import Client
+from solvent.extrinsics.sending import describe_refusal, send_and_wait
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import workers
-from solvent.sending import describe_refusal, send_and_wait
 
 
 class LeavingFailed(SolventError):

@@ -24,10 +24,10 @@ from solvent.cli.worker.check import build_check
 from solvent.cli.worker.cluster import open_cluster, require_cluster_options
 from solvent.cli.worker.config import read_config
 from solvent.keys import ProxySeed, account_of
+from solvent.machine.directories import data_path
+from solvent.machine.resources import count_cores, total_memory
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
 from solvent.node.signals import get_stop_signals
-from solvent.places import data_path
-from solvent.resources import count_cores, total_memory
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:

@@ -18,11 +18,11 @@ from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
 from solvent.client import Client, ClientError, NodeUnreachable
 from solvent.errors import BadArgument, ProxyFailed, TooPoor
+from solvent.extrinsics.balance_checks import require_means
 from solvent.keys import account_of
-from solvent.means import require_means
+from solvent.machine.resources import available_memory
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
 from solvent.proxies import find_proxy
-from solvent.resources import available_memory
 from solvent.runtime.crypto import from_ss58, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, system, timestamp, workers

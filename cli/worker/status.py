@@ -11,7 +11,7 @@ from solvent.cli.output import format_amount, print_table, say, show_amount
 from solvent.cli.worker.troubles import list_fines, print_fines, print_processes
 from solvent.client import Client
 from solvent.errors import RpcFailed, TooPoor
-from solvent.means import require_means
+from solvent.extrinsics.balance_checks import require_means
 from solvent.rpc.views.standing import Standing
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers

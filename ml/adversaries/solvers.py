@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from solvent.blobs import root_of_file
 from solvent.client import BlobFailed
+from solvent.connection.blobs import root_of_file
 from solvent.ml.adversaries.strategies import become
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.magnitudes import Ruler

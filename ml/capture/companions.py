@@ -19,9 +19,16 @@ from unittest import mock
 from torch import nn
 
 from solvent.certificates.statement import CARD_FILE
+from solvent.formats.model_format import (
+    MAX_UNFIXED,
+    MODEL_CONFIG,
+    ModelFormat,
+    digest_names,
+    is_companion_path,
+    is_storable,
+)
 from solvent.ml.capture.saving import find_saver, list_modules, list_own_code
 from solvent.ml.training.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
-from solvent.model_format import MAX_UNFIXED, MODEL_CONFIG, ModelFormat, digest_names, is_companion_path, is_storable
 from solvent.runtime.commitments import tensor_root
 
 SIDES = ("padding_side", "truncation_side")

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 import torch
 from torch import Tensor, nn
 
-from solvent.half_names import join_name
+from solvent.formats.half_precision import join_name
 from solvent.ml.capture.task import CapturedTask
 from solvent.ml.capture.trace.lazy_weights import SUFFIXES, as_state_array, find_stored
 from solvent.ml.exact.halves import widen_halves

@@ -1,4 +1,4 @@
-"""Find out how a model is saved (`solvent.model_format`), by watching its own ``save_pretrained``.
+"""Find out how a model is saved (`solvent.formats.model_format`), by watching its own ``save_pretrained``.
 
 That method is given a one-element marker for each tensor. Its files then show which tensors it keeps, and their names.
 """
@@ -23,7 +23,7 @@ from torch import Tensor, nn
 from solvent.certificates.folder import MAX_FILE_BYTES
 from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE
-from solvent.model_format import (
+from solvent.formats.model_format import (
     ADAPTER_FILE,
     ADAPTER_NAME,
     CONFIG_FILES,

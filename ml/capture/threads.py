@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import torch
 
-from solvent.resources import count_cores
+from solvent.machine.resources import count_cores
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Comparing how a task file saves its model with what the certified task fixed (`solvent.model_format`).
+"""Comparing how a task file saves its model with what the certified task fixed (`solvent.formats.model_format`).
 
 The program fixes what was computed. A loader builds its model from the configuration instead, so a submitter could
 train one model and describe another.
@@ -19,8 +19,8 @@ from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
 from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, TOKENIZER_CONFIG, is_configuration
 from solvent.certificates.stamps import VERSION_STAMPS, drop_stamps
+from solvent.formats.model_format import ADAPTER_FILE, ADAPTER_NAME, MODEL_CONFIG, PLAIN, ModelFormat, with_format
 from solvent.ml.training.bundle import COMPANIONS, Bundle
-from solvent.model_format import ADAPTER_FILE, ADAPTER_NAME, MODEL_CONFIG, PLAIN, ModelFormat, with_format
 from solvent.runtime.pallets.tasks import TaskSpec
 
 ADAPTED_ATTENTION = ".base_layer.out_proj.lora_B."

@@ -12,7 +12,7 @@ from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import require, show_hash
 from solvent.certificates.findings import STATED_FORMAT, is_fully_traced, show_some
 from solvent.certificates.records import Certified, SettledTask, hash_program
-from solvent.half_names import find_halves
+from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
 from solvent.ml.certificates.formats import confirm_format, is_same_init
 from solvent.ml.certificates.shards import rebuild_shards

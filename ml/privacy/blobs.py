@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from solvent.blobs import root_of_file, root_of_pieces
+from solvent.connection.blobs import root_of_file, root_of_pieces
 from solvent.ml.privacy.keys import Keys
 from solvent.ml.privacy.sealing import is_sealed, seal, sealed_size, unseal
 from solvent.ml.training.atomic_files import write_pieces

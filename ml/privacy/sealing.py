@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from pathlib import Path
 
-from solvent.blobs import root_of_file
+from solvent.connection.blobs import root_of_file
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import WrongPassword, open_box, seal_box

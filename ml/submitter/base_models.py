@@ -15,14 +15,14 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.blobs import limit_downloads
 from solvent.client import Client
+from solvent.connection.blobs import limit_downloads
+from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.files import Hosting
 from solvent.ml.submitter.market import Needs, find_knowing
-from solvent.reach import Reach
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
@@ -104,7 +104,7 @@ def _probe(url: str, reach: Reach, _period: int) -> str:
     """Explain why a worker could not fetch a URL; empty if it could."""
     from huggingface_hub import constants
 
-    from solvent.remote import HttpError
+    from solvent.downloads.remote import HttpError
 
     if constants.HF_HUB_OFFLINE:
         return "HF_HUB_OFFLINE is set"
@@ -125,7 +125,7 @@ def _probe(url: str, reach: Reach, _period: int) -> str:
 
 def _probe_despite_rate_limit(url: str, reach: Reach) -> None:
     """Test a URL, and wait out a rate limit: that is far cheaper than an upload. Raises as `probe_url`."""
-    from solvent.remote import HttpError, probe_url
+    from solvent.downloads.remote import HttpError, probe_url
 
     try:
         with limit_downloads(PROBE_SECONDS):

@@ -8,12 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from solvent.machine.directories import data_path
+from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
 from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
 from solvent.ml.submitter.journal import JOURNAL_FILE, Journal
 from solvent.ml.submitter.plan import Single
-from solvent.places import data_path
-from solvent.sizes import InvalidSize, parse_size
 
 LIMIT_VARIABLE, USUAL_GIB = "SOLVENT_CACHE_GIB", 20
 STARTING_SECONDS = 24 * 3600

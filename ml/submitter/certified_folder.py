@@ -15,6 +15,8 @@ from torch import nn
 
 from solvent.certificates.records import verify_evidence
 from solvent.client import Client
+from solvent.formats.model_format import PLAIN
+from solvent.machine.directories import expand_home
 from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.live import digest_of
@@ -27,8 +29,6 @@ from solvent.ml.training.companions import find_local_companions
 from solvent.ml.training.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
 from solvent.ml.training.model_folder import explain_unfixed_files, write_model_folder
 from solvent.ml.training.tensors import ArtifactError
-from solvent.model_format import PLAIN
-from solvent.places import expand_home
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
 

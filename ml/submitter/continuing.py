@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import BlobFailed, Client
-from solvent.half_names import find_halves
+from solvent.formats.half_precision import find_halves
+from solvent.formats.model_format import read_format, with_format
 from solvent.ml import training
 from solvent.ml.capture.process import warn
 from solvent.ml.submitter.errors import DoesNotFit, StartMissing, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.results import MODEL, fetch_final_state
 from solvent.ml.submitter.snapshots import take_snapshot
-from solvent.model_format import read_format, with_format
 from solvent.runtime import codec
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
@@ -269,7 +269,7 @@ def _fetch_end(client: Client, base: bytes, instead: str) -> Tensors:
 
 def fetch_start(client: Client, bundle: Bundle, spec: TaskSpec, hosting: Hosting = UPLOADED) -> Tensors:
     """Return a task's start state, and check that each of the ``start_urls`` serves it. Raises `SolventError`."""
-    from solvent.remote import fetch_checked
+    from solvent.downloads.remote import fetch_checked
 
     state = {} if spec.base else bundle.start
     if not spec.base and not state and hosting.start_urls:

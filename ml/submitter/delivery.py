@@ -16,9 +16,10 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from solvent.amounts import show_amount
-from solvent.blobs import limit_downloads
 from solvent.client import BlobFailed, Client, Outcome
-from solvent.half_names import find_halves
+from solvent.connection.blobs import limit_downloads
+from solvent.extrinsics.sending import Line, describe_refusal, send_and_wait
+from solvent.formats.half_precision import find_halves
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.budget import price_demand
 from solvent.ml.submitter.continuing import fetch_start
@@ -43,7 +44,6 @@ from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, POOLED
-from solvent.sending import Line, describe_refusal, send_and_wait
 
 Fetch = Callable[[bytes, End], object]
 """Downloads the state in which a task ends, or raises `SolventError`."""

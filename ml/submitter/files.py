@@ -14,15 +14,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import FetchFailed
+from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.capture.process import run_capture
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, WrongRequest
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.places import data_path
-from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets.tasks import Location, TaskSpec
 from solvent.runtime.vm.program import MAX_PROGRAM_BYTES
@@ -57,8 +57,8 @@ UPLOADED = Hosting()
 
 def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     """Read a compiled task from below a URL into a folder. Raises `ClientError` or `ArtifactError`."""
+    from solvent.downloads.remote import save_url
     from solvent.ml.training.companions import MAX_COMPANION_BYTES
-    from solvent.remote import save_url
 
     files, file_limit = training.bundle, training.tensor_files.file_limit
 
@@ -87,7 +87,7 @@ def file_url(url: str, name: str) -> str:
 
 def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, ...]:
     """Return the locations of hosted files, after checking the data's URLs as workers will. Raises `FetchFailed`."""
-    from solvent.remote import save_blob
+    from solvent.downloads.remote import save_blob
 
     files = training.bundle
     hosted = [(spec.data_blob, files.DATA_FILE), (spec.scalars_blob, files.SCALARS_FILE)] if hosting.folder else []

@@ -13,10 +13,10 @@ from typing import Any
 
 import msgspec
 
+from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import JournalUnreadable, RunBusy
 from solvent.ml.submitter.plan import Round
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.places import data_path
 
 JOURNAL_FILE = "run.json"
 

@@ -16,11 +16,11 @@ from typing import BinaryIO, TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
+from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.journal import list_runs
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.places import data_path
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
+from solvent.extrinsics.sending import Line, describe_refusal, send_and_wait
 from solvent.keys import account_of
 from solvent.ml import training
 from solvent.ml.submitter.errors import ChainRefused, NoResult, WrongRequest
@@ -25,7 +26,6 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, groups, system, tasks, workers
 from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
-from solvent.sending import Line, describe_refusal, send_and_wait
 from solvent.terminal import get_logger
 from solvent.text_files import UnreadableFile, read_text_file
 

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from solvent.certificates.records import list_bases
 from solvent.certificates.weights import name_model
 from solvent.client import Client
+from solvent.formats.model_format import PLAIN, ModelFormat, find_format
+from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.errors import DoesNotFit, NoResult
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.private import readable_blobs
 from solvent.ml.submitter.snapshots import take_snapshot
-from solvent.model_format import PLAIN, ModelFormat, find_format
-from solvent.places import data_path
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client
+from solvent.formats.model_format import read_format, with_format
 from solvent.keys import account_of
 from solvent.ml.submitter.agreeing import agree
 from solvent.ml.submitter.continuing import FRESH, with_init
@@ -33,7 +34,6 @@ from solvent.ml.submitter.terms import Request
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.start_weights import describe_weights
 from solvent.ml.training.updates import RECORDED_ORDER
-from solvent.model_format import read_format, with_format
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec

@@ -26,10 +26,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from solvent.amounts import format_amount, show_amount
-from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import NodeUnreachable, ProxyFailed, WaitTimedOut
+from solvent.extrinsics.arguments import require_seed
+from solvent.extrinsics.sending import send_all, send_and_wait
 from solvent.keys import account_of, seed_of
+from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import Budget
@@ -61,14 +63,12 @@ from solvent.ml.submitter.submission import require_accepted, require_kept_priva
 from solvent.ml.submitter.terms import USUAL, Request, choose_halves, offer_as_is, paid_for, parse_solv, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
 from solvent.ml.training.updates import ENDS, choose_order
-from solvent.places import data_path
 from solvent.runtime import codec
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec, task_id
 from solvent.runtime.trees import hash_tagged
-from solvent.sending import send_all, send_and_wait
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig

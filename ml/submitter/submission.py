@@ -7,8 +7,10 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client, Outcome
+from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.sending import Line, describe_refusal, send_and_wait
+from solvent.formats.model_format import read_format
 from solvent.keys import ProxySeed, account_of
-from solvent.means import require_means
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.base_models import find_best
@@ -19,14 +21,12 @@ from solvent.ml.submitter.files import locate
 from solvent.ml.submitter.private import Chosen, KeyWatch, find_proxies, keep_keys, who_stayed
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, market_of, price
-from solvent.model_format import read_format
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, groups, system, tasks
 from solvent.runtime.pallets.tasks import Location, TaskSpec, task_id
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS
-from solvent.sending import Line, describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle

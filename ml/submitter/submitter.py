@@ -10,9 +10,10 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.arguments import require_seed
 from solvent.client import Client
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import WaitTimedOut
+from solvent.extrinsics.arguments import require_seed
 from solvent.keys import account_of, seed_of
 from solvent.ml import training
 from solvent.ml.submitter.builder import Compile
@@ -31,7 +32,6 @@ from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, take_sn
 from solvent.ml.submitter.submission import cancel_task
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, paid_for, require_affordable
 from solvent.ml.submitter.waiting import Waiting
-from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.pallets import tasks
 
 if TYPE_CHECKING:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
+from solvent.connection.outdated_runtime import warn_of_outdated_runtime
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.base_models import choose_reference
@@ -34,7 +35,6 @@ from solvent.ml.submitter.promise import Promise
 from solvent.ml.submitter.results import MODEL
 from solvent.ml.submitter.sizing import choose_cheapest, divide_audit, list_alternatives, split_audit
 from solvent.ml.training.int8_programs import uses_int8
-from solvent.outdated import warn_of_outdated_runtime
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment

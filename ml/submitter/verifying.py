@@ -17,6 +17,7 @@ from typing import ClassVar
 from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.errors import TooPoor
+from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
 from solvent.ml.submitter.delivery import Delivery
 from solvent.ml.submitter.errors import NoResult, WrongRequest
@@ -33,7 +34,6 @@ from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.journal import EventLog, Field
 from solvent.ml.workers.common.session import CallFailed, Session, claim_folder
 from solvent.ml.workers.whistleblower import Whistleblower
-from solvent.places import data_path
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.proofs import Board, Proof

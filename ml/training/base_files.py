@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from solvent.half_names import split_name
+from solvent.formats.half_precision import split_name
 from solvent.ml.exact.halves import narrow_floats, widen_halves
 from solvent.ml.training.hashing import view_content
 from solvent.ml.training.large_arrays import page_out

@@ -18,8 +18,9 @@ from typing import Any
 
 import numpy as np
 
-from solvent.blobs import root_of_file
-from solvent.half_names import find_halves, join_name, split_name
+from solvent.connection.blobs import root_of_file
+from solvent.formats.half_precision import find_halves, join_name, split_name
+from solvent.formats.model_format import PLAIN, ModelFormat, decode_format, read_format, with_format
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.halves import widen_halves
@@ -41,7 +42,6 @@ from solvent.ml.training.tensor_files import (
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout, widen_tensor
 from solvent.ml.training.updates import choose_order, find_update_ends
 from solvent.ml.training.weight_cache import list_shared, read_shared
-from solvent.model_format import PLAIN, ModelFormat, decode_format, read_format, with_format
 from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.errors import CodecError

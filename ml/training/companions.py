@@ -10,7 +10,7 @@ from types import GenericAlias
 
 from solvent.client import Client
 from solvent.errors import BlobFailed
-from solvent.model_format import ModelFormat
+from solvent.formats.model_format import ModelFormat
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.errors import CodecError
 

@@ -19,9 +19,9 @@ from pathlib import Path
 from solvent.certificates.evidence import Evidence
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MAX_BYTES, SCALARS_FILE, parse_statement
 from solvent.certificates.verifying import hash_file
+from solvent.formats.model_format import ADAPTER_FILE, MODEL_FILE, PLAIN, read_format
+from solvent.machine.directories import data_path
 from solvent.ml.training.tensors import ArtifactError
-from solvent.model_format import ADAPTER_FILE, MODEL_FILE, PLAIN, read_format
-from solvent.places import data_path
 from solvent.runtime.errors import SolventError
 
 STAGING_PREFIX = ".solvent-partial-"

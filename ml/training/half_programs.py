@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from solvent.half_names import join_name, split_name
+from solvent.formats.half_precision import join_name, split_name
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operators_widening import HALF_FORMATS

@@ -25,6 +25,7 @@ from solvent.certificates.weights import (
     verify_weights,
 )
 from solvent.client import Client
+from solvent.formats.model_format import CONFIG_FILES, MODEL_CONFIG, ModelFormat, read_format
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import COMPANIONS, Bundle, hash_weights
@@ -38,7 +39,6 @@ from solvent.ml.training.folder_update import (
 )
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
-from solvent.model_format import CONFIG_FILES, MODEL_CONFIG, ModelFormat, read_format
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks

@@ -13,7 +13,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
 
-from solvent.blobs import root_of_file
+from solvent.connection.blobs import root_of_file
 from solvent.errors import BlobFailed
 from solvent.ml.training.checkpoints import (
     MAX_MANIFEST_BYTES,

@@ -15,7 +15,7 @@ import numpy as np
 import safetensors
 import safetensors.numpy
 
-from solvent.half_names import join_name, split_name
+from solvent.formats.half_precision import join_name, split_name
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.hashing import check_state
 from solvent.ml.training.large_arrays import page_out
@@ -57,7 +57,8 @@ def write_tensors(path: Path, tensors: Mapping[str, np.ndarray], metadata: Mappi
 
 
 def write_model(path: Path, tensors: Mapping[str, np.ndarray], metadata: Mapping[str, str] | None = None) -> None:
-    """Write a model's tensors, those in half precision (`solvent.half_names`) under their own name and dtype."""
+    """Write a model's tensors, those in half precision (`solvent.formats.half_precision`) under their own name and
+    dtype."""
     arrays, layout = Tensors(), dict[str, tuple[str, tuple[int, ...]]]()
     for name, (dtype, shape) in layout_of(tensors).items():
         plain, suffix = split_name(name, dtype, shape)
@@ -89,8 +90,8 @@ def map_tensors(path: Path, layout: Layout) -> Tensors:
 def map_file(path: Path, skip_unsupported: bool = False) -> Tensors:
     """Memory-map all tensors of a safetensors file, read-only and sorted by name. Raises `ArtifactError`.
 
-    Half-precision tensors get their names and types in a state (`solvent.half_names`). A dtype that no state
-    has is an error, unless ``skip_unsupported``.
+    Half-precision tensors get their names and types in a state (`solvent.formats.half_precision`). A dtype that no
+    state has is an error, unless ``skip_unsupported``.
     """
     try:
         with safetensors.safe_open(path, framework="np") as file:  # checks all that the header says of places

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from solvent.half_names import split_name
+from solvent.formats.half_precision import split_name
 from solvent.ml.exact.halves import widen_halves
 from solvent.runtime.errors import SolventError
 

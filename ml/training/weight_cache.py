@@ -10,6 +10,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from solvent.machine.directories import data_path
 from solvent.ml.training.atomic_files import PRIVATE, write_pieces
 from solvent.ml.training.hashing import view_content
 from solvent.ml.training.large_arrays import page_out
@@ -17,7 +18,6 @@ from solvent.ml.training.mapped_blobs import map_blob
 from solvent.ml.training.partial_checkpoints import Elsewhere, pack_listing, split_listing
 from solvent.ml.training.tensor_files import map_file, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
-from solvent.places import data_path
 
 LEAST_SHARED = 64 * 1024
 """The size in bytes from which a tensor goes into the cache."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
 from solvent.errors import SubmissionRefused, TooPoor
-from solvent.means import require_means
+from solvent.extrinsics.balance_checks import require_means
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.common.compute import Supply
 from solvent.ml.workers.common.jobs import ThreadedJobs

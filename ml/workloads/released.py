@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.machine.directories import data_path
 from solvent.ml.submitter import plan
 from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
@@ -22,7 +23,6 @@ from solvent.ml.submitter.submitter import Submitter, start_with_max_fee
 from solvent.ml.submitter.terms import USUAL, Request
 from solvent.ml.workloads.course import MEAN, MOMENTUM, UNDIVIDED, Merging
 from solvent.ml.workloads.shards import MERGED, Shards
-from solvent.places import data_path
 from solvent.runtime.pallets import tasks
 
 

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings
 from solvent.certificates.records import Certified
-from solvent.model_format import ADAPTER_FILE, MODEL_FILE
+from solvent.formats.model_format import ADAPTER_FILE, MODEL_FILE
 
 INTRODUCTION = """\
 # Model of Solvent task {short}

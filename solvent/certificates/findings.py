@@ -12,7 +12,7 @@ from solvent.certificates.pools import describe_pool, is_narrow
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
 from solvent.certificates.weights import Weights, is_partly_local
-from solvent.model_format import ADAPTER_FILE, PLAIN
+from solvent.formats.model_format import ADAPTER_FILE, PLAIN
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks

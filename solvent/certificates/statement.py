@@ -18,8 +18,8 @@ from solvent.certificates.evidence import Evidence, InvalidCertificate, require,
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object, validate_packed_size
 from solvent.certificates.pools import render_drawn
 from solvent.certificates.records import Certified, SettledTask
-from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODULE_WEIGHTS
-from solvent.model_format import MODEL_FILE as MODEL_FILE
+from solvent.formats.model_format import ADAPTER_FILE, CONFIG_FILES, MODULE_WEIGHTS
+from solvent.formats.model_format import MODEL_FILE as MODEL_FILE
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import CodecError

@@ -42,7 +42,7 @@ from solvent.certificates.statement import (
 from solvent.certificates.trust import anchor_offline, renew, validate_origin
 from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, verify_weights
 from solvent.client import Client
-from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_CONFIG, MODEL_FILE, PLAIN, ModelFormat
+from solvent.formats.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_CONFIG, MODEL_FILE, PLAIN, ModelFormat
 from solvent.runtime.commitments import tensor_root
 
 FIRST_MODULE = re.compile(r"(model\.)?0\.(auto_)?model\.")

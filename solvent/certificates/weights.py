@@ -5,7 +5,7 @@ lists them all. That list must hash to the settled root, and each tensor in the 
 kept out of ``certificate.json``, because the root of a small tensor can reveal a private task's weights.
 
 Which tensors the file has, and under which names, follows from the format in the certified init program
-(`solvent.model_format`). Without one, it has all of the model's.
+(`solvent.formats.model_format`). Without one, it has all of the model's.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from solvent.certificates.evidence import InvalidCertificate, quote, require, sh
 from solvent.certificates.folder import require_file
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.records import Certified
-from solvent.half_names import join_name, split_name
-from solvent.model_format import PLAIN, ModelFormat, find_format
+from solvent.formats.half_precision import join_name, split_name
+from solvent.formats.model_format import PLAIN, ModelFormat, find_format
 from solvent.runtime.commitments import ITEM_BYTES, state_tree, tensor_bytes, tensor_root
 from solvent.runtime.vm.operator_base import MAX_RANK
 from solvent.runtime.vm.operators_widening import HALF_FORMATS

@@ -17,13 +17,13 @@ from solvent.cli.paths import UserPath, default_keystore
 from solvent.cli.suri import UnreadableSecret, read_secret
 from solvent.cli.worker.config import read_config
 from solvent.keys import DEVELOPMENT_PHRASE, seed_of
+from solvent.machine.directories import data_path, expand_home
+from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.node.keystore import Keystore, KeystoreError, open_key, read_password
 from solvent.node.networks import load_node_key
 from solvent.node.session_keys import open_session_keys
-from solvent.places import data_path, expand_home
 from solvent.runtime.crypto import KeyFormatError, WrongPassword
 from solvent.runtime.genesis import canonical_json
-from solvent.sizes import InvalidSize, parse_size
 
 SEED = bytes(range(32))
 ENCODINGS = pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])

@@ -33,6 +33,8 @@ from trl import SFTConfig, SFTTrainer
 
 import solvent
 from solvent.certificates import Unconfirmed, verify_folder
+from solvent.downloads.url_policy import Reach
+from solvent.formats.model_format import ModelFormat, read_format
 from solvent.ml.capture import compiler
 from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.frontends.trainers import find_loop
@@ -43,12 +45,10 @@ from solvent.ml.submitter.files import fetch_bundle, kept_bundle
 from solvent.ml.submitter.names import read_notes
 from solvent.ml.training.companions import read_companions
 from solvent.ml.training.model_folder import explain_unfixed_files
-from solvent.model_format import ModelFormat, read_format
-from solvent.reach import Reach
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
-from tests.certificates.chains import SOLVER, VERIFIER
 from tests.finetuning import tiny
+from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
 

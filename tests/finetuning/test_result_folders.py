@@ -18,13 +18,13 @@ from transformers import AutoConfig, AutoModel, AutoModelForCausalLM, AutoModelF
 import solvent
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.verifying import hash_file
+from solvent.formats.model_format import ADAPTER_FILE, read_format
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.certificates.inputs import confirm_inputs, score_model
 from solvent.ml.submitter.files import kept_bundle
-from solvent.model_format import ADAPTER_FILE, read_format
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
-from tests.certificates.chains import SOLVER, VERIFIER
+from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
 

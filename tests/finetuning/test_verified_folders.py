@@ -26,9 +26,9 @@ from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates.inputs import UNALTERED_MODEL
 from solvent.ml.submitter import files
 from solvent.runtime.codec import replace
-from tests.certificates.chains import forge_certificate, read_evidence, rewrite_digests
-from tests.certificates.test_command import verify
 from tests.finetuning import tiny
+from tests.solvent.certificates.chains import forge_certificate, read_evidence, rewrite_digests
+from tests.solvent.certificates.test_command import verify
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings")

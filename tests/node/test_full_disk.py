@@ -14,9 +14,9 @@ from subprocess import Popen
 
 import pytest
 
-from solvent.blobs import BlobFailed
 from solvent.cli.processes import Family
 from solvent.client import Client, ClientError
+from solvent.connection.blobs import BlobFailed
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import system
 from tests.support.disk import SmallDisk, small_disk

@@ -11,7 +11,7 @@ from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
 from solvent.bench.market.harness.market import BALANCE, BOND, AtOnce
 from solvent.client import NO_KEY as EVER
 from solvent.client import Outcome
-from solvent.reach import PUBLIC_ONLY, Reach
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.state import State

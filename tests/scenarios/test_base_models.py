@@ -39,11 +39,11 @@ from solvent.runtime import codec
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, system, tasks, workers
-from tests.certificates.chains import start_development
 from tests.node.blobs.test_holder import wait
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.test_closed import market_with_holders
 from tests.scenarios.test_frozen import FOR_SOME
+from tests.solvent.certificates.chains import start_development
 from tests.support.chain import account, seed
 from tests.support.hub import COMMIT, REPOSITORY, Hub, running_hub
 from tests.support.node import running_node

@@ -19,6 +19,7 @@ from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.bench.market.shards import REQUEST, InTurns
 from solvent.cli.cache import command as cache
 from solvent.client import Client
+from solvent.machine.directories import data_path
 from solvent.ml.capture import compiler
 from solvent.ml.submitter import Request, Start, Submitter, interactive, live
 from solvent.ml.submitter.files import capture
@@ -31,13 +32,12 @@ from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weight_cache import cache_folder
 from solvent.ml.workers.common.materials import fetch_materials
 from solvent.ml.workers.common.session import claim_folder
-from solvent.places import data_path
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.releases.versions import draft_version
-from tests.certificates.chains import Site, rewrite_digests, start_development
-from tests.certificates.test_command import verify
 from tests.scenarios.market import BALANCES, SUBMITTER, Market
+from tests.solvent.certificates.chains import Site, rewrite_digests, start_development
+from tests.solvent.certificates.test_command import verify
 from tests.support.chain import account, seed
 
 SOURCE = """

@@ -19,9 +19,9 @@ from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from tests.certificates.chains import start_development
 from tests.ml.capture.passes.test_int8 import SOURCE
 from tests.scenarios.test_half_weights import client_of, compile_source, start_market, submit
+from tests.solvent.certificates.chains import start_development
 from tests.support.chain import account
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("home")]

@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from solvent.downloads.url_policy import Reach
 from solvent.ml.adversaries.cheats import Forger
 from solvent.ml.capture.init.warm_start import inherit
 from solvent.ml.training.checkpoints import decode_manifest
@@ -19,7 +20,6 @@ from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import CallFailed, Session
 from solvent.ml.workers.common.training import initial_state
-from solvent.reach import Reach
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import blobs, disputes, proofs, tasks

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from solvent import caching, snapshots
+from solvent import caching
 from solvent.caching import CachingClient, last_known
 from solvent.client import Client, NodeUnreachable
+from solvent.connection import storage_snapshots
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, system
 from tests.support.front import Front, in_front_of
@@ -40,7 +41,7 @@ def test_all_keys_in_use_are_fetched_together_at_a_new_block(
     pair: Pair, direct: Client, monkeypatch: pytest.MonkeyPatch, most_keys: int, calls: int
 ) -> None:
     client, front = pair
-    monkeypatch.setattr(snapshots, "MOST_KEYS", most_keys)
+    monkeypatch.setattr(storage_snapshots, "MOST_KEYS", most_keys)
     client.prefetch(balances.ACCOUNTS, [*ACCOUNTS, BOB])
     before = client.read(balances.ACCOUNTS, BOB).free
     assert [client.read(system.NONCES, one) for one in ACCOUNTS] == [None] * 40
@@ -57,7 +58,7 @@ def test_a_large_value_that_was_read_once_is_not_fetched_at_every_block(
     pair: Pair, direct: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client, front = pair
-    monkeypatch.setattr(snapshots, "SMALL_BYTES", 100)
+    monkeypatch.setattr(storage_snapshots, "SMALL_BYTES", 100)
     calls = []
     for _ in range(3):
         direct.submit_and_wait(ALICE, "balances", PAYMENT)

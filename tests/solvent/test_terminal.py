@@ -10,7 +10,7 @@ import unicodedata
 import pytest
 
 from solvent.cli.output import Printer, Styled
-from solvent.endpoint import logger
+from solvent.connection.endpoint import logger
 from solvent.errors import RpcFailed
 from solvent.terminal import printable, printable_json, printable_message
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from huggingface_hub import constants
 
+from solvent.downloads.url_policy import Reach
 from solvent.ml.submitter import base_models
-from solvent.reach import Reach
 from tests.support.web import Site, reply, serve_files, serving
 
 REPOSITORY, COMMIT = "tests/tiny", "c0" * 20

@@ -14,7 +14,7 @@ from solvent.client import Client
 from solvent.ml.submitter import Request, Submitter, waiting
 from solvent.ml.submitter.names import read_note
 from solvent.runtime.pallets import tasks
-from tests.certificates.chains import start_development
+from tests.solvent.certificates.chains import start_development
 
 
 class _WithProofs(InTurns):

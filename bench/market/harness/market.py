@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from solvent.bench.market.harness.accounts import Books, account, seed
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.holder import Holder, Validator
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.adversaries.silence import KeptSilent, with_silence
 from solvent.ml.adversaries.strategies import HONEST, SOLVER, VERIFIER, WHISTLEBLOWER
@@ -24,7 +25,6 @@ from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
 from solvent.ml.workers.whistleblower import Whistleblower
-from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.parameters import TOKEN
 

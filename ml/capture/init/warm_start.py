@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from solvent.half_names import find_halves, join_name
+from solvent.formats.half_precision import find_halves, join_name
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensors import Layout
 from solvent.runtime.codec import replace

@@ -25,6 +25,7 @@ from torch import Tensor, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.modules.conv import _ConvNd
 
+from solvent.machine.directories import data_path
 from solvent.ml.capture.passes.local_layers import (
     ROWS,
     Batch,
@@ -47,7 +48,6 @@ from solvent.ml.training.data import Dataset
 from solvent.ml.training.start_weights import find_drawn
 from solvent.ml.training.tensor_files import PIECE_BYTES
 from solvent.ml.training.tensors import Tensors
-from solvent.places import data_path
 from solvent.runtime.vm.check import CheckedProgram
 
 MOST_NUMBERS = 4096

@@ -34,7 +34,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from solvent.half_names import join_name
+from solvent.formats.half_precision import join_name
+from solvent.machine.directories import data_path
 from solvent.ml.capture.half_weights import Halves, formats_of
 from solvent.ml.capture.task import KEY, CapturedTask, keeping_modes, training_mode
 from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, putting_back
@@ -58,7 +59,6 @@ from solvent.ml.training.job import standalone_job
 from solvent.ml.training.large_arrays import room_for
 from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensors import widen_tensor
-from solvent.places import data_path
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program

@@ -9,7 +9,7 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from solvent.places import expand_home
+from solvent.machine.directories import expand_home
 
 MAX_FILES = 2000
 _CHECK_BYTES = 32

@@ -10,7 +10,7 @@ from functools import partial
 from itertools import product
 
 from solvent.errors import TooPoor
-from solvent.means import require_means
+from solvent.extrinsics.balance_checks import require_means
 from solvent.ml.workers.audit.surveying import Misstated
 from solvent.ml.workers.common.notebook import ResultCache
 from solvent.ml.workers.common.session import CallFailed, Session

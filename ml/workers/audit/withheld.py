@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from solvent.blobs import limit_downloads
 from solvent.client import BadAnswer, BlobFailed, SubmissionRefused
+from solvent.connection.blobs import limit_downloads
 from solvent.errors import FetchFailed
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
@@ -150,7 +150,7 @@ def ask_for_all(session: Session, task_id: bytes, spec: TaskSpec, proof: Proof, 
 def _fetch_served(session: Session, url: str, stored: StoredState, materials: Materials) -> Tensors | None:
     """Fetch a state from the solver's URL; None if it serves none, or this worker may not follow it. The node is then
     asked, and the solver uploads the state."""
-    from solvent.remote import fetch_checked
+    from solvent.downloads.remote import fetch_checked
 
     if not url or session.reach is None:
         return None

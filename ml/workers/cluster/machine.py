@@ -10,6 +10,7 @@ from functools import cache, partial
 from importlib.metadata import version
 from typing import Any, NamedTuple
 
+from solvent.machine.resources import count_cores, total_memory
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import measure_speed
@@ -21,7 +22,6 @@ from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.gpus import Gpus, open_compute
 from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.learner import Learner
-from solvent.resources import count_cores, total_memory
 from solvent.runtime.errors import SolventError
 
 MEMORY = "solvent-memory"

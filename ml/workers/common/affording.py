@@ -7,7 +7,7 @@ money, or of its proxy's cap, loses its stake. Later versions make the demander 
 from __future__ import annotations
 
 from solvent.amounts import show_amount
-from solvent.means import Reader
+from solvent.extrinsics.balance_checks import Reader
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.proxies import find_proxy
 from solvent.runtime.errors import SolventError

@@ -13,7 +13,8 @@ from weakref import WeakValueDictionary
 
 import numpy as np
 
-from solvent.blobs import limit_downloads, seconds_left
+from solvent.connection.blobs import limit_downloads, seconds_left
+from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.ml.training import base_files
 from solvent.ml.training.atomic_files import write_atomically, write_pieces
@@ -23,7 +24,6 @@ from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.session import Session
-from solvent.reach import Reach
 
 SEARCHED = "base-model-searched"
 """The file in a task's folder that shows that its base model has nothing more to give."""

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 from solvent.amounts import format_amount
-from solvent.blobs import limit_downloads
 from solvent.client import NodeUnreachable
+from solvent.connection.blobs import limit_downloads
 from solvent.ml.workers.common.affording import Unaffordable, require_affordable
 from solvent.ml.workers.common.compute import NoGpuMemory
 from solvent.ml.workers.common.limits import NoRoom

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.client import MAX_BLOB_BYTES, BlobFailed, ClientError
+from solvent.downloads.url_policy import PUBLIC_ONLY
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.hashing import check_state, view_content
 from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import Layout
 from solvent.ml.workers.common.session import Session
-from solvent.reach import PUBLIC_ONLY
 from solvent.runtime.pallets.tasks import Location
 
 
@@ -39,7 +39,7 @@ class HostedBlobs:
         except BlobFailed:
             if not self.urls(root):
                 raise
-        from solvent.remote import fetch_blob
+        from solvent.downloads.remote import fetch_blob
 
         data = fetch_blob(self.urls(root), root, max_bytes, self.session.reach or PUBLIC_ONLY)
         self._share(root, [data])
@@ -52,14 +52,14 @@ class HostedBlobs:
         except BlobFailed:
             if not self.urls(root):
                 raise
-            from solvent import remote
+            from solvent.downloads import remote
 
             remote.save_blob(self.urls(root), root, path, max_bytes, self.session.reach or PUBLIC_ONLY)
             self._share(root, [path])
 
     def save_state(self, root: bytes, layout: Layout, paths: Mapping[str, Path]) -> None:
         """Download the state with this root, as one file from a URL, to a file per tensor. Raises `FetchFailed`."""
-        from solvent.remote import save_checked
+        from solvent.downloads.remote import save_checked
 
         state_file = next(iter(paths.values())).with_name(f".{root.hex()}.{threading.get_native_id()}")
 

@@ -19,9 +19,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from solvent.machine.resources import total_memory
 from solvent.ml.exact.spilling import SPILL_FOLDER
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.resources import total_memory
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item

@@ -16,7 +16,8 @@ from typing import Protocol
 
 import numpy as np
 
-from solvent.blobs import root_of_file
+from solvent.connection.blobs import root_of_file
+from solvent.machine.resources import count_cores
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.checkpoints import CheckpointStore
 from solvent.ml.training.data import data_root_of
@@ -34,7 +35,6 @@ from solvent.ml.workers.common.learner import Learner
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.starts import StartState, fetch_cached
-from solvent.resources import count_cores
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import system, tasks, workers

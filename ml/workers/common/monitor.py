@@ -18,8 +18,8 @@ from typing import Any
 
 from solvent.caching import CachingClient
 from solvent.client import ClientError, RateLimited, RpcFailed
-from solvent.endpoint import logger
-from solvent.failover import NO_PEERS, STALLED, SYNCING, UNREACHABLE, Health, check_health
+from solvent.connection.endpoint import logger
+from solvent.connection.failover import NO_PEERS, STALLED, SYNCING, UNREACHABLE, Health, check_health
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.workers.common.fines import UNKNOWN, Fine, read_fines
 from solvent.ml.workers.common.jobs import ThreadedJobs

@@ -19,7 +19,10 @@ from typing import Any, Protocol
 
 from solvent.caching import CachingClient
 from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, SubmissionRefused, WaitTimedOut
+from solvent.connection.outdated_runtime import describe_outdated_runtime
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import WouldFail
+from solvent.extrinsics.sending import send
 from solvent.keys import account_of
 from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.figures import Metrics, PendingCall
@@ -30,15 +33,12 @@ from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Reservati
 from solvent.ml.workers.common.waking import Notifications, WakeTimer
 from solvent.moved import forward
 from solvent.outcomes import describe_failure
-from solvent.outdated import describe_outdated_runtime
-from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, system, tasks
-from solvent.sending import send
 
 __getattr__ = forward(__name__)
 

@@ -11,7 +11,6 @@ from typing import Any, cast
 import pytest
 from click.testing import CliRunner
 
-from solvent import outdated
 from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.chain.db import Database
 from solvent.chain.signing_memory import signing_memory
@@ -20,6 +19,7 @@ from solvent.cli.chains import PINNED, load_chain, load_chain_for, pin_genesis
 from solvent.cli.families import solvent
 from solvent.cli.node.outdated import warn_of_outdated_runtime
 from solvent.client import Client
+from solvent.connection import outdated_runtime
 from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Session, run
 from solvent.node import networks
@@ -144,8 +144,8 @@ def test_a_worker_and_a_submitter_warn_once(
     run(cast(Any, SimpleNamespace(session=session, turn=turns.pop)))
     assert journal.names().count("runtime_outdated") == warnings
 
-    outdated._warn_once.cache_clear()
+    outdated_runtime._warn_once.cache_clear()
     client = cast(Client, SimpleNamespace(read=chain.read, genesis_hash=lambda: chain.ledger.genesis_hash))
-    outdated.warn_of_outdated_runtime(client)
-    outdated.warn_of_outdated_runtime(client)
+    outdated_runtime.warn_of_outdated_runtime(client)
+    outdated_runtime.warn_of_outdated_runtime(client)
     assert caplog.text.count("is outdated") == warnings

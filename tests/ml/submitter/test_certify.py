@@ -21,13 +21,13 @@ from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.statement import CARD_FILE
 from solvent.cli.families import solvent as command_line
 from solvent.cli.task import market
+from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.journal import list_runs
 from solvent.ml.submitter.names import find_task
 from solvent.ml.training import model_folder
 from solvent.ml.training.tensors import ArtifactError
-from solvent.places import data_path
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended

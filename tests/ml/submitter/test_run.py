@@ -21,6 +21,7 @@ from solvent import Parts, Rule, Run, Shards, Single, Sweep
 from solvent.bench.market.shards import REQUEST, SOURCE, InTurns
 from solvent.client import Outcome
 from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
+from solvent.machine.directories import data_path
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter import run as runs
@@ -36,7 +37,6 @@ from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.workloads import shards
-from solvent.places import data_path
 from solvent.runtime.codec import encode
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, proofs, system, tasks

@@ -11,6 +11,7 @@ import pytest
 import torch
 from torch import nn
 
+from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, UnknownTask, WaitTimedOut
 from solvent.ml.submitter import Hosting, Request, Rule, Start, Submitter
 from solvent.ml.submitter.errors import (
@@ -25,7 +26,6 @@ from solvent.ml.submitter.errors import (
 )
 from solvent.ml.submitter.files import capture
 from solvent.ml.training.bundle import DATA_FILE, SCALARS_FILE, Bundle
-from solvent.reach import Reach
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks

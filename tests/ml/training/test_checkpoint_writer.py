@@ -9,7 +9,7 @@ from threading import Event
 import numpy as np
 import pytest
 
-from solvent.blobs import root_of_file
+from solvent.connection.blobs import root_of_file
 from solvent.ml.training import checkpoint_writer as saving
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.checkpoint_writer import Saver

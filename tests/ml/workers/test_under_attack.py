@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from solvent import blobs as downloads
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan, key_of
+from solvent.connection import blobs as downloads
 from solvent.ml.privacy.keys import public_keys, seal_keys
 from solvent.ml.workers.audit import withheld
 from solvent.ml.workers.common.declining import SPARE_BLOCKS, downloading_before

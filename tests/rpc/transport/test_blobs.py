@@ -69,7 +69,7 @@ def test_why_there_is_no_blob_is_told_by_the_status(
         raise error("because")
 
     monkeypatch.setattr(node, "find_blob", find)
-    monkeypatch.setattr("solvent.blobs.BUSY_PATIENCE", 0.0)
+    monkeypatch.setattr("solvent.connection.blobs.BUSY_PATIENCE", 0.0)
     connection = http.client.HTTPConnection("127.0.0.1", node.rpc_port)
     connection.request(method, f"/blobs/{'00' * 32}")
     answer = connection.getresponse()

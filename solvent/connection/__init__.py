@@ -1,0 +1,1 @@
+"""A client's connection to its nodes: requests, failover, new heads, cached storage and blob transfers."""

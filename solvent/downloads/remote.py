@@ -1,0 +1,519 @@
+"""Download a task's data from untrusted URLs, under the policy of `solvent.downloads.url_policy`.
+
+Files and S3 objects are read through fsspec. HTTP is not, because fsspec follows redirects and reads bodies of any
+length, and both must be checked here.
+
+An untrusted server may stall, send endless or wrong bytes, or redirect into the local network. So every redirect is
+checked twice: by its URL, and by the address that the socket is about to connect to (against DNS rebinding). Size and
+time are bounded, nothing is decompressed, and no cookie, proxy or password is used. An interrupted transfer resumes. A
+blob is accepted only if it matches its Merkle root.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import io
+import re
+import socket
+import threading
+import time
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, BinaryIO, TypeVar
+from urllib.parse import urljoin
+
+import aiohttp
+import fsspec
+import yarl
+
+from solvent.connection.blobs import root_of_file, seconds_left
+from solvent.downloads.url_policy import Reach, Target, admit, is_public
+from solvent.errors import FetchFailed, UrlRefused
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.errors import SolventError
+
+T = TypeVar("T")
+
+S3_PIECE_BYTES = 8 * 1024 * 1024
+"""Bytes read from a file or an S3 object at a time."""
+CONNECT_SECONDS, SILENCE_SECONDS = 10.0, 30.0
+"""The connect timeout and the read timeout."""
+PATIENCE_SECONDS, LEAST_SPEED = 60.0, 128 * 1024
+"""A download times out after ``PATIENCE_SECONDS + max_bytes / LEAST_SPEED`` seconds, so it cannot stall a worker."""
+MOST_HOPS, MOST_RESUMES = 5, 20
+MAX_PROBED_BYTES = 2**40
+REDIRECTS = (301, 302, 303, 307, 308)
+BUSY = (429, 502, 503, 504)
+"""HTTP statuses after which a request is retried."""
+RATE_WINDOW_SECONDS = 310.0
+"""The longest that one download waits for a rate limit, in all. The Hugging Face Hub counts in five-minute windows."""
+
+
+class HttpError(FetchFailed):
+    """A server answered with an error ``status``."""
+
+    def __init__(self, message: str, status: int) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+def fetch_blob(urls: Sequence[str], root: bytes, max_bytes: int, reach: Reach) -> bytes:
+    """Download a blob into memory from the first URL that serves it.
+
+    :param urls: The URLs to try, in order.
+    :param root: The blob's Merkle root, against which the bytes are verified.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :returns: The blob's bytes.
+    :raises FetchFailed: No URL served the blob. The message gives the reason for each.
+    """
+
+    def check(data: bytes) -> bytes:
+        if tensor_root(data) != root:
+            raise FetchFailed(f"they do not match the blob {root.hex()}")
+        return data
+
+    return fetch_checked(urls, max_bytes, reach, check)
+
+
+def fetch_checked(urls: Sequence[str], max_bytes: int, reach: Reach, check: Callable[[bytes], T]) -> T:
+    """Download from the first URL whose bytes pass a check.
+
+    :param urls: The URLs to try, in order.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param check: Verifies and converts the bytes. If it raises `SolventError`, the next URL is tried.
+    :returns: The result of ``check``.
+    :raises FetchFailed: No URL passed. The message gives the reason for each.
+    """
+
+    def fetch(url: str) -> T:
+        data = fetch_url(url, max_bytes, reach)
+        try:
+            return check(data)
+        except SolventError as error:
+            raise FetchFailed(f"{url} gave {len(data)} bytes: {error}") from error
+
+    return _first_of(urls, fetch)
+
+
+def save_blob(urls: Sequence[str], root: bytes, path: Path, max_bytes: int, reach: Reach) -> None:
+    """Download a blob to a file from the first URL that serves it, without holding it in memory.
+
+    :param urls: The URLs to try, in order.
+    :param root: The blob's Merkle root, against which the bytes are verified.
+    :param path: The file to write. It is created or replaced only once the blob is verified.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :raises FetchFailed: No URL served the blob. The message gives the reason for each.
+    """
+
+    def check(part: Path) -> None:
+        if root_of_file(part) != root:
+            raise FetchFailed(f"{part.stat().st_size} bytes that do not match the blob {root.hex()}")
+
+    _first_of(urls, lambda url: save_url(url, path, max_bytes, reach, check))
+
+
+def save_checked(urls: Sequence[str], path: Path, max_bytes: int, reach: Reach, check: Callable[[Path], None]) -> None:
+    """Download to a file from the first URL whose content passes a check, without holding it in memory.
+
+    :param urls: The URLs to try, in order.
+    :param path: The file to write.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param check: Called with a temporary file. If it raises `SolventError`, the next URL is tried.
+    :raises FetchFailed: No URL passed. The message gives the reason for each.
+    """
+
+    def check_part(part: Path) -> None:
+        try:
+            check(part)
+        except SolventError as error:
+            raise FetchFailed(f"{part.stat().st_size} bytes: {error}") from error
+
+    _first_of(urls, lambda url: save_url(url, path, max_bytes, reach, check_part))
+
+
+def _first_of(urls: Sequence[str], fetch: Callable[[str], T]) -> T:
+    reasons = []
+    for url in urls:
+        try:
+            return fetch(url)
+        except (FetchFailed, UrlRefused) as error:
+            reasons.append(str(error))
+    raise FetchFailed(f"the download failed from every URL: {'; '.join(reasons) or 'none is known'}")
+
+
+def fetch_url(url: str, max_bytes: int, reach: Reach) -> bytes:
+    """Download a URL into memory, without verifying the bytes.
+
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :returns: The content.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed, timed out or exceeded ``max_bytes``, or the host's address is not public.
+    """
+    received = io.BytesIO()
+    _fetch(url, _Transfer(received, max_bytes), reach)
+    return received.getvalue()
+
+
+def probe_url(url: str, reach: Reach) -> None:
+    """Check that a URL can be downloaded, by starting the download and dropping it at its first bytes.
+
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param reach: The URL policy.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed or timed out, or the host's address is not public.
+    """
+    with suppress(_Started):
+        _fetch(url, _Probe(io.BytesIO(), MAX_PROBED_BYTES), reach)
+
+
+def save_url(
+    url: str, path: Path, max_bytes: int, reach: Reach, check: Callable[[Path], None] = lambda _: None
+) -> None:
+    """Download a URL to a file, without holding it in memory.
+
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param path: The file to write. It is created or replaced only if the download is complete and passes ``check``.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param check: Called with the temporary file. It raises `FetchFailed` to reject the content.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed, timed out, exceeded ``max_bytes`` or did not pass ``check``.
+    """
+    path.parent.mkdir(parents=True, exist_ok=True)
+    part = path.with_name(f".{path.name}.{threading.get_native_id()}")
+    try:
+        with part.open("w+b") as file:
+            _fetch(url, _Transfer(file, max_bytes), reach)
+        try:
+            check(part)
+        except FetchFailed as error:
+            raise FetchFailed(f"{url} gave {error}") from None
+        part.replace(path)
+    finally:
+        part.unlink(missing_ok=True)
+
+
+def stream_url(url: str, max_bytes: int, reach: Reach, take: Callable[[int, bytes], None]) -> int:
+    """Download a URL piece by piece, without storing or verifying the bytes.
+
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param take: Called with each piece's offset and bytes, in order. The offset returns to 0 if the server restarts.
+    :returns: The size of the content.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed, timed out or exceeded ``max_bytes``, or the host's address is not public.
+    """
+    sink = _Forwarder(take)
+    _fetch(url, _Transfer(sink, max_bytes), reach)
+    return sink.tell()
+
+
+class _Forwarder(io.BytesIO):
+    """A file that stays empty: it hands on what is written, and only moves its position."""
+
+    def __init__(self, take: Callable[[int, bytes], None]) -> None:
+        super().__init__()
+        self._take = take
+
+    def write(self, piece: Any) -> int:
+        self._take(self.tell(), piece)
+        self.seek(len(piece), io.SEEK_CUR)
+        return len(piece)
+
+
+@dataclass
+class _Transfer:
+    """A download in progress. Mutable."""
+
+    sink: BinaryIO
+    max_bytes: int
+    version: str = ""
+    """The file's ETag or date, so that a resumed download detects a change (RFC 9110, `If-Range`)."""
+
+    @property
+    def size(self) -> int:
+        return self.sink.tell()
+
+    @property
+    def patience(self) -> float:
+        """The seconds after which it times out, not counting waits for a rate limit."""
+        return PATIENCE_SECONDS + self.max_bytes / LEAST_SPEED
+
+    def take(self, url: str, piece: bytes) -> None:
+        self.require_fit(url, self.size + len(piece))
+        self.sink.write(piece)
+
+    def require_fit(self, url: str, size: int) -> None:
+        if size > self.max_bytes:
+            raise FetchFailed(f"{url} is larger than the limit of {self.max_bytes} bytes")
+
+    def start_over(self) -> None:
+        self.sink.seek(0)
+        self.sink.truncate()
+
+
+class _Started(Exception):
+    """The first bytes of a probed URL have arrived."""
+
+
+class _Probe(_Transfer):
+    """A download that ends at its first bytes."""
+
+    @property
+    def patience(self) -> float:
+        return PATIENCE_SECONDS
+
+    def take(self, url: str, piece: bytes) -> None:
+        raise _Started
+
+
+def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:
+    allowed = seconds_left()
+    patience = min(transfer.patience, allowed)
+
+    async def fetch() -> None:
+        target = admit(url, reach)
+        async with asyncio.timeout(patience) as timeout:
+            if target.scheme == "http":
+                await _fetch_http(target, transfer, reach, _Waits(timeout, allowed))
+            else:
+                await (_fetch_s3 if target.scheme == "s3" else _fetch_file)(target, transfer, reach)
+
+    try:
+        _run(fetch())
+    except TimeoutError:
+        raise FetchFailed(
+            f"{url} timed out after {patience:.0f} seconds (the limit for {transfer.max_bytes} bytes)"
+        ) from None
+
+
+def _run(fetching: Coroutine[None, None, None]) -> None:
+    """Run a coroutine to its end. If this thread already runs an event loop, as in Jupyter, use another thread."""
+    if not _is_in_event_loop():
+        asyncio.run(fetching)
+        return
+    loop = asyncio.new_event_loop()
+    task = loop.create_task(fetching)
+
+    def run() -> None:
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            runner.get_loop().run_until_complete(task)
+
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            pool.submit(run).result()
+        except KeyboardInterrupt:
+            with suppress(RuntimeError):  # the loop has just closed
+                loop.call_soon_threadsafe(task.cancel)
+            raise
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+# --- files
+
+
+async def _fetch_file(target: Target, transfer: _Transfer, _: Reach) -> None:
+    url, files = f"file://{target.url}", fsspec.filesystem("file")
+    try:
+        if not files.isfile(target.url):
+            raise FetchFailed(f"{url} is not a file")
+        with files.open(target.url, "rb") as file:
+            while piece := file.read(S3_PIECE_BYTES):
+                transfer.take(url, piece)
+    except OSError as error:
+        raise FetchFailed(f"{url}: {error.strerror}") from None
+
+
+# --- S3
+
+
+async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
+    """Download an object from the operator's S3 endpoint, anonymously unless the bucket is allowed."""
+    try:
+        from botocore.exceptions import BotoCoreError
+    except ImportError:
+        raise FetchFailed(f"s3://{target.url} needs the s3fs package: run `pip install s3fs`") from None
+    url, limits = f"s3://{target.url}", {"connect_timeout": CONNECT_SECONDS, "read_timeout": SILENCE_SECONDS}
+    files = fsspec.filesystem(
+        "s3", asynchronous=True, skip_instance_cache=True, anon=not target.is_trusted,
+        endpoint_url=reach.s3_endpoint or None, config_kwargs={**limits, "retries": {"max_attempts": 3}},
+    )  # fmt: skip
+    try:
+        session = await files.set_session()
+        try:
+            found = await files._info(target.url)
+            if found["type"] != "file":
+                raise FetchFailed(f"{url} is a folder, not an object")
+            size = int(found["size"])
+            transfer.require_fit(url, size)
+            while (start := transfer.size) < size:
+                end = min(size, start + S3_PIECE_BYTES)
+                piece = await files._cat_file(target.url, start=start, end=end)
+                if len(piece) != end - start:
+                    raise FetchFailed(f"{url} returned {len(piece)} bytes for a range of {end - start}")
+                transfer.take(url, piece)
+        finally:
+            await session.close()
+    except (OSError, BotoCoreError) as error:
+        raise FetchFailed(f"{url}: {type(error).__name__}: {error}") from None
+
+
+# --- HTTP
+
+
+class _Busy(Exception):
+    """The server answered with ``status``, and asks for a retry after ``seconds``, or None if it does not say."""
+
+    def __init__(self, status: int, seconds: float | None) -> None:
+        super().__init__()
+        self.status = status
+        self.seconds = seconds
+
+
+class _Waits:
+    """The pauses of one download. Mutable."""
+
+    def __init__(self, timeout: asyncio.Timeout, allowed: float) -> None:
+        """``allowed`` is the seconds that the caller leaves the download, pauses included."""
+        self._timeout = timeout
+        self._now = asyncio.get_running_loop().time
+        self._deadline = self._now() + allowed
+        self._window_left = RATE_WINDOW_SECONDS
+
+    async def wait(self, seconds: float, is_rate_limit: bool) -> bool:
+        """Pause before a retry. Return False at once if the pause is too long."""
+        longest = self._window_left if is_rate_limit else PATIENCE_SECONDS
+        if seconds > min(longest, self._deadline - self._now()):
+            return False
+        if is_rate_limit:
+            # The transfer itself keeps all of its time. The window bounds how long a hostile server can stall it.
+            self._window_left -= seconds
+            expiry = self._timeout.when() or self._deadline
+            self._timeout.reschedule(min(expiry + seconds, self._deadline))
+        await asyncio.sleep(seconds)
+        return True
+
+
+async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach, waits: _Waits) -> None:
+    failures = 0
+    while failures < MOST_RESUMES:
+        before = transfer.size
+        try:
+            if await _follow(target, transfer, reach):
+                return
+            reason = f"truncated after {transfer.size} bytes"  # a range request may get the rest
+        except _Busy as busy:
+            seconds = 2.0**failures if busy.seconds is None else busy.seconds
+            failures += 1
+            is_rate_limit = busy.status == HTTPStatus.TOO_MANY_REQUESTS
+            if failures < MOST_RESUMES and await waits.wait(seconds, is_rate_limit and busy.seconds is not None):
+                continue
+            cause = "the server's rate limit is reached" if is_rate_limit else "the server is busy"
+            raise HttpError(f"{target.url}: {cause} (retry after {seconds:.0f} seconds)", busy.status) from None
+        except (aiohttp.ClientError, OSError) as error:
+            reason, failures = f"{type(error).__name__}: {error}", failures + 1
+        if transfer.size <= before:
+            break  # nothing came this time: it will not get better
+    raise FetchFailed(f"{target.url}: {reason}")
+
+
+async def _follow(target: Target, transfer: _Transfer, reach: Reach) -> bool:
+    """Continue a transfer, checking each redirect like the first URL. Returns whether it is complete."""
+    for _ in range(MOST_HOPS):
+        onward = await _receive(target, transfer)
+        if isinstance(onward, bool):
+            return onward
+        target = admit(urljoin(target.url, onward), reach)
+    raise FetchFailed(f"{target.url}: more than {MOST_HOPS} redirects")
+
+
+async def _receive(target: Target, transfer: _Transfer) -> bool | str:
+    """Request the rest of a transfer. Returns whether it is now complete, or the URL of a redirect."""
+    headers = {"Accept-Encoding": "identity"}
+    if transfer.size:
+        headers |= {"Range": f"bytes={transfer.size}-"} | ({"If-Range": transfer.version} if transfer.version else {})
+    url = yarl.URL(target.url, encoded=True)
+    async with _open_session(target) as session, session.get(url, headers=headers, allow_redirects=False) as answer:
+        if answer.status in REDIRECTS and "Location" in answer.headers:
+            return answer.headers["Location"]
+        size = _judge_answer(target.url, answer, transfer)
+        async for piece in answer.content.iter_any():
+            transfer.take(target.url, piece)
+    return transfer.size >= size
+
+
+def _judge_answer(url: str, answer: aiohttp.ClientResponse, transfer: _Transfer) -> int:
+    """Check a response's status and headers, and restart the transfer if the server does.
+
+    Returns the size of the whole file, or 0 if it is unknown.
+    """
+    if answer.status in BUSY:
+        raise _Busy(answer.status, _read_delay(answer.headers))
+    if answer.headers.get("Content-Encoding", "identity") != "identity":
+        raise FetchFailed(f"{url} returned a compressed response, which is not accepted")
+    size = answer.content_length or 0
+    if answer.status == 206 and transfer.size:
+        found = re.fullmatch(r"bytes (\d+)-\d+/(\d+|\*)", answer.headers.get("Content-Range", ""))
+        if found is None or int(found[1]) != transfer.size:
+            raise FetchFailed(f"{url} returned another range than the one requested")
+        size = int(found[2]) if found[2] != "*" else transfer.size + size
+    elif answer.status == 200:
+        transfer.start_over()
+        tag = answer.headers.get("ETag", "")
+        transfer.version = tag if tag.startswith('"') else answer.headers.get("Last-Modified", "")
+    else:
+        raise HttpError(f"{url} returned HTTP status {answer.status}", answer.status)
+    transfer.require_fit(url, size)
+    return size
+
+
+def _read_delay(headers: Mapping[str, str]) -> float | None:
+    """Return the seconds after which a busy server wants a retry, or None if it does not say.
+
+    ``Retry-After`` is a number or a date. The Hugging Face Hub sends only ``RateLimit: "policy";r=0;t=SECONDS``.
+    """
+    retry_after = headers.get("Retry-After", "").strip()
+    if retry_after.isdecimal():
+        return float(retry_after)
+    with suppress(ValueError, OverflowError):
+        return max(0.0, parsedate_to_datetime(retry_after).timestamp() - time.time())
+    resets = re.findall(r";\s*t=([0-9]+)", headers.get("RateLimit", ""))
+    # The server rounds the rest of its window to seconds, so a retry at that very moment may be early.
+    return min(map(float, resets)) + 1 if resets else None
+
+
+def _open_session(target: Target) -> aiohttp.ClientSession:
+    """The session of one request. Unless the target is trusted, it connects to public addresses only."""
+
+    def connect(address: aiohttp.AddrInfoType) -> socket.socket:
+        family, kind, protocol, _, place = address
+        if not target.is_trusted and not is_public(str(place[0])):
+            raise PermissionError(errno.EACCES, f"{place[0]} is not public; the operator can allow it with --allow-url")
+        return socket.socket(family, kind, protocol)
+
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(socket_factory=connect, force_close=True),
+        timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS, sock_read=SILENCE_SECONDS),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        auto_decompress=False,
+    )

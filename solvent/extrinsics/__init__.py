@@ -1,0 +1,1 @@
+"""Checking and sending calls: their arguments, the sender's balance, and the dry run."""

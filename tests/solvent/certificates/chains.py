@@ -1,0 +1,141 @@
+"""Chains on which the shipped workers settle tiny tasks, and the certified folders of those tasks."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64encode
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+from solvent.bench.market.harness import tasks as harness
+from solvent.bench.market.harness.accounts import seed
+from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
+from solvent.bench.market.harness.ledger import LedgerConnection
+from solvent.bench.market.harness.market import BALANCE, Market
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import TaskPlan, Tiny, build_order, build_task, key_of, trace_start
+from solvent.certificates.evidence import Evidence
+from solvent.certificates.records import verify_evidence
+from solvent.certificates.statement import CERTIFICATE_FILE, SCALARS_FILE, build_claims, parse_statement
+from solvent.certificates.verifying import hash_file
+from solvent.chain.ledger import Ledger
+from solvent.client import Client
+from solvent.formats.model_format import ModelFormat, with_format
+from solvent.ml.adversaries.strategies import HONEST
+from solvent.ml.privacy.blobs import SealedBlobs
+from solvent.ml.training.bundle import Bundle, BundleRecord, ModelTensor, save_bundle
+from solvent.ml.training.model_folder import write_model_folder
+from solvent.ml.training.proof import fetch_hashed
+from solvent.ml.training.tensors import Tensors
+from solvent.node.config import development_genesis
+from solvent.runtime.codec import encode
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import proofs, system
+from solvent.runtime.releases.versions import draft_version
+from solvent.runtime.vm.check import decode_program
+from tests.solvent.test_light import Node, client_of
+from tests.support.chain import account
+
+SOLVER, VERIFIER = "//Worker1", "//Worker2"
+PEOPLE = (SUBMITTER, SOLVER, VERIFIER)
+PLAN = TaskPlan(segments=4, interval=2, audits=2, price_limit=10)
+
+
+class Site:
+    """A market with a solver and a verifier, and a client of one of its nodes. Mutable."""
+
+    def __init__(self, market: Market, ledger: Ledger, genesis: dict[str, Any], false_step: int | None = None) -> None:
+        self.market, self.ledger, self.genesis = market, ledger, ledger.genesis_hash
+        self.client: Client = client_of(Node(ledger, genesis))
+        self.client._transport.url = "http://node"  # type: ignore[misc]
+        self.ends: dict[bytes, Tensors] = {}
+        self.tasks: dict[bytes, tuple[Tiny, Tensors]] = {}
+        market.solver(SOLVER, "corrupt" if false_step else HONEST, step=false_step)
+        market.verifier(VERIFIER, "accomplice" if false_step else HONEST, friend=SOLVER)
+
+    def submit(self, plan: TaskPlan = PLAN, start: Tensors | None = None, origin: bytes = b"") -> bytes:
+        """Submit a task that continues its plan's base, starts from the end of ``origin``, or uploads ``start``."""
+        start = self.ends.get(plan.base or origin, start or {})
+        tiny, session = build_task(plan, start), self.market.session(SUBMITTER, "submitter")
+        order = build_order(Rules.of(system.RULES_VERSION), self.market.state, SUBMITTER, tiny, start, plan.readers)
+        for blob in order.blobs:
+            self.market.connection(SUBMITTER).put_blob(blob, seed(SUBMITTER))
+        for call in order.calls:
+            session.call("tasks", call)
+        if origin:
+            session.call("proofs", trace_start(order.task, origin, start))
+        self.tasks[order.task] = tiny, start
+        return order.task
+
+    def settle(self, plan: TaskPlan = PLAN, start: Tensors | None = None, origin: bytes = b"") -> bytes:
+        name = self.submit(plan, start, origin)
+        root, line = self.market.run_to_status(name, "settled").final_root, self.market.connection(SUBMITTER)
+        blobs = SealedBlobs(line, lambda: (key_of(SUBMITTER),)) if plan.readers else line
+        self.ends[name] = fetch_hashed(blobs, line.read(proofs.PROOFS, name).manifest, name, root)[0]
+        settled = self.market.number
+        self.market.run(lambda: self.ledger.finalized_number >= settled)
+        return name
+
+    def settle_with(self, model_format: ModelFormat, plan: TaskPlan) -> bytes:
+        """Settle a task whose submitter states any format."""
+        with mock.patch.object(harness, "START", decode_program(with_format(encode(harness.START), model_format))):
+            return self.settle(plan)
+
+    def compile(self, name: bytes, folder: Path) -> Bundle:
+        """Write the compiled folder of a task."""
+        tiny, start = self.tasks[name]
+        spec, programs = tiny.spec, (encode(tiny.program.program), encode(tiny.init_program.program), b"")
+        data = (spec.data.root, spec.data.sample_count, 0, spec.data.fields, spec.data.batch_size)
+        record = BundleRecord(*programs, 1, *data, spec.steps, spec.scalar_names, (ModelTensor("w", "w"),))
+        save_bundle(folder, record, tiny.inputs.fields, {}, tiny.scalars_blob, start)
+        return Bundle.open(folder)
+
+    def certify(self, name: bytes, folder: Path, has_bundle: bool = True) -> Path:
+        bundle = self.compile(name, folder.with_name(f"{folder.name}-task")) if has_bundle else None
+        write_model_folder(self.client, name, self.ends[name], bundle, folder)
+        assert has_bundle or not (folder / SCALARS_FILE).exists()
+        return folder
+
+
+def start_development(folder: Path, version: int = 0, false_step: int | None = None) -> Site:
+    """Start a single-author chain that runs a runtime version, by default the draft. With a ``false_step``, the
+    solver errs there and the verifier covers for it."""
+    parameters, version = {"market": {"challenge_blocks": 4}}, version or draft_version()
+    chain = LedgerConnection(dict.fromkeys(PEOPLE, BALANCE), parameters, version)
+    genesis = development_genesis() | {"parameters": parameters}
+    genesis["balances"] |= {to_ss58(account(name)): str(BALANCE) for name in PEOPLE}
+    chain.skip(2)
+    return Site(InProcessMarket(folder, chain), chain.ledger, genesis, false_step)
+
+
+def read_evidence(folder: Path) -> Evidence:
+    return parse_statement((folder / CERTIFICATE_FILE).read_bytes()).evidence
+
+
+def edit_statement(folder: Path, change: Callable[[dict[str, Any]], object]) -> None:
+    document = json.loads((folder / CERTIFICATE_FILE).read_bytes())
+    change(document)
+    (folder / CERTIFICATE_FILE).write_text(json.dumps(document))
+
+
+def write_evidence(folder: Path, evidence: Evidence) -> None:
+    edit_statement(folder, lambda found: found["predicate"].update(evidence=b64encode(encode(evidence)).decode()))
+
+
+def forge_certificate(folder: Path, evidence: Evidence) -> None:
+    """Put other evidence into a certificate, with the claims that it proves."""
+    write_evidence(folder, evidence)
+    edit_statement(folder, lambda document: document["predicate"].update(build_claims(verify_evidence(evidence))))
+
+
+def rewrite_digests(folder: Path) -> None:
+    """Make the subjects match the files, and drop those of missing files, as a forger would."""
+
+    def rewrite(document: dict[str, Any]) -> None:
+        document["subject"] = [subject for subject in document["subject"] if (folder / subject["name"]).is_file()]
+        for subject in document["subject"]:
+            subject["digest"]["sha256"] = hash_file(folder / subject["name"])
+
+    edit_statement(folder, rewrite)

@@ -1,0 +1,133 @@
+"""``solvent verify``: offline without NumPy, and with the task's inputs."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from click.testing import CliRunner
+
+from solvent.bench.market.harness.accounts import seed
+from solvent.cli.verify import command
+from solvent.ml.submitter.verifying import verify_task
+from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, START_FILE
+from solvent.ml.training.tensor_files import write_tensors
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.pallets import proofs
+from solvent.runtime.vm.program import Node
+from tests.solvent.certificates.chains import PLAN, SUBMITTER, Site, start_development
+from tests.solvent.certificates.conftest import Settled
+
+WEIGHTS = {"w": np.eye(32, dtype="f4")}
+
+
+def verify(site: Site, folder: Path, *options: object) -> dict[str, Any]:
+    arguments = [str(folder), "--json", "--genesis", site.genesis.hex(), *map(str, options)]
+    result = CliRunner().invoke(command, arguments, catch_exceptions=False)
+    document = json.loads(result.stdout)
+    assert result.exit_code == {"verified": 0, "unconfirmed": 3, "failed": 1}[document["verdict"]]
+    assert document["ok"] == (result.exit_code == 0) == ("error" not in document)
+    return document
+
+
+@pytest.mark.extended
+def test_verification_needs_no_socket_numpy_or_torch(network: Settled) -> None:
+    script = (
+        "import socket, sys; sys.modules.update(numpy=None, torch=None, safetensors=None); "
+        "socket.socket.connect = None; from solvent.cli.main import main; main()"
+    )
+    arguments = ["verify", str(network.original), "--genesis", "0x" + network.site.genesis.hex()]
+    done = subprocess.run([sys.executable, "-c", script, *arguments], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert all(words in done.stdout for words in ("Established:", "a set of 3 validators", "Assumed:"))
+
+
+def test_a_task_is_confirmed_and_other_data_or_another_base_is_refused(dev: Settled, tmp_path: Path) -> None:
+    site, name = dev.site, dev.site.settle(PLAN._replace(salt=10), WEIGHTS)
+    folder, task = site.certify(name, tmp_path / "model"), tmp_path / "model-task"
+    confirmed = " ".join(verify(site, folder, "--task", task, "--replay", "all")["established"])
+    assert all(
+        part in confirmed for part in ("data has the", "base model has the", "compiles to the", "all 5 segments")
+    )
+    assert verify(site, folder, "--replay", 2, "--data", task / DATA_FILE, "--base", task / START_FILE)["replayed"] == 2
+    assert "as --base" in verify(site, folder, "--replay", 2, "--data", task / DATA_FILE)["unconfirmed"][0]
+    (folder / "adapter_config.json").touch()
+    doubted = verify(site, folder, "--task", task, "--replay", "all")
+    assert (doubted["verdict"], doubted["replayed"]) == ("unconfirmed", 5)
+    assert not any(words in " ".join(doubted["established"]) for words in ("bit for bit", "compiles to"))
+    write_tensors(task / START_FILE, {"w": 2 * WEIGHTS["w"]})
+    assert "base model is not the one" in verify(site, folder, "--task", task)["error"]
+    assert "the base is not a state" in verify(site, folder, "--replay", 1, "--base", task / START_FILE)["error"]
+    write_tensors(task / DATA_FILE, {"x": site.tasks[name][0].inputs.fields["x"][::-1]})
+    assert "the data is not what the task was trained on" in verify(site, folder, "--task", task)["error"]
+
+
+@pytest.mark.extended
+def test_another_compiler_cannot_be_confirmed_and_other_learning_rates_are_refused(
+    dev: Settled, tmp_path: Path
+) -> None:
+    record, program = dev.site.compile(dev.task, tmp_path).record, dev.site.tasks[dev.task][0].program.program
+    commuted = replace(program, nodes=(*program.nodes[:2], Node("mul", (), (2, 4)), program.nodes[3]))
+    (tmp_path / RECORD_FILE).write_bytes(encode(replace(record, train=encode(commuted))))
+    found = verify(dev.site, dev.original, "--task", tmp_path)
+    assert any(line.startswith("Cannot confirm the program") for line in found["unconfirmed"])
+    assert "The task file's training data has the certified root." in found["established"]
+    (tmp_path / SCALARS_FILE).write_bytes(np.ones(record.steps, "f4").tobytes())
+    assert "describes another training" in verify(dev.site, dev.original, "--task", tmp_path)["error"]
+
+
+@pytest.mark.extended
+def test_a_replay_runs_through_the_parts_of_a_training(dev: Settled, tmp_path: Path) -> None:
+    folder = dev.site.certify(dev.site.settle(PLAN._replace(salt=11, base=dev.task)), tmp_path / "model")
+    some, whole = (
+        verify(dev.site, folder, "--replay", limit, "--data", tmp_path / "model-task" / DATA_FILE)
+        for limit in (8, "all")
+    )
+    assert (some["replayed"], whole["replayed"]) == (8, 9)
+    assert [any("solver" in line for line in found["assumed"]) for found in (some, whole)] == [True, False]
+    repeated = verify(dev.site, folder, "--task", dev.site.compile(dev.task, tmp_path / "first").folder)
+    assert "Of the schedule's 8 steps, the training ran 0 to 8, 0 to 8." in repeated["warnings"]
+
+
+@pytest.mark.extended
+def test_a_replay_exposes_a_false_segment_that_the_chain_settled(tmp_path: Path) -> None:
+    site = start_development(tmp_path, false_step=5)
+    folder = site.certify(site.settle(), tmp_path / "model")
+    assert verify(site, folder, "--task", tmp_path / "model-task", "--replay", 3)["ok"]
+    refused = verify(site, folder, "--task", tmp_path / "model-task", "--replay", "all")
+    assert "the replay differs after segment 3" in refused["error"]
+
+
+@pytest.mark.extended
+def test_a_start_from_another_training_is_confirmed_only_by_its_state(dev: Settled, tmp_path: Path) -> None:
+    name = dev.site.settle(PLAN._replace(salt=12, segments=2, base=dev.task))
+    folder = dev.site.certify(name, tmp_path / "model")
+    options = ("--task", tmp_path / "model-task")
+    assert "initial weights were not used" in verify(dev.site, folder, *options)["unconfirmed"][0]
+    write_tensors(tmp_path / "base.safetensors", dev.site.ends[dev.task])
+    assert verify(dev.site, folder, *options, "--replay", "all", "--base", tmp_path / "base.safetensors")["ok"]
+
+
+@pytest.mark.extended
+def test_task_verify_counts_segments_as_a_certificate_does(
+    dev: Settled, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    site = dev.site
+    client: Any = site.market.connection(SUBMITTER)
+    # A task that continues another one has no initialization. `task verify` can replay it only until it settles.
+    unsettled = site.submit(PLAN._replace(salt=13, base=dev.task))
+    site.market.run(lambda: client.read(proofs.PROOFS, unsettled) is not None)
+    checks = [verify_task(client, seed(SUBMITTER), task_id) for task_id in (dev.task, unsettled)]
+    assert [check.segments for check in checks] == [len(check.replayed) for check in checks] == [5, 4]
+    site.market.run_to_status(unsettled, "settled")
+
+    folder = site.certify(site.settle(PLAN._replace(salt=14, base=dev.task)), tmp_path / "model")
+    document = verify(site, folder, "--replay", "all", "--data", tmp_path / "model-task" / DATA_FILE)
+    assert document["replayed"] == 5 + 4
+    assert "all 9 segments" in " ".join(document["established"])

@@ -1,0 +1,100 @@
+"""A certificate states who could be drawn to audit each task, and no edit removes the warning of a narrow pool."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from click.testing import CliRunner
+
+from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.in_process import SUBMITTER
+from solvent.bench.market.harness.market import BOND
+from solvent.certificates import InvalidCertificate, collecting, verify_folder
+from solvent.certificates.records import TASK_MAPS
+from solvent.certificates.statement import CERTIFICATE_FILE, POOL_PREDICATE_TYPE, PREDICATE_TYPE
+from solvent.cli.verify import command
+from solvent.runtime.pallets import balances, proofs
+from tests.solvent.certificates.chains import PLAN, edit_statement, start_development
+from tests.solvent.certificates.conftest import Settled
+
+RICH = "//Rich"
+NARROW = "Under half of all verifier stake could audit task"
+UNKNOWN = "The pool of verifiers is unknown for"
+
+pytestmark = pytest.mark.extended
+
+
+@pytest.fixture(scope="module")
+def narrow(tmp_path_factory: pytest.TempPathFactory) -> Settled:
+    """A task with a wide pool, which continues one whose price limit left out three quarters of the stake."""
+    folder = tmp_path_factory.mktemp("narrow")
+    site = start_development(folder)
+    site.market.connection(SUBMITTER).submit(seed(SUBMITTER), "balances", balances.Transfer(account(RICH), 4 * BOND))
+    site.market.verifier(RICH, price=PLAN.limit + 1, bond=3 * BOND)
+    base = site.settle(PLAN)
+    name = site.settle(PLAN._replace(base=base, price_limit=PLAN.limit + 1))
+    return Settled(site, name, site.certify(name, folder / "model"))
+
+
+def read_statement(folder: Path) -> Any:
+    return json.loads((folder / CERTIFICATE_FILE).read_bytes())
+
+
+def test_a_wide_pool_is_stated_without_a_warning(dev: Settled) -> None:
+    findings = verify_folder(dev.original, dev.site.genesis).findings
+    assert "1 of 1 verifier, with 100% of all verifier stake, could be drawn." in findings.established
+    assert not [warning for warning in findings.warnings if "pool" in warning or NARROW in warning]
+    assert read_statement(dev.original)["predicateType"] == POOL_PREDICATE_TYPE
+
+
+def test_a_narrow_pool_of_an_ancestor_is_warned_of_with_its_terms(narrow: Settled) -> None:
+    arguments = [str(narrow.original), "--genesis", "0x" + narrow.site.genesis.hex(), "--json"]
+    result = CliRunner().invoke(command, arguments)
+    document = json.loads(result.stdout)
+    base = read_statement(narrow.original)["predicate"]["tasks"][1]
+    assert (result.exit_code, document["verdict"]) == (0, "verified")
+    assert document["pools"][base["id"]] == base["pool"]
+    assert base["pool"]["exclusions"] == [{"reason": "price", "verifiers": 1, "stake": str(3 * BOND)}]
+    [warning] = [warning for warning in document["warnings"] if NARROW in warning]
+    assert base["id"] in warning
+    assert "1 of 2 verifiers, with 25% of all verifier stake" in warning
+    assert "asking more than the price limit of 10 nano-SOLV per gas" in warning
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_certificate_that_misstates_its_pool_fails(narrow: Settled, tmp_path: Path, is_removed: bool) -> None:
+    def change(document: Any) -> None:
+        task = document["predicate"]["tasks"][1]
+        task["pool"]["stake"] = task["pool"]["all_stake"]
+        if is_removed:
+            del task["pool"]
+
+    folder = narrow.copy(tmp_path / "model")
+    edit_statement(folder, change)
+    with pytest.raises(InvalidCertificate, match=r"tasks\[1\].* differs from what the chain recorded"):
+        verify_folder(folder, narrow.site.genesis)
+
+
+def test_leaving_out_the_proof_of_the_pool_still_warns(narrow: Settled, tmp_path: Path) -> None:
+    """Release 0.4.0 writes such certificates, too."""
+    site = narrow.site
+    with mock.patch.object(collecting, "TASK_MAPS", [stored for stored in TASK_MAPS if stored is not proofs.POOLS]):
+        folder = site.certify(narrow.task, tmp_path / "model")
+    offline = verify_folder(folder, site.genesis)
+    assert offline.ok
+    assert f"{UNKNOWN} all 2 tasks, and may have had under half" in " ".join(offline.findings.warnings)
+    assert NARROW in " ".join(verify_folder(folder, client=site.client).findings.warnings)
+
+
+def test_a_certificate_of_version_4_says_that_its_pool_is_unknown(tmp_path: Path) -> None:
+    site = start_development(tmp_path, version=4)
+    folder = site.certify(site.settle(PLAN), tmp_path / "model")
+    verified = verify_folder(folder, site.genesis)
+    statement = read_statement(folder)
+    assert verified.ok
+    assert f"{UNKNOWN} the task" in " ".join(verified.findings.warnings)
+    assert (statement["predicateType"], "pool" in statement["predicate"]["tasks"][0]) == (PREDICATE_TYPE, False)

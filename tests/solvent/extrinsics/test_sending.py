@@ -1,0 +1,127 @@
+"""A call that would fail is not sent, also where the node is a stranger's; and what that may cost the node."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from solvent.client import Client
+from solvent.errors import RpcFailed, SubmissionRefused
+from solvent.extrinsics.sending import describe_refusal, send, send_all, send_and_wait
+from solvent.outcomes import foresee_failure
+from solvent.rpc.errors import RpcError
+from solvent.rpc.transport import rations
+from solvent.rpc.transport.rations import Rations, Share, Validations
+from solvent.rpc.transport.settings import RpcSettings
+from solvent.runtime.crypto import derive_seed, public_key
+from solvent.runtime.pallets import balances, groups, system, tasks
+from tests.support.node import running_node
+
+ALICE = derive_seed("//Alice")
+
+
+@pytest.fixture
+def client(tmp_path: Path) -> Iterator[Client]:
+    """Of a node that serves everybody."""
+    with running_node(tmp_path, rpc=RpcSettings(allows_unsafe=False)) as (_, client):
+        client.submit_and_wait(ALICE, "system", system.Remark(b"a first block"))
+        yield client
+
+
+def test_a_call_that_would_fail_costs_nothing(client: Client) -> None:
+    before = client.read(balances.ACCOUNTS, public_key(ALICE))
+    outcome = send_and_wait(client, ALICE, "tasks", tasks.Cancel(bytes(32)))
+    assert re.fullmatch(rf"tasks\.UnknownTask: .*{'00' * 32}.* \(not sent, no fee paid\)", describe_refusal(outcome))
+    assert client.read(balances.ACCOUNTS, public_key(ALICE)) == before
+
+
+def test_a_call_is_tried_after_those_of_its_account_that_wait(client: Client) -> None:
+    calls = [
+        groups.Create("one"),
+        groups.Create("two"),
+        groups.Disband("two"),
+        groups.Disband("two"),
+        groups.Ask("one"),
+    ]
+    outcomes = send_all(client, ALICE, "groups", calls)
+    assert [(one.ok, one.fee > 0) for one in outcomes] == [(True, True)] * 3 + [(False, False)]
+
+
+def test_nothing_is_tried_for_who_cannot_pay(client: Client) -> None:
+    signed = client._sign(derive_seed("//Nobody"), "system", system.Remark(b""), 0)
+    with pytest.raises(SubmissionRefused) as caught:
+        client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
+    assert caught.value.reason == "unaffordable"
+
+
+def test_a_released_node_is_asked_in_its_own_way() -> None:
+    def call(method: str, raw: str) -> object:
+        if method != "system_dryRun":
+            raise RpcFailed(-32601, "Method not found")
+        return {"error": {"pallet": "tasks", "code": "UnknownTask", "message": ""}}
+
+    assert foresee_failure(call, b"") is not None
+
+
+@pytest.mark.extended
+def test_an_address_gets_its_share_of_the_time_and_all_together_theirs() -> None:
+    now = 0.0
+
+    def served(addresses: list[str]) -> float:
+        """The part of 1,000 seconds that these get who ask without a pause, for a quarter of a second each."""
+        nonlocal now
+        given, end, spent = Rations(lambda: now), now + 1000, 0.0
+        while now < end:
+            for address in addresses:
+                try:
+                    with given.spend(address):
+                        now, spent = now + 0.25, spent + 0.25
+                except RpcError:
+                    now += 0.01
+        return spent / 1000
+
+    assert served(["a"]) == pytest.approx(0.025, abs=0.002)
+    assert served([str(number) for number in range(50)]) == pytest.approx(0.1, abs=0.003)
+
+
+def test_only_fee_queries_and_refused_extrinsics_use_up_an_address_s_time_for_validation() -> None:
+    now = 0.0
+    validations = Validations(lambda: now)
+    for method in ("author_submitExtrinsic", "chain_getHeader", "payment_queryInfo"):
+        with validations.spend("a", method):
+            now += 10.0
+    with pytest.raises(RpcError, match="Rate limit for fee"), validations.spend("a", "author_submitExtrinsic"):
+        pass
+
+    def refuse() -> None:
+        nonlocal now
+        with validations.spend("b", "author_submitExtrinsic"):
+            now += 10.0
+            raise RpcError(1010, "Invalid Transaction")
+
+    with pytest.raises(RpcError, match="Invalid Transaction"):
+        refuse()
+    with pytest.raises(RpcError, match="Rate limit for fee"):
+        refuse()
+
+
+def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rations, "ONE", Share(1e-9, 0.0))
+    assert client.foresee(ALICE, "tasks", tasks.Cancel(bytes(32))) is not None
+    signed = client._sign(ALICE, "system", system.Remark(b""), 0)
+    with pytest.raises(RpcFailed, match="Rate limit"):
+        client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
+    assert send_and_wait(client, ALICE, "system", system.Remark(b"")).ok
+
+
+def test_a_node_that_tries_a_call_out_gets_none_that_holds_on_other_forks(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    anchor, shown = client.header(send_and_wait(client, ALICE, "system", system.Remark(b"first")).block_hash), []
+    send_and_wait(client, ALICE, "system", system.Remark(b"later"))
+    monkeypatch.setattr("solvent.client.foresee_failure", lambda _, raw: shown.append(raw))
+    sent = send(client, ALICE, "system", system.Remark(b"on this fork"), anchor=anchor)
+    assert shown == [sent.raw]
