@@ -15,7 +15,7 @@ from solvent.cli.output import print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.machine.directories import data_path
 from solvent.ml import training
-from solvent.ml.submitter.caches import list_weights, prune_weights, read_limit
+from solvent.ml.submitter.engine.cache_limit import list_weights, prune_weights, read_limit
 from solvent.ml.workers.common.limits import BLOBS
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

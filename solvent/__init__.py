@@ -11,16 +11,16 @@ from solvent import moved
 
 if TYPE_CHECKING:
     from solvent.client import Client, Outcome, Submitted
-    from solvent.ml.submitter.interactive import train
     from solvent.ml.submitter.plan import Parts, Rule, Single
     from solvent.ml.submitter.run import Run, submit
+    from solvent.ml.submitter.train import train
     from solvent.ml.workloads.shards import Shards
     from solvent.ml.workloads.sweep import Sweep
 
 __all__ = ["Client", "Outcome", "Parts", "Rule", "Run", "Shards", "Single", "Submitted", "Sweep", "submit", "train"]
 
 _MODULES = {
-    "ml.submitter.interactive": ("train",),
+    "ml.submitter.train": ("train",),
     "ml.submitter.plan": ("Parts", "Rule", "Single"),
     "ml.submitter.run": ("Run", "submit"),
     "ml.workloads.shards": ("Shards",),

@@ -29,7 +29,7 @@ SHARED = ("solvent.amounts", "solvent.moved", "solvent.terminal", "solvent.text_
 ON_DEMAND = {
     ("solvent/__init__.py", f"ml.{name}")
     for name in (
-        "submitter.interactive.train", "submitter.plan.Parts", "submitter.plan.Rule", "submitter.plan.Single",
+        "submitter.train.train", "submitter.plan.Parts", "submitter.plan.Rule", "submitter.plan.Single",
         "submitter.run.Run", "submitter.run.submit", "workloads.shards.Shards", "workloads.sweep.Sweep",
     )
 }  # fmt: skip
@@ -37,7 +37,7 @@ ON_DEMAND = {
 
 HOMES: dict[str, set[str]] = {
     "nacl": {"runtime/crypto.py"},
-    "msgspec": {"ml/submitter/journal.py", "ml/submitter/run.py", "runtime/codec.py", "rpc/encoding.py"},
+    "msgspec": {"ml/submitter/engine/journal.py", "ml/submitter/run.py", "runtime/codec.py", "rpc/encoding.py"},
     "plyvel": {"chain/db.py"},
     "torch": {"ml"},
     "numpy": {"ml"},
@@ -46,7 +46,7 @@ HOMES: dict[str, set[str]] = {
     "onnx": {"ml/capture/frontends/onnx_import.py"},
     "pyarrow": {"ml/samples"},
     "datasets": {"ml/samples/hugging_face.py"},
-    "huggingface_hub": {"ml/submitter/base_models.py"},
+    "huggingface_hub": {"ml/submitter/inputs/base_models.py"},
     "PIL": {"ml/samples/images.py"},
     "transformers": {"ml/capture/frontends/trainers/hugging_face.py"},
     "trio": {"node", "p2p", "rpc"},
@@ -234,7 +234,10 @@ def test_the_runtime_never_walks_a_set() -> None:
 
 
 def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() -> None:
-    wrong, exempt = [], ("cli/demo/", "ml/submitter/budget.py")  # a budget is itself a line that calls are sent by
+    wrong, exempt = (
+        [],
+        ("cli/demo/", "ml/submitter/engine/budget.py"),
+    )  # a budget is itself a line that calls are sent by
     for path, tree in (*sources("cli"), *sources("ml")):
         for node in ast.walk(tree):
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and not path.startswith(exempt):

@@ -16,7 +16,7 @@ from solvent.cli.demo.story import cheated_act, findings, make_terms, submit
 from solvent.cli.output import Printer
 from solvent.cli.processes import NODE, Family
 from solvent.client import Client
-from solvent.ml.submitter.files import capture
+from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle, Terms
 from solvent.runtime.pallets.tasks import Estimate, Task, TaskSpec
 from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING, TASKS

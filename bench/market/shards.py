@@ -16,8 +16,8 @@ from solvent.bench.market.harness.accounts import account
 from solvent.errors import RpcFailed, WaitTimedOut
 from solvent.ml.adversaries.cheats import Corrupt, FalseStart
 from solvent.ml.adversaries.solvers import SolverStrategy
+from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.workloads.released import Round, describe_round
 from solvent.ml.workloads.shards import MERGED, Shards

@@ -35,7 +35,7 @@ from solvent.client import Client
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.capture.compiler import build_record
 from solvent.ml.capture.task import capture_task
-from solvent.ml.submitter.submission import submit_bundle
+from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.training.bundle import Bundle, Terms, save_bundle
 from solvent.ml.training.data import Dataset
 from solvent.node.simulation.plan import SLOT_SECONDS

@@ -22,7 +22,7 @@ from solvent.bench.market.shards import HONEST, MALLORY, SOURCE, SUBMITTER, TALE
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads
 from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.submitter.files import capture
+from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.state import State

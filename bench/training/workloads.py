@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.results import MODEL
-from solvent.ml.submitter.terms import USUAL_AUDITS, thrifty_interval
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.outputs.results import MODEL
+from solvent.ml.submitter.request import USUAL_AUDITS, thrifty_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs, run_locally, time_step
 from solvent.ml.training.tensors import Tensors

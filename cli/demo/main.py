@@ -168,8 +168,8 @@ def tell(
 
 def write_certificate(stage: Stage, name: bytes) -> None:
     """Write a task's model with its certificate."""
-    from solvent.ml.submitter.files import open_compiled
-    from solvent.ml.submitter.results import fetch_trained
+    from solvent.ml.submitter.inputs.task_files import open_compiled
+    from solvent.ml.submitter.outputs.results import fetch_trained
     from solvent.ml.training.model_folder import write_model_folder
 
     with Client(stage.url) as client:
@@ -265,7 +265,7 @@ def choose_dispute(records: Sequence[DisputeRecord]) -> DisputeRecord | None:
 
 def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()) -> tuple[Client, Any]:
     """Start the chain with ``options`` and the initial workers, while the model is compiled."""
-    from solvent.ml.submitter.files import capture
+    from solvent.ml.submitter.inputs.task_files import capture
 
     status = stage.printer.spinner("Starting a chain and its workers, compiling the model ...")
     with status, ThreadPoolExecutor(1) as pool:

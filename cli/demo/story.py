@@ -14,11 +14,11 @@ from pathlib import Path
 from solvent.cli.demo.stage import CHEAT, SOLVER, SUBMITTER, Stage, StoryFailed, account, worker_record
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
 from solvent.client import Client
+from solvent.ml.submitter.engine.snapshots import Snapshot, follow, take_snapshot
+from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.results import fetch_result
-from solvent.ml.submitter.snapshots import Snapshot, follow, take_snapshot
-from solvent.ml.submitter.submission import submit_bundle
-from solvent.ml.submitter.terms import TRAINING_BLOCKS, USUAL_STEPS, USUAL_TOLERANCE, allow_time, price
+from solvent.ml.submitter.outputs.results import fetch_result
+from solvent.ml.submitter.request import TRAINING_BLOCKS, USUAL_STEPS, USUAL_TOLERANCE, allow_time, price
 from solvent.ml.training.bundle import Bundle, Terms
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import derive_seed

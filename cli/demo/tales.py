@@ -27,7 +27,7 @@ from solvent.cli.demo.stage import (
 from solvent.cli.demo.story import Act, finish, make_terms, submit, watch
 from solvent.cli.output import Styled, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.snapshots import Snapshot
+from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.training.bundle import Bundle
 from solvent.node.config import development_genesis
 from solvent.runtime.crypto import derive_seed, to_ss58

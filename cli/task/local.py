@@ -24,11 +24,11 @@ from solvent.cli.task.report import relative, say_compiled
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
-from solvent.ml.submitter.continuing import Start, choose_course
-from solvent.ml.submitter.files import capture, open_task
-from solvent.ml.submitter.market import ADVICE, describe_refusals, load_of
-from solvent.ml.submitter.released import match_base, plan_recompile
-from solvent.ml.submitter.terms import USUAL_STEPS, USUAL_TOLERANCE
+from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
+from solvent.ml.submitter.inputs.start_state import Start, choose_course
+from solvent.ml.submitter.inputs.task_files import capture, open_task
+from solvent.ml.submitter.pricing.market import ADVICE, describe_refusals, load_of
+from solvent.ml.submitter.request import USUAL_STEPS, USUAL_TOLERANCE
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Submit

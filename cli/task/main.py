@@ -29,17 +29,17 @@ from solvent.cli.task.train import confirm_payment, explaining_resume, read_cap,
 from solvent.cli.task.verify import verify
 from solvent.client import Client
 from solvent.keys import account_of
-from solvent.ml.submitter.budget import estimate_fees
+from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
+from solvent.ml.submitter.compat.submitter import secure_model
+from solvent.ml.submitter.engine.budget import estimate_fees
+from solvent.ml.submitter.engine.cost_cap import quote_maximum
+from solvent.ml.submitter.engine.snapshots import fetch_update_ends, follow, take_snapshot
+from solvent.ml.submitter.engine.task_names import read_note, require_public_name
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.files import tasks_folder
-from solvent.ml.submitter.limits import quote_maximum
-from solvent.ml.submitter.names import read_note, require_public_name
-from solvent.ml.submitter.private import KeyWatch, find_chosen, find_lacking
-from solvent.ml.submitter.released import match_base, plan_recompile
+from solvent.ml.submitter.inputs.private_tasks import KeyWatch, find_chosen, find_lacking
+from solvent.ml.submitter.inputs.task_files import tasks_folder
+from solvent.ml.submitter.request import make_offer
 from solvent.ml.submitter.run import SINGLE, Run
-from solvent.ml.submitter.snapshots import fetch_update_ends, follow, take_snapshot
-from solvent.ml.submitter.submitter import secure_model
-from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.market_parameters import PARTS
 
 LOCAL = (compile_file, run_program, measure_tolerance)

@@ -20,17 +20,17 @@ from solvent.cli.task import options as shared
 from solvent.cli.task.options import JSON, OUTPUT_FILE, TASK_ARGUMENT, in_options, task_command
 from solvent.cli.task.report import task_document
 from solvent.client import Client
-from solvent.ml.submitter.continuing import trace_lineage
+from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.engine.journal import Journal, list_runs
+from solvent.ml.submitter.engine.snapshots import find_tasks, take_snapshot
+from solvent.ml.submitter.engine.submission import cancel_task
+from solvent.ml.submitter.engine.task_names import list_names, read_note
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.files import kept_bundle, open_compiled
-from solvent.ml.submitter.journal import Journal, list_runs
-from solvent.ml.submitter.names import list_names, read_note
-from solvent.ml.submitter.private import change_keys, keys_folder, restore_keys
-from solvent.ml.submitter.results import fetch_result, is_audited
-from solvent.ml.submitter.snapshots import find_tasks, take_snapshot
-from solvent.ml.submitter.submission import cancel_task
-from solvent.ml.submitter.submitter import Submitter
-from solvent.ml.submitter.terms import paid_for
+from solvent.ml.submitter.inputs.private_tasks import change_keys, keys_folder, restore_keys
+from solvent.ml.submitter.inputs.start_state import trace_lineage
+from solvent.ml.submitter.inputs.task_files import kept_bundle, open_compiled
+from solvent.ml.submitter.outputs.results import fetch_result, is_audited
+from solvent.ml.submitter.request import paid_for
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs

@@ -28,9 +28,9 @@ from solvent.errors import ClientError
 from solvent.machine.directories import expand_home
 from solvent.ml.progress import reporting
 from solvent.ml.submitter import Hosting, Request, Start
+from solvent.ml.submitter.engine.task_names import TASK_ID, find_task
 from solvent.ml.submitter.errors import AlreadyCompiled, DoesNotFit, NotMeasurable, StartMissing, TooDear, WrongRequest
-from solvent.ml.submitter.market import USUAL_LIMIT
-from solvent.ml.submitter.names import TASK_ID, find_task
+from solvent.ml.submitter.pricing.market import USUAL_LIMIT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
 from solvent.runtime.pallets.tasks import EXACT, FULL, SAMPLED, TOLERANT

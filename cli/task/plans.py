@@ -15,11 +15,11 @@ from solvent.cli.task.report import describe_price
 from solvent.errors import RpcFailed, UnknownTask
 from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
+from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
 from solvent.ml.submitter.plan import Parts, Rule, Single
-from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
-from solvent.ml.submitter.promise import describe_promises
+from solvent.ml.submitter.pricing.detection_guarantee import describe_promises
+from solvent.ml.submitter.request import most_of
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.terms import most_of
 from solvent.ml.training.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError

@@ -8,10 +8,10 @@ from solvent.certificates.pools import render_pool
 from solvent.cli.dispute_report import Names, payment_documents
 from solvent.cli.output import STDOUT, Line, Printer, Styled, print_table, say, show_amount
 from solvent.ml import training
-from solvent.ml.submitter.continuing import drawn_anew
-from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
-from solvent.ml.submitter.promise import Promise, describe_promises
-from solvent.ml.submitter.terms import Offer, paid_for
+from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, stays_at_home
+from solvent.ml.submitter.inputs.start_state import drawn_anew
+from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
+from solvent.ml.submitter.request import Offer, paid_for
 from solvent.ml.training.int8_programs import uses_int8
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS

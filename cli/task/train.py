@@ -24,12 +24,12 @@ from solvent.cli.task.options import COUNT, JSON, OUTPUT_FILE, in_options, name_
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.cli.task.report import show_maximum
 from solvent.client import Client
+from solvent.ml.submitter.compat.submitter import create_in_parts
+from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
+from solvent.ml.submitter.engine.retry import Waiting, log
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
-from solvent.ml.submitter.limits import Cap, describe_excess, quote_maximum
 from solvent.ml.submitter.plan import Parts, Rule
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.submitter import create_in_parts
-from solvent.ml.submitter.waiting import Waiting, log
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
 

@@ -17,10 +17,10 @@ from solvent.ml.capture.init.warm_start import find_common, inherit
 from solvent.ml.certificates.formats import confirm_format, is_same_init
 from solvent.ml.certificates.shards import rebuild_shards
 from solvent.ml.progress import stage
-from solvent.ml.submitter.equivalence import Verdict, compare_programs, initialise
 from solvent.ml.submitter.errors import CaptureFailed
-from solvent.ml.submitter.files import capture, open_task
-from solvent.ml.submitter.results import SCORED
+from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, initialise
+from solvent.ml.submitter.inputs.task_files import capture, open_task
+from solvent.ml.submitter.outputs.results import SCORED
 from solvent.ml.training.bundle import Bundle, stays_at_home
 from solvent.ml.training.data import data_root_of
 from solvent.ml.training.half_programs import Formats

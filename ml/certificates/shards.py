@@ -9,7 +9,7 @@ from pathlib import Path
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.ml.certificates.formats import is_same_init
 from solvent.ml.submitter.errors import CaptureFailed, WrongRequest
-from solvent.ml.submitter.files import capture
+from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.half_programs import Formats
 from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, plan_course

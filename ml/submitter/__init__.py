@@ -3,14 +3,14 @@
 Errors are a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``solvent.capture`` and ``solvent.run``.
 """
 
-from solvent.ml.submitter.continuing import Start
+from solvent.ml.submitter.compat.submitter import SubmittedTask, Submitter, TrainedPart
+from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.errors import SubmitterError
-from solvent.ml.submitter.files import Hosting
+from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.inputs.task_files import Hosting
+from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Rule, Score
-from solvent.ml.submitter.results import Trained
-from solvent.ml.submitter.snapshots import Snapshot
-from solvent.ml.submitter.submitter import SubmittedTask, Submitter, TrainedPart
-from solvent.ml.submitter.terms import Offer, Request
+from solvent.ml.submitter.request import Offer, Request
 
 __all__ = [
     "Hosting", "Offer", "Request", "Rule", "Score", "Snapshot", "Start", "SubmittedTask", "Submitter", "SubmitterError",

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import IO, Any
 
 from solvent.amounts import show_amount
+from solvent.ml.submitter.engine.retry import Waiting
+from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.plan import UNSCORED, Round
-from solvent.ml.submitter.snapshots import Snapshot
-from solvent.ml.submitter.terms import most_of, paid_for
-from solvent.ml.submitter.waiting import Waiting
+from solvent.ml.submitter.request import most_of, paid_for
 from solvent.terminal import print_line, printable
 
 BAR = 20

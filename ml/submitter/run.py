@@ -34,14 +34,20 @@ from solvent.keys import account_of, seed_of
 from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import stage
-from solvent.ml.submitter.budget import Budget
-from solvent.ml.submitter.builder import Compile, Quote, make_builder
-from solvent.ml.submitter.caches import prune_weights, read_limit
-from solvent.ml.submitter.census import take_census, write_census
-from solvent.ml.submitter.continuing import Start, without_configuration
+from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
+from solvent.ml.submitter.engine.budget import Budget
+from solvent.ml.submitter.engine.builder import Compile, Quote, make_builder
+from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
+from solvent.ml.submitter.engine.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
+from solvent.ml.submitter.engine.retry import Waiting, is_transient, log, patiently, repeat
+from solvent.ml.submitter.engine.snapshots import Snapshot, Watcher, look, take_snapshot
+from solvent.ml.submitter.engine.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
+from solvent.ml.submitter.engine.task_names import Note, claim_name, suggest_name, write_note
 from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
-from solvent.ml.submitter.files import (
+from solvent.ml.submitter.inputs.private_tasks import KeyWatch, find_chosen, kept_keys
+from solvent.ml.submitter.inputs.start_state import Start, without_configuration
+from solvent.ml.submitter.inputs.task_files import (
     Hosting,
     compile_into,
     is_url,
@@ -50,18 +56,12 @@ from solvent.ml.submitter.files import (
     open_compiled,
     settle_folder,
 )
-from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
-from solvent.ml.submitter.market import find_value
-from solvent.ml.submitter.names import Note, claim_name, suggest_name, write_note
+from solvent.ml.submitter.outputs.results import PROVEN, End, Trained, find_end, forget_end
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
-from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
-from solvent.ml.submitter.promise import Promise, describe_promises, log_warnings
-from solvent.ml.submitter.released import match_base, plan_recompile
-from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
-from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapshot
-from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
-from solvent.ml.submitter.terms import USUAL, Request, choose_halves, offer_as_is, paid_for, parse_solv, with_limit
-from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
+from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises, log_warnings
+from solvent.ml.submitter.pricing.market import find_value
+from solvent.ml.submitter.pricing.worker_snapshot import take_census, write_census
+from solvent.ml.submitter.request import USUAL, Request, choose_halves, offer_as_is, paid_for, parse_solv, with_limit
 from solvent.ml.training.updates import ENDS, choose_order
 from solvent.runtime import codec
 from solvent.runtime.crypto import public_key, to_ss58
@@ -72,7 +72,7 @@ from solvent.runtime.trees import hash_tagged
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
-    from solvent.ml.submitter.files import Source
+    from solvent.ml.submitter.inputs.task_files import Source
     from solvent.ml.training.bundle import Bundle
 
 URL_VARIABLE, USUAL_URL = "SOLVENT_URL", "http://127.0.0.1:9944"
@@ -331,7 +331,7 @@ class Run:
         self.journal.write(self.folder)
 
     def _repeat(self, step: Callable[[], Steps], timeout: float | None) -> Generator[Event, None, None]:
-        from solvent.ml.submitter.delivery import Delivery
+        from solvent.ml.submitter.outputs.delivery import Delivery
 
         with locked(self.folder, self.name):
             self.journal = Journal.read(self.folder)  # another process may have advanced it

@@ -1,7 +1,8 @@
 """The submitter's cache of uploaded weights: one file per tensor, named by its root, for all tasks on this machine.
 
 The start file of a submitted task is a partial one (`solvent.ml.training.partial_checkpoints`) that lists its large
-tensors. So a hundred adapters on one base model keep one copy of it. `solvent.ml.submitter.caches` prunes the cache.
+tensors. So a hundred adapters on one base model keep one copy of it. `solvent.ml.submitter.engine.cache_limit` prunes
+the cache.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.ml.submitter.market import find_solvers
-from solvent.ml.submitter.terms import most_of
+from solvent.ml.submitter.pricing.market import find_solvers
+from solvent.ml.submitter.request import most_of
 from solvent.ml.training.local import programs, time_step
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Estimate
@@ -16,7 +16,7 @@ from solvent.runtime.trees import hash_tagged
 
 if TYPE_CHECKING:
     from solvent.client import Client
-    from solvent.ml.submitter.terms import Offer
+    from solvent.ml.submitter.request import Offer
     from solvent.ml.workloads.course import Course, Scheme
 
 LATENCY_BLOCKS = 5

@@ -12,15 +12,15 @@ from solvent.client import Client
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.submitter import plan
-from solvent.ml.submitter.continuing import FRESH
+from solvent.ml.submitter.compat.submitter import Submitter, start_with_max_fee
+from solvent.ml.submitter.engine.journal import Entry, Journal, find_run
+from solvent.ml.submitter.engine.task_names import free_name, read_note
 from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
-from solvent.ml.submitter.journal import Entry, Journal, find_run
-from solvent.ml.submitter.names import free_name, read_note
+from solvent.ml.submitter.inputs.start_state import FRESH
+from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import NEVER, Rule, Score
-from solvent.ml.submitter.results import Trained
+from solvent.ml.submitter.request import USUAL, Request
 from solvent.ml.submitter.run import Run, describe_plan, describe_request, read_plan
-from solvent.ml.submitter.submitter import Submitter, start_with_max_fee
-from solvent.ml.submitter.terms import USUAL, Request
 from solvent.ml.workloads.course import MEAN, MOMENTUM, UNDIVIDED, Merging
 from solvent.ml.workloads.shards import MERGED, Shards
 from solvent.runtime.pallets import tasks

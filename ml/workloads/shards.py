@@ -13,16 +13,16 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.client import Client
-from solvent.ml.submitter.budget import estimate_fees
-from solvent.ml.submitter.builder import Builder, Compile, make_builder
-from solvent.ml.submitter.census import Census
-from solvent.ml.submitter.continuing import FRESH
+from solvent.ml.submitter.engine.budget import estimate_fees
+from solvent.ml.submitter.engine.builder import Builder, Compile, make_builder
+from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.submitter.files import kept_bundle
+from solvent.ml.submitter.inputs.start_state import FRESH
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.outputs.results import Base, End, fetch_end
 from solvent.ml.submitter.plan import NEVER, Finished, Job, Plan, Round, Rule, Schedules
-from solvent.ml.submitter.results import Base, End, fetch_end
-from solvent.ml.submitter.submission import Submission, prepare
-from solvent.ml.submitter.terms import Offer, Request, make_offer
+from solvent.ml.submitter.pricing.worker_snapshot import Census
+from solvent.ml.submitter.request import Offer, Request, make_offer
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import note_root
 from solvent.ml.training.partial_checkpoints import note_roots

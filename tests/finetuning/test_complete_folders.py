@@ -40,9 +40,9 @@ from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.submitter import run as run_module
+from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.files import fetch_bundle, kept_bundle
-from solvent.ml.submitter.names import read_notes
+from solvent.ml.submitter.inputs.task_files import fetch_bundle, kept_bundle
 from solvent.ml.training.companions import read_companions
 from solvent.ml.training.model_folder import explain_unfixed_files
 from solvent.runtime.crypto import to_ss58

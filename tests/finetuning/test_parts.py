@@ -20,10 +20,10 @@ from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, Traini
 from trl import DPOConfig, DPOTrainer
 
 import solvent
-from solvent.ml.submitter import loops
+from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import TooDear, WrongRequest
-from solvent.ml.submitter.journal import list_runs
-from solvent.ml.submitter.snapshots import take_snapshot
+from solvent.ml.submitter.train_call import trainer_adapter
 from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny
 from tests.support.notebook import Notebook
@@ -171,11 +171,11 @@ def test_tensorboard_receives_the_losses_and_a_masked_batch_is_logged_as_the_tra
 
 def test_a_step_without_a_loss_gets_the_nearest(monkeypatch: pytest.MonkeyPatch) -> None:
     client: Any = None
-    monkeypatch.setattr(loops, "fetch_losses", lambda *_: {2: 0.2, 7: 0.7})
-    assert loops.read_losses(client, b"", [1, 4, 5, 9]) == ([0.2, 0.2, 0.7, 0.7], False)
-    assert loops.read_losses(client, b"", [2, 7]) == ([0.2, 0.7], True)
-    monkeypatch.setattr(loops, "fetch_losses", lambda *_: {})
-    assert math.isnan(loops.read_losses(client, b"", [1])[0][0])
+    monkeypatch.setattr(trainer_adapter, "fetch_losses", lambda *_: {2: 0.2, 7: 0.7})
+    assert trainer_adapter.read_losses(client, b"", [1, 4, 5, 9]) == ([0.2, 0.2, 0.7, 0.7], False)
+    assert trainer_adapter.read_losses(client, b"", [2, 7]) == ([0.2, 0.7], True)
+    monkeypatch.setattr(trainer_adapter, "fetch_losses", lambda *_: {})
+    assert math.isnan(trainer_adapter.read_losses(client, b"", [1])[0][0])
 
 
 class Lit(lightning.LightningModule):
@@ -198,7 +198,10 @@ class Lit(lightning.LightningModule):
 def test_lightning_validates_between_parts_and_an_interrupted_call_pays_once(notebook: Notebook) -> None:
     def train_twice(trainer: Any, module: Lit, *loaders: Any, **terms: Any) -> None:
         second_fails = [([1.0, 1.0], True), ZeroDivisionError]
-        with mock.patch.object(loops, "read_losses", side_effect=second_fails), pytest.raises(ZeroDivisionError):
+        with (
+            mock.patch.object(trainer_adapter, "read_losses", side_effect=second_fails),
+            pytest.raises(ZeroDivisionError),
+        ):
             solvent.train(trainer, module, *loaders, **terms)
         solvent.train(trainer, module, *loaders, **terms)
 

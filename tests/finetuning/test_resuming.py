@@ -22,8 +22,8 @@ from transformers import Trainer, TrainerCallback
 import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import TooDear, WrongRequest
-from solvent.ml.submitter.journal import list_runs
 from tests.finetuning import tiny
 from tests.finetuning.test_parts import EVERY_TWO, Lit, Net, Reporter, X, Y, assert_alike, make
 from tests.support.notebook import Notebook

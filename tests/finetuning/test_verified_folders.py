@@ -24,7 +24,7 @@ from solvent.certificates.findings import STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates.inputs import UNALTERED_MODEL
-from solvent.ml.submitter import files
+from solvent.ml.submitter.inputs import task_files
 from solvent.runtime.codec import replace
 from tests.finetuning import tiny
 from tests.solvent.certificates.chains import forge_certificate, read_evidence, rewrite_digests
@@ -150,7 +150,7 @@ def certify(notebook: Notebook, text: str, folder: Path, steps: int | None = Non
     """Train a task file, which is kept beside the certified ``folder``."""
     file = folder.with_suffix(".py")
     file.write_text(COMMON + text)
-    bundle = files.capture(file, folder.with_suffix(".compiled"), steps)
+    bundle = task_files.capture(file, folder.with_suffix(".compiled"), steps)
     notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
     return folder
 
@@ -160,7 +160,7 @@ def gallery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gallery]:
     root = tmp_path_factory.mktemp("gallery")
     with pytest.MonkeyPatch.context() as patches, closing(Notebook(root, patches)) as notebook:
         patches.chdir(root)
-        patches.setattr(files, "run_capture", capture_here)
+        patches.setattr(task_files, "run_capture", capture_here)
         for name, model in (("llama", tiny.build_llama()), ("bert", tiny.build_bert("BertModel"))):
             model.save_pretrained(name)
             tiny.build_tokenizer().save_pretrained(name)

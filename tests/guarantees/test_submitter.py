@@ -13,8 +13,8 @@ from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.client import Client
-from solvent.ml.submitter.results import fetch_final_state
-from solvent.ml.submitter.verifying import Outcome
+from solvent.ml.submitter.outputs.results import fetch_final_state
+from solvent.ml.submitter.outputs.task_verify import Outcome
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import ArtifactError
@@ -24,7 +24,7 @@ from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.blobs.test_markets import HOLDERS, SOLVER, STRANGER, SUBMITTER, VERIFIER, gain, phase, playing
-from tests.ml.submitter.test_delivery import ACQUITS, Check, watch
+from tests.ml.submitter.outputs.test_delivery import ACQUITS, Check, watch
 
 pytestmark = pytest.mark.extended
 CHEAT = HOLDERS[0]

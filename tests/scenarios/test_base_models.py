@@ -21,14 +21,14 @@ from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.init.base_models import find_repository
-from solvent.ml.submitter import base_models
-from solvent.ml.submitter.continuing import Start
-from solvent.ml.submitter.delivery import Delivery
-from solvent.ml.submitter.files import Hosting, keep_bundle
-from solvent.ml.submitter.results import fetch_trained
+from solvent.ml.submitter.engine.submission import prepare, submit_bundle
+from solvent.ml.submitter.inputs import base_models
+from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.inputs.task_files import Hosting, keep_bundle
+from solvent.ml.submitter.outputs.delivery import Delivery
+from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.request import Request, make_offer
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.submission import prepare, submit_bundle
-from solvent.ml.submitter.terms import Request, make_offer
 from solvent.ml.training.base_files import Search
 from solvent.ml.training.bundle import Bundle, save_repository
 from solvent.ml.workers.common.limits import BLOBS

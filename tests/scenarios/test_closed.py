@@ -15,11 +15,18 @@ from solvent.client import Client
 from solvent.errors import TooPoor
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy.keys import open_keys, public_keys, seed_behind
+from solvent.ml.submitter.engine.snapshots import follow
+from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
 from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.private import Chosen, KeyWatch, change_keys, kept_keys, keys_folder, restore_keys
-from solvent.ml.submitter.results import fetch_final_state
-from solvent.ml.submitter.snapshots import follow
-from solvent.ml.submitter.submission import seal_samples, submit_bundle
+from solvent.ml.submitter.inputs.private_tasks import (
+    Chosen,
+    KeyWatch,
+    change_keys,
+    kept_keys,
+    keys_folder,
+    restore_keys,
+)
+from solvent.ml.submitter.outputs.results import fetch_final_state
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root

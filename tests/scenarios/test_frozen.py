@@ -15,11 +15,11 @@ from solvent.bench.market.shards import HONEST, REQUEST, TALES, make_workload
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
-from solvent.ml.submitter.continuing import Start
-from solvent.ml.submitter.files import capture, keep_bundle
-from solvent.ml.submitter.private import change_keys, find_chosen, readable_blobs
-from solvent.ml.submitter.results import fetch_final_state
-from solvent.ml.submitter.submission import prepare, submit_bundle
+from solvent.ml.submitter.engine.submission import prepare, submit_bundle
+from solvent.ml.submitter.inputs.private_tasks import change_keys, find_chosen, readable_blobs
+from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.inputs.task_files import capture, keep_bundle
+from solvent.ml.submitter.outputs.results import fetch_final_state
 from solvent.ml.training import checkpoint_writer as saving
 from solvent.ml.training import hashing
 from solvent.ml.training import partial_checkpoints as lean

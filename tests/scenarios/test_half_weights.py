@@ -21,11 +21,12 @@ from solvent.cli.cache import command as cache
 from solvent.client import Client
 from solvent.machine.directories import data_path
 from solvent.ml.capture import compiler
-from solvent.ml.submitter import Request, Start, Submitter, interactive, live
-from solvent.ml.submitter.files import capture
+from solvent.ml.submitter import Request, Start, Submitter, train
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts, Single
-from solvent.ml.submitter.results import Trained
-from solvent.ml.submitter.terms import make_offer
+from solvent.ml.submitter.request import make_offer
+from solvent.ml.submitter.train_call import user_objects
 from solvent.ml.training import mapped_blobs
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
@@ -214,9 +215,9 @@ def test_a_call_of_train_finds_the_task_that_a_release_submitted_in_float32(
         raise KeyboardInterrupt(run.submit_round())
 
     with monkeypatch.context() as release:
-        release.setattr(interactive, "_follow", stop)
+        release.setattr(train, "_follow", stop)
         release.setattr(compiler, "choose_halves", lambda *_: {})
-        release.setattr(live, "COMPILER", ())
+        release.setattr(user_objects, "COMPILER", ())
         with pytest.raises(KeyboardInterrupt):
             call(is_release=True)
     assert {one.dtype for one in call(is_release=False).parameters()} == {torch.bfloat16}

@@ -14,9 +14,9 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import Order, TaskPlan
 from solvent.client import Client
+from solvent.ml.submitter.engine.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.submitter.promise import Promise, describe_promises
-from solvent.ml.submitter.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
+from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
 from solvent.runtime.codec import Record
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers

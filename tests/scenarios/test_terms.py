@@ -9,7 +9,7 @@ import pytest
 
 from solvent.cli.worker.status import read_standings
 from solvent.client import Client
-from solvent.ml.submitter.private import Chosen, find_lacking
+from solvent.ml.submitter.inputs.private_tasks import Chosen, find_lacking
 from solvent.ml.workers.common.session import HasLeft
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver

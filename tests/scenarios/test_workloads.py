@@ -24,8 +24,8 @@ from solvent.bench.market.shards import (
 )
 from solvent.client import BlobFailed, Client
 from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.terms import most_of, paid_for
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.request import most_of, paid_for
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver

@@ -12,7 +12,7 @@ import pytest
 from huggingface_hub import constants
 
 from solvent.downloads.url_policy import Reach
-from solvent.ml.submitter import base_models
+from solvent.ml.submitter.inputs import base_models
 from tests.support.web import Site, reply, serve_files, serving
 
 REPOSITORY, COMMIT = "tests/tiny", "c0" * 20

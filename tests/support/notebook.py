@@ -11,8 +11,9 @@ import pytest
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.bench.market.shards import InTurns
 from solvent.client import Client
-from solvent.ml.submitter import Request, Submitter, waiting
-from solvent.ml.submitter.names import read_note
+from solvent.ml.submitter import Request, Submitter
+from solvent.ml.submitter.engine import retry
+from solvent.ml.submitter.engine.task_names import read_note
 from solvent.runtime.pallets import tasks
 from tests.solvent.certificates.chains import start_development
 
@@ -36,7 +37,7 @@ class Notebook:
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch, version: int = 0) -> None:
         self.folder, self._monkeypatch = folder, monkeypatch
-        monkeypatch.setattr(waiting, "FIRST_PAUSE", 0.0)
+        monkeypatch.setattr(retry, "FIRST_PAUSE", 0.0)
         self.move_to("home")
         self.site = start_development(folder / "market", version)
         connection = self.site.market.connection(SUBMITTER)

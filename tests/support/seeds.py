@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import numpy as np
 import torch
 
-from solvent.ml.submitter import run, submission, terms
+from solvent.ml.submitter import request, run
+from solvent.ml.submitter.engine import submission
 from solvent.ml.workers import caution
 from solvent.ml.workers.audit import withheld
 
@@ -28,5 +29,5 @@ def seed_secrets(name: str) -> None:
     secrets = SimpleNamespace(
         randbits=generator.getrandbits, randbelow=generator.randrange, token_bytes=generator.randbytes
     )
-    for module in (run, submission, terms, caution, withheld):
+    for module in (run, submission, request, caution, withheld):
         module.secrets = secrets

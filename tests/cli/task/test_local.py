@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from solvent.cli.task.main import command
 from solvent.ml.progress import Progress, reporting
-from solvent.ml.submitter.terms import thrifty_interval
+from solvent.ml.submitter.request import thrifty_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.pallets import tasks

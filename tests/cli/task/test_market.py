@@ -11,7 +11,7 @@ import pytest
 
 from solvent.cli.task.options import in_options
 from solvent.client import Client
-from solvent.ml.submitter.terms import Request, usable_interval
+from solvent.ml.submitter.request import Request, usable_interval
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import tasks

@@ -17,11 +17,11 @@ from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Submitter
-from solvent.ml.submitter.continuing import Start
+from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.engine.snapshots import find_tasks
 from solvent.ml.submitter.errors import TooDear, WrongRequest
-from solvent.ml.submitter.journal import list_runs
-from solvent.ml.submitter.snapshots import find_tasks
-from solvent.ml.submitter.terms import paid_for
+from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.request import paid_for
 from solvent.ml.workloads.released import Division, Round, train_together
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups

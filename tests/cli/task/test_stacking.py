@@ -18,11 +18,11 @@ from solvent.cli.task.main import command
 from solvent.cli.task.options import in_options
 from solvent.cli.task.report import describe_part
 from solvent.client import Client
-from solvent.ml.submitter.continuing import Start, choose_part, choose_start, fetch_start
+from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import DoesNotFit
-from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.submission import submit_bundle
-from solvent.ml.submitter.terms import Request, spec_of
+from solvent.ml.submitter.inputs.start_state import Start, choose_part, choose_start, fetch_start
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.request import Request, spec_of
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import fetch_manifest, fetch_state, state_layout
 from solvent.ml.training.tensor_files import encode_tensors
@@ -190,7 +190,7 @@ def test_a_run_that_goes_on_from_its_state_ends_where_one_run_would(bundle: Bund
 def test_a_run_here_starts_from_a_task_or_a_state_and_ends_where_the_next_task_would(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.ml.submitter.continuing.Client", lambda url: nullcontext(market.chain))
+    monkeypatch.setattr("solvent.ml.submitter.inputs.start_state.Client", lambda url: nullcontext(market.chain))
     base, state = task_id(settle(market, bundle, Start(until=4)).spec), tmp_path / "state"
     state.write_bytes(encode_tensors(market.final_state(base)))
     order = hash_tagged(b"solvent:local", (5).to_bytes(8, "little"))  # of the samples, in a run with --seed 5

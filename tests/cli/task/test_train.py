@@ -18,11 +18,12 @@ from solvent.bench.market.shards import InTurns
 from solvent.cli.task.main import command
 from solvent.cli.task.train import explaining_resume
 from solvent.client import Client
-from solvent.ml.submitter import run, snapshots
-from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.journal import list_runs
-from solvent.ml.submitter.snapshots import Snapshot
-from solvent.ml.submitter.submission import submit_bundle
+from solvent.ml.submitter import run
+from solvent.ml.submitter.engine import snapshots
+from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.engine.snapshots import Snapshot
+from solvent.ml.submitter.engine.submission import submit_bundle
+from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import to_ss58
@@ -239,7 +240,7 @@ def test_a_part_that_became_dearer_than_agreed_is_not_submitted(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = count_tasks(market)
-    monkeypatch.setattr("solvent.ml.submitter.builder.most_of", lambda estimate: 1)
+    monkeypatch.setattr("solvent.ml.submitter.engine.builder.most_of", lambda estimate: 1)
     refused = train(bundle, "--part", 2)
     assert (refused.exit_code, "the next task may cost" in refused.stderr) == (1, True)
     assert count_tasks(market) == known

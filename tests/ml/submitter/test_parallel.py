@@ -14,11 +14,11 @@ from click.testing import CliRunner
 from solvent import Run, Shards, Sweep
 from solvent.cli.families import solvent
 from solvent.ml.submitter import Request, Submitter
+from solvent.ml.submitter.engine.snapshots import find_tasks
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.submitter.snapshots import find_tasks
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
-from tests.ml.submitter.test_submitter import SOURCE
+from tests.ml.submitter.compat.test_submitter import SOURCE
 from tests.support.chain import account
 
 

@@ -25,15 +25,15 @@ from solvent.machine.directories import data_path
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter import run as runs
-from solvent.ml.submitter import waiting
-from solvent.ml.submitter.builder import Compile
+from solvent.ml.submitter.engine import retry
+from solvent.ml.submitter.engine.builder import Compile
+from solvent.ml.submitter.engine.journal import Journal
+from solvent.ml.submitter.engine.retry import Waiting
+from solvent.ml.submitter.engine.task_names import find_task
 from solvent.ml.submitter.errors import PartFailed, RunBusy, TooDear, WrongRequest
 from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
-from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.journal import Journal
-from solvent.ml.submitter.names import find_task
+from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.plan import Plan
-from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.workloads import shards
@@ -73,7 +73,7 @@ def compiled(tmp_path_factory: pytest.TempPathFactory) -> Compile:
 @pytest.fixture(autouse=True)
 def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    monkeypatch.setattr(waiting, "FIRST_PAUSE", 0.0)
+    monkeypatch.setattr(retry, "FIRST_PAUSE", 0.0)
 
 
 def open_market(folder: Path, has_holders: bool = False, has_validator: bool = False) -> Any:
@@ -166,7 +166,7 @@ def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile
 @pytest.mark.parametrize(
     ("method", "trouble", "line"),
     [
-        ("read", RpcFailed(waiting.RATE_LIMITED, "Rate limit exceeded"), "rate limit is reached"),
+        ("read", RpcFailed(retry.RATE_LIMITED, "Rate limit exceeded"), "rate limit is reached"),
         ("put_blob", BlobFailed(429, "too many"), "rate limit is reached"),
         ("wait", NodeUnreachable("it restarts"), "does not answer"),
         ("foresee", Failure("tasks", tasks.MarketFull.__name__, "behind"), "market is full"),
@@ -326,7 +326,7 @@ def test_a_run_that_is_not_started_leaves_nothing(compiled: Compile, tmp_path: P
 
 CLAIM = """
 import sys, types
-from solvent.ml.submitter.names import claim_name
+from solvent.ml.submitter.engine.task_names import claim_name
 name, lock = claim_name("twin", types.SimpleNamespace(url=sys.argv[1]))
 print(name)
 """

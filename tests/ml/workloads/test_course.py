@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.builder import make_builder
+from solvent.ml.submitter.engine.builder import make_builder
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.terms import USUAL
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.request import USUAL
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.job import standalone_job

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from solvent.bench.market.harness.accounts import seed
 from solvent.cli.verify import command
-from solvent.ml.submitter.verifying import verify_task
+from solvent.ml.submitter.outputs.task_verify import verify_task
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, START_FILE
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.runtime.codec import encode, replace

@@ -11,10 +11,10 @@ from torch import nn
 
 from solvent.ml.capture.file import capture_names
 from solvent.ml.capture.passes.secret_map import draw_map, orthogonal
-from solvent.ml.submitter.continuing import require_same_map
 from solvent.ml.submitter.errors import DoesNotFit
-from solvent.ml.submitter.files import keep_bundle
-from solvent.ml.submitter.results import Trained
+from solvent.ml.submitter.inputs.start_state import require_same_map
+from solvent.ml.submitter.inputs.task_files import keep_bundle
+from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.training.bundle import HOME_FILE, Bundle, Terms
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import map_tensors

@@ -1,0 +1,1 @@
+"""What keeps the interfaces and tasks of earlier releases working."""

@@ -1,0 +1,262 @@
+"""`Submitter` and ``max_fee``: the interface of release 0.2.0, as adapters of `Run`."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from solvent.client import Client
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
+from solvent.errors import WaitTimedOut
+from solvent.extrinsics.arguments import require_seed
+from solvent.keys import account_of, seed_of
+from solvent.ml import training
+from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
+from solvent.ml.submitter.engine.builder import Compile
+from solvent.ml.submitter.engine.retry import Waiting
+from solvent.ml.submitter.engine.snapshots import Snapshot, find_tasks, follow, take_snapshot
+from solvent.ml.submitter.engine.submission import cancel_task
+from solvent.ml.submitter.engine.task_names import find_task, read_note, require_public_name
+from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.inputs.private_tasks import KeyWatch
+from solvent.ml.submitter.inputs.start_state import is_same_course, resumes
+from solvent.ml.submitter.inputs.task_files import as_compiled, kept_bundle, open_task
+from solvent.ml.submitter.outputs.results import Trained, fetch_end, fetch_trained
+from solvent.ml.submitter.plan import Parts, Rule, Score, Single
+from solvent.ml.submitter.pricing.detection_guarantee import log_warnings
+from solvent.ml.submitter.pricing.worker_snapshot import take_census
+from solvent.ml.submitter.request import USUAL, Offer, Request, make_offer, paid_for, require_affordable
+from solvent.ml.submitter.run import SINGLE, Run
+from solvent.runtime.pallets import tasks
+
+if TYPE_CHECKING:
+    from solvent.ml.submitter.compat.shuffled_loaders import Recompile
+    from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
+
+
+@dataclass(frozen=True)
+class SubmittedTask:
+    """A task on chain; ``name`` is its id. Polling it rotates its keys if a worker has left its group."""
+
+    name: bytes
+    submitter: Submitter = field(repr=False)
+
+    def look(self) -> Snapshot:
+        """Return the task's current state. Raises `UnknownTask`."""
+        self._watch_keys().look()
+        return take_snapshot(self.submitter.client, self.name)
+
+    def follow(self, timeout: float | None = None) -> Iterator[Snapshot]:
+        """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed.
+
+        For the account's own task, it also downloads the model before settlement, and demands it if it does not come.
+        """
+        return self._follow(timeout)
+
+    def _follow(self, timeout: float | None, have: Tensors | None = None) -> Iterator[Snapshot]:
+        client, seed = self.submitter.client, self.submitter.seed
+        return follow(client, self.name, timeout, self._watch_keys(), secure_model(client, self.name, seed, have))
+
+    def wait(self, timeout: float | None = None) -> Snapshot:
+        """`follow` the task until it ends, with any status. Raises `WaitTimedOut` after ``timeout`` seconds."""
+        return self._wait(timeout)
+
+    def _wait(self, timeout: float | None, have: Tensors | None = None) -> Snapshot:
+        snapshot = take_snapshot(self.submitter.client, self.name)
+        for later in self._follow(timeout, have):
+            snapshot = later
+        if not snapshot.over:
+            raise WaitTimedOut(f"task 0x{self.name.hex()} has not ended after {timeout:g} seconds: {snapshot}")
+        return snapshot
+
+    def result(self, timeout: float | None = None, have: Tensors | None = None) -> Trained:
+        """Wait until the task settles, and download its result, except frozen weights that are in ``have``. Raises
+        `NoResult` if it ends otherwise, or `WaitTimedOut` after ``timeout`` seconds."""
+        snapshot = self._wait(timeout, have)
+        if snapshot.task.status != "settled":
+            reason = snapshot.failure and f": {snapshot.failure}"
+            raise NoResult(f"task 0x{self.name.hex()} ended as {snapshot.task.status}{reason}")
+        return fetch_trained(self.submitter.client, self.name, kept_bundle(self.name), have)
+
+    def cancel(self) -> int:
+        """Cancel the task before training starts, and return the refund in nano-SOLV. Raises `ChainRefused`."""
+        return cancel_task(self.submitter.client, self.submitter.seed, self.name)
+
+    def _watch_keys(self) -> KeyWatch:
+        return KeyWatch.of_task(self.submitter.client, self.name, self.submitter.seed)
+
+
+class TrainedPart(NamedTuple):
+    """A settled part of a training, its model and score, and the nano-SOLV paid for all parts so far."""
+
+    task: SubmittedTask
+    trained: Trained
+    score: Score
+    paid: int
+
+
+class Submitter:
+    """An account that pays for tasks, and its connection to a node. Call `close`, or use it as a context manager.
+
+    :param secret: the account's 32-byte seed, a mnemonic, or a URI such as ``//Alice``.
+    :param node: the node's URL, or a `Client`, which `close` leaves open.
+    """
+
+    def __init__(self, secret: str | bytes, node: Client | str = "http://127.0.0.1:9944") -> None:
+        self.seed = seed_of(secret) if isinstance(secret, str) else require_seed(secret)
+        self.client, self._is_mine = (Client(node), True) if isinstance(node, str) else (node, False)
+        self._folder = tempfile.TemporaryDirectory(prefix="solvent-", ignore_cleanup_errors=True)
+        self._recompile: dict[Path, Recompile] = {}
+        """How to compile the task files again, by the folders of the bundles that `compile` made of them."""
+
+    def close(self) -> None:
+        """Close the connection, and delete what was compiled but not submitted."""
+        if self._is_mine:
+            self.client.close()
+        self._folder.cleanup()
+
+    def __enter__(self) -> Submitter:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def compile(
+        self, source: Source, steps: int | None = None, batch_size: int | None = None, reach: Reach = PUBLIC_ONLY
+    ) -> Bundle:
+        """Compile a task file in a subprocess. Other methods accept the result as ``source``.
+
+        ``steps`` and ``batch_size`` override the file's, and ``reach`` is the policy for a ``source`` that is a URL.
+        Raises `CaptureFailed`, or `AlreadyCompiled` if a compiled task is given overrides.
+        """
+        bundle = open_task(source, self._make_folder(), steps, batch_size, reach=reach)
+        if recompile := plan_recompile(source, steps, batch_size):
+            self._recompile[bundle.folder] = recompile
+        return bundle
+
+    def _make_folder(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self._folder.name))
+
+    def _match_base(self, bundle: Bundle, request: Request) -> Bundle:
+        """Return a bundle in the form that resumes the task which ``request`` continues."""
+        return match_base(self.client, request.start, bundle, self._recompile.get(bundle.folder), self._make_folder())
+
+    def _as_continued(self, source: Source, request: Request) -> Source | Compile:
+        """Match a result of `compile` with the continued task. A run does that itself for every other source."""
+        if not isinstance(source, training.bundle.Bundle) or source.folder not in self._recompile:
+            return source
+        return as_compiled(self._match_base(source, request))
+
+    def price(self, source: Source, request: Request = USUAL) -> Offer:
+        """Price a task without paying; ``estimate.escrow`` is the maximum, in nano-SOLV. Raises as `submit`."""
+        bundle = self.compile(source, reach=request.hosting.reach)
+        census = take_census(self.client, account_of(self.seed))
+        return make_offer(self.client, self._match_base(bundle, request), request, census)
+
+    def submit(
+        self, source: Source, request: Request = USUAL, max_fee: int | None = None, name: str = ""
+    ) -> SubmittedTask:
+        """Submit one task, and return once it is on chain.
+
+        :param source: a task file, a compiled folder or its URL, or the result of `compile`.
+        :param request: the task's terms, such as audits, mode and readers.
+        :param max_fee: the maximum escrow, in nano-SOLV. Transaction fees come on top.
+        :param name: a public name on chain.
+        :raises WrongRequest: if the arguments conflict or are out of range.
+        :raises CaptureFailed: if the task file does not compile.
+        :raises TooDear: if the escrow exceeds ``max_fee``.
+        :raises TooLarge: if the programs do not fit in a block.
+        :raises DoesNotFit: if the task to continue has not settled, or does not match.
+        :raises ChainRefused: if the chain rejects a call.
+        :raises ClientError: such as `TooPoor` or `NodeUnreachable`.
+        """
+        if name:
+            require_public_name(self.client, name)
+        run = Run.create(self.seed, self.client, self._as_continued(source, request), SINGLE, request, name)
+        start_with_max_fee(run, max_fee, public=name)
+        return SubmittedTask(run.submit_round()[0], self)
+
+    def train(
+        self, source: Source, rule: Rule, request: Request = USUAL, part: int | None = None, max_fee: int | None = None
+    ) -> Iterator[TrainedPart]:
+        """Train in parts of ``part`` steps until ``rule`` is met, for at most ``max_fee`` nano-SOLV; yield each part.
+
+        A part is submitted only when the loop asks for it, so leaving the loop stops payments. To resume, give the
+        latest part as `Start.continues`. Raises as `submit`, and `NotMeasurable` or `PartFailed`.
+        """
+        run = create_in_parts(self.seed, self.client, self._as_continued(source, request), Parts(part, rule), request)
+        start_with_max_fee(run, max_fee)
+        return (
+            TrainedPart(SubmittedTask(one.task, self), run.trained(one), one.score, run.journal.paid)
+            for done in run.rounds()
+            for one in done.round.ranking
+        )
+
+    def task(self, name: bytes | str) -> SubmittedTask:
+        """Return a task by its id (bytes or hex) or its name. Raises `UnknownTask`."""
+        return SubmittedTask(name if isinstance(name, bytes) else find_task(name, self.client), self)
+
+    def tasks(self, status: str | None = None) -> list[SubmittedTask]:
+        """List this account's tasks on chain, newest first, optionally only those with a ``status``."""
+        found = find_tasks(self.client, account_of(self.seed), status)
+        return [SubmittedTask(name, self) for name, _ in found]
+
+
+def secure_model(
+    client: Client, name: bytes, seed: bytes = b"", have: Tensors | None = None
+) -> Callable[[bytes], Iterable[Waiting]]:
+    """Return what `follow` calls so that a task's model is downloaded before settlement, or demanded with ``seed``. It
+    does nothing for a task of another account and another machine, or without NumPy."""
+    task: tasks.Task | None = client.read(tasks.TASKS, name)
+    is_own = task is not None and bool(seed) and task.submitter == account_of(seed)
+    if not (is_own or read_note(name)) or find_spec("numpy") is None:
+        return lambda _: ()
+    from solvent.ml.submitter.outputs.delivery import Delivery
+
+    return Delivery(client, seed if is_own else b"", fetch=partial(fetch_end, client, have=have)).look
+
+
+def create_in_parts(
+    seed: bytes, client: Client, source: Source | Compile, plan: Parts, request: Request, steps: int | None = None,
+    batch_size: int | None = None,
+) -> Run:  # fmt: skip
+    """Create a run in parts. A part of the same schedule that it continues, settled or not, is its first task."""
+    run = Run.create(seed, client, source, plan, request, "", steps, batch_size)
+    base, given = request.start.base, run.builder.bundle
+    if base is not None and request.start.continues is not None and request.start.first_step is None:
+        task = last = take_snapshot(client, base).task
+        if resumes(given, base, last.spec):
+            earlier = {}
+            while task.spec.first_step and (before := task.spec.base):
+                task = take_snapshot(client, before).task
+                if task.submitter != last.submitter or not is_same_course(given, task.spec):
+                    break
+                earlier[before] = paid_for(task)
+            run.adopt(base, last.spec, earlier)
+    return run
+
+
+def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
+    """Return the budget that ``max_fee`` means, and whether it covers fees. Raises `TooDear` if it is too little.
+
+    For one task it bounds the escrow, for parts their cost if they settle, and for other plans everything.
+    """
+    quote, covers_fees = run.quote, not isinstance(run.plan, Single | Parts)
+    uncounted = quote.deposits if isinstance(run.plan, Parts) else 0
+    needed = quote.total if covers_fees else quote.tasks + quote.deposits - uncounted
+    require_affordable(needed, max_fee)
+    return (needed if max_fee is None else max_fee) + uncounted, covers_fees
+
+
+def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
+    """Start a run within ``max_fee`` units, or else within its quote. Raises `TooDear`."""
+    limit, covers_fees = limit_of(run, max_fee)
+    log_warnings(run.quote.promises)
+    run.start(limit, covers_fees, **extras)

@@ -1,0 +1,1 @@
+"""The parts of `Run`: its journal and budget, and building, submitting and following its tasks."""

@@ -1,0 +1,85 @@
+"""The cap that a user puts on a run's cost, and the maximum that is shown before the run starts."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from solvent.amounts import format_amount, show_amount
+from solvent.ml.submitter.compat.submitter import limit_of
+from solvent.ml.submitter.engine.budget import estimate_naming_fee
+from solvent.ml.submitter.engine.journal import Journal
+from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.request import parse_solv
+from solvent.ml.submitter.run import Run
+
+
+@dataclass(frozen=True)
+class Cap:
+    """The most that a run may cost, in nano-SOLV. With neither field, the user confirms the quote instead."""
+
+    budget: int | None = None
+    """Caps all that leaves the account: tasks, transaction fees and holders' pay."""
+    max_fee: int | None = None
+    """The older ``limit`` or ``max_fee``. For some plans it leaves out transaction fees: see `limit_of`."""
+
+    @classmethod
+    def parse(cls, budget: float | str | None, limit: float | str | None) -> Cap:
+        """Read the arguments of `solvent.train`, which are in SOLV. Raises `WrongRequest`."""
+        if budget is not None and limit is not None:
+            raise WrongRequest("`budget` and `limit` both cap the cost: give only `budget`")
+        return cls(
+            budget=None if budget is None else parse_solv(budget, "budget"),
+            max_fee=None if limit is None else parse_solv(limit, "limit"),
+        )
+
+    @property
+    def is_set(self) -> bool:
+        """Whether the user gave an amount."""
+        return self.budget is not None or self.max_fee is not None
+
+    def choose_limit(self, run: Run, most: int) -> tuple[int, bool]:
+        """Return the limit for `Run.start`, and whether it covers fees. ``most`` is the run's `quote_maximum`.
+
+        Raises `TooDear` if the cap is below the price.
+        """
+        if self.budget is not None:
+            if most > self.budget:
+                raise TooDear(
+                    f"it may cost {show_amount(most, 'up')} with transaction fees, more than `budget` "
+                    f"{format_amount(self.budget)}"
+                )
+            return self.budget, True
+        limit, covers_fees = limit_of(run, self.max_fee)
+        if covers_fees and self.max_fee is None:
+            return most, True
+        return limit, covers_fees
+
+    def apply_to(self, journal: Journal) -> None:
+        """Replace the limit of a run that has started, if the user gave an amount."""
+        if self.budget is not None:
+            journal.set_budget(self.budget)
+        elif self.max_fee is not None:
+            journal.limit = self.max_fee
+
+
+def quote_maximum(run: Run, public_name: str = "") -> int:
+    """Return the most that a run takes from the account, in nano-SOLV, if fees stay as they are and no solver fails.
+
+    With a ``public_name``, each task takes one more call, which sets it.
+    """
+    task_count = sum(len(prices) for prices in run.quote.rounds)
+    naming_fees = task_count * estimate_naming_fee(run.client) if public_name else 0
+    return run.quote.total + naming_fees
+
+
+def describe_excess(most: int, limit: int, covers_fees: bool, option: str) -> str:
+    """Say when a run can cost more than its `quote_maximum`; empty if its ``limit`` rules that out.
+
+    ``option`` is how the user sets a budget.
+    """
+    causes = "Only rising fees or a solver that fails can add to that"
+    if not covers_fees:
+        return f"{causes}; {option} sets a hard cap."
+    if limit > most:
+        return f"{causes}, and never beyond the budget of {format_amount(limit)}."
+    return ""

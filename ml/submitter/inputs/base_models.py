@@ -1,0 +1,189 @@
+"""Base models by reference: a task names the hub's own safetensors files, instead of uploading their tensors.
+
+A model does not record the commit that it was loaded from. So its tensors are looked up in the snapshots of its
+repository in the hub's local cache, and the task names the snapshot that has most of them. The others are uploaded.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import lru_cache
+from http import HTTPStatus
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from solvent.client import Client
+from solvent.connection.blobs import limit_downloads
+from solvent.downloads.url_policy import Reach
+from solvent.errors import FetchFailed, UrlRefused
+from solvent.ml import training
+from solvent.ml.progress import stage
+from solvent.ml.submitter.inputs.task_files import Hosting
+from solvent.ml.submitter.pricing.market import Needs, find_knowing
+from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
+
+if TYPE_CHECKING:
+    from solvent.ml.training.base_files import Wanted
+    from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
+
+PROBE_SECONDS, PROBE_LASTS = 20.0, 60
+"""The timeout of the request that tests a URL, and the seconds for which its answer is reused."""
+
+
+class Snapshot(NamedTuple):
+    """The weights of one commit: the URL of their file or index, and their files in the hub's local cache."""
+
+    url: str
+    commit: str
+    files: tuple[Path, ...]
+
+
+class Reference(NamedTuple):
+    """The URL that a task names, empty if all is uploaded, and a sentence on that for the user."""
+
+    url: str = ""
+    note: str = ""
+
+
+def choose_reference(
+    client: Client, bundle: Bundle, spec: TaskSpec, needs: Needs, hosting: Hosting, is_private: bool
+) -> Reference:
+    """Decide whether a task that has these ``needs`` otherwise refers to its base model."""
+    repository = bundle.repository
+    if repository is None or hosting.folder or hosting.start_urls or not (spec.base or bundle.start_layout):
+        return Reference()
+    if not bundle.has_weights:
+        return Reference()
+
+    def uploaded(reason: str) -> Reference:
+        return Reference(note=f"The base model {repository}{' ' * bool(repository)}is uploaded: {reason}.")
+
+    if not repository:
+        return uploaded("it was loaded from a local folder")
+    if is_private:
+        return uploaded("a private task names no URLs, and encrypts all its weights")
+    if reason := _find_obstacle(client, spec, needs):
+        return uploaded(reason)
+    if not (snapshots := list_snapshots(repository)):
+        return uploaded("the hub's local cache (HF_HUB_CACHE) has no safetensors files of it")
+    snapshot, what = snapshots[0], "its unchanged tensors"
+    if not spec.base:  # otherwise the start state may not exist yet
+        state, roots = bundle.start, bundle.start_roots
+        if (best := find_best(repository, state, roots)) is None:
+            return uploaded("the hub's files have none of its tensors, or are far larger than it")
+        sizes = {roots[name]: array.nbytes for name, array in state.items()}
+        snapshot, size = best[0], sum(sizes[root] for root in best[1])
+        what = f"{size / 1e6:,.1f} of {sum(sizes.values()) / 1e6:,.1f} MB"
+    if reason := _probe(snapshot.url, hosting.reach, int(time.monotonic()) // PROBE_LASTS):
+        return uploaded(reason)
+    who = "workers and holders" if client.read(system.PARAMETERS).blobs.receipts else "workers"
+    note = f"The base model is {repository} at commit {snapshot.commit[:12]}: {who} fetch {what} from the hub."
+    return Reference(snapshot.url, f"{note} Only the rest is uploaded.")
+
+
+def _find_obstacle(client: Client, spec: TaskSpec, needs: Needs) -> str:
+    """Explain why a network cannot take a reference, or would make the task wait for it. Empty if it can."""
+    since, version = tasks.OPTIONS_SINCE, client.read(system.RUNTIME_VERSION)
+    if version < since:
+        return f"a reference needs runtime version {since}, and this network runs version {version}"
+    roles = (workers.SOLVER, 1, needs.solvers), (workers.VERIFIER, spec.verifiers, needs.verifiers)
+    for role, wanted, able in roles:
+        if len(find_knowing(client, role, since)) < wanted <= able:
+            return f"a reference needs {role}s that support runtime version {since}, and too few do"
+    return ""
+
+
+@lru_cache(maxsize=16)
+def _probe(url: str, reach: Reach, _period: int) -> str:
+    """Explain why a worker could not fetch a URL; empty if it could."""
+    from huggingface_hub import constants
+
+    from solvent.downloads.remote import HttpError
+
+    if constants.HF_HUB_OFFLINE:
+        return "HF_HUB_OFFLINE is set"
+    try:
+        _probe_despite_rate_limit(url, reach)
+    except (FetchFailed, UrlRefused) as error:
+        status = error.status if isinstance(error, HttpError) else None
+        if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+            return (
+                f"it is gated or private, and workers have no token ({error}). The upload makes its weights public, "
+                "unless the task is private"
+            )
+        if status == HTTPStatus.TOO_MANY_REQUESTS:
+            return f"the hub limits the requests of this address, so try again later to save the upload ({error})"
+        return f"the hub cannot be reached as workers would, without a token ({error})"
+    return ""
+
+
+def _probe_despite_rate_limit(url: str, reach: Reach) -> None:
+    """Test a URL, and wait out a rate limit: that is far cheaper than an upload. Raises as `probe_url`."""
+    from solvent.downloads.remote import HttpError, probe_url
+
+    try:
+        with limit_downloads(PROBE_SECONDS):
+            probe_url(url, reach)
+    except HttpError as error:
+        if error.status != HTTPStatus.TOO_MANY_REQUESTS:
+            raise
+        with stage("waiting for the hub's rate limit"):
+            probe_url(url, reach)
+
+
+def list_snapshots(repository: str) -> list[Snapshot]:
+    """List the safetensors checkpoints of a repository in the hub's local cache, those of its main branch first."""
+    if find_spec("huggingface_hub") is None:
+        return []
+    from huggingface_hub import constants, hf_hub_url
+
+    folder, main = Path(constants.HF_HUB_CACHE) / "--".join(("models", *repository.split("/"))), ""
+    with suppress(OSError):
+        main = (folder / "refs" / "main").read_text(encoding="ascii").strip()
+    found = [
+        Snapshot(hf_hub_url(repository, name, revision=commit.name), commit.name, files)
+        for commit in sorted(folder.glob("snapshots/*"), key=lambda path: (path.name != main, path.name))
+        for name, files in _list_checkpoints(commit)
+    ]
+    return [one for one in found if len(one.url) <= MAXIMUM_BASE_URL and one.url.isascii()]
+
+
+def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
+    """Yield the name of each index or unsharded file in a snapshot, with its files."""
+    shards = set[Path]()
+    for index in sorted(commit.rglob("model.safetensors.index.json")):
+        with suppress(OSError, training.tensors.ArtifactError):
+            files = tuple(index.parent / name for name in training.base_files.parse_index(index.read_bytes()))
+            shards.update(files)
+            if all(file.is_file() for file in files):
+                yield index.relative_to(commit).as_posix(), files
+    for file in sorted(commit.rglob("model*.safetensors")):
+        if file not in shards and file.is_file():
+            yield file.relative_to(commit).as_posix(), (file,)
+
+
+def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple[Snapshot, frozenset[bytes]] | None:
+    """Return the snapshot that has most bytes of a start state, and the ``roots`` that it has. None if none has any."""
+    layout, files = training.tensors.layout_of(state), training.base_files
+    wanted = frozenset(files.Wanted.of(name, *kind, roots[name]) for name, kind in layout.items())
+    sizes, limit = {roots[name]: array.nbytes for name, array in state.items()}, files.compute_size_limit(layout)
+    found = [
+        (one, frozenset[bytes]().union(*(_search(file.resolve(), wanted) for file in one.files)))
+        for one in list_snapshots(repository)
+        if sum(file.stat().st_size for file in one.files) <= limit
+    ]
+    return max((one for one in found if one[1]), key=lambda one: sum(sizes[root] for root in one[1]), default=None)
+
+
+@lru_cache(maxsize=64)
+def _search(file: Path, wanted: frozenset[Wanted]) -> frozenset[bytes]:
+    """Return the wanted roots that a file of the hub's cache has. Such files never change, and commits share them."""
+    with stage("comparing with the hub's files"), suppress(OSError, training.tensors.ArtifactError):
+        return frozenset(root for root, _ in training.base_files.find_tensors(file, wanted))
+    return frozenset()

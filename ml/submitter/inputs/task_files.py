@@ -1,0 +1,230 @@
+"""A task's files: compiling them, downloading them from a URL, and keeping them on disk."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.util
+import json
+import os
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Any
+
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
+from solvent.errors import FetchFailed
+from solvent.machine.directories import data_path
+from solvent.ml import training
+from solvent.ml.capture.process import run_capture
+from solvent.ml.progress import stage
+from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, WrongRequest
+from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.runtime.codec import encode
+from solvent.runtime.pallets.tasks import Location, TaskSpec
+from solvent.runtime.vm.program import MAX_PROGRAM_BYTES
+
+if TYPE_CHECKING:
+    from solvent.ml.capture.config import TrainingConfig
+    from solvent.ml.training.bundle import Bundle
+
+    Source = Path | str | Bundle
+    """A task file, a compiled folder or the URL of one, or a bundle that was made of any."""
+
+MOST_RECORD_BYTES = 4 * MAX_PROGRAM_BYTES
+"""The size limit of a bundle's record: three programs, and the hyperparameters."""
+
+
+@dataclass(frozen=True)
+class Hosting:
+    """URLs from which workers fetch a task's files, instead of the submitter uploading them."""
+
+    folder: str = ""
+    """The URL of the compiled folder that the task was read from."""
+    data_urls: tuple[str, ...] = ()
+    """URLs of the task's ``data.safetensors``."""
+    start_urls: tuple[str, ...] = ()
+    """URLs of the start state: what `solvent task result --state` writes, or a compiled ``start.safetensors``."""
+    reach: Reach = PUBLIC_ONLY
+    """Which URLs this process may fetch to check them."""
+
+
+UPLOADED = Hosting()
+
+
+def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
+    """Read a compiled task from below a URL into a folder. Raises `ClientError` or `ArtifactError`."""
+    from solvent.downloads.remote import save_url
+    from solvent.ml.training.companions import MAX_COMPANION_BYTES
+
+    files, file_limit = training.bundle, training.tensor_files.file_limit
+
+    def fetch(name: str, limit: int) -> None:
+        with stage(f"downloading {name}"):
+            save_url(file_url(url, name), folder / name, limit, reach)
+
+    fetch(files.RECORD_FILE, MOST_RECORD_BYTES)
+    record = open_compiled(folder).record
+    for name, samples in ((files.DATA_FILE, record.samples), (files.TEST_FILE, record.test_samples)):
+        fetch(name, file_limit({one.name: (one.dtype, (samples, *one.shape)) for one in record.fields}))
+    fetch(files.SCALARS_FILE, 4 * record.steps * len(record.scalar_names))
+    bundle = open_compiled(folder)
+    if bundle.start_layout:
+        fetch(files.START_FILE, file_limit(bundle.start_layout))
+    for path in bundle.model_format.companions:
+        with contextlib.suppress(FetchFailed):  # training does not need them; the result's folder says what it lacks
+            fetch(f"{files.COMPANIONS}/{path}", MAX_COMPANION_BYTES)
+    return bundle
+
+
+def file_url(url: str, name: str) -> str:
+    """Return the URL of a file in a hosted folder."""
+    return f"{url.rstrip('/')}/{name}"
+
+
+def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, ...]:
+    """Return the locations of hosted files, after checking the data's URLs as workers will. Raises `FetchFailed`."""
+    from solvent.downloads.remote import save_blob
+
+    files = training.bundle
+    hosted = [(spec.data_blob, files.DATA_FILE), (spec.scalars_blob, files.SCALARS_FILE)] if hosting.folder else []
+    if hosting.folder and not spec.base and bundle.start_layout and bundle.is_start_as_stored:
+        hosted.append((spec.start, files.START_FILE))
+    with TemporaryDirectory() as folder:
+        for url in hosting.data_urls:
+            size = bundle.data_file.stat().st_size
+            save_blob((url,), spec.data_blob, Path(folder) / files.DATA_FILE, size, hosting.reach)
+    return (
+        *(Location(blob, file_url(hosting.folder, name)) for blob, name in hosted),
+        *(Location(spec.data_blob, url) for url in hosting.data_urls),
+        *(Location(spec.start, url) for url in hosting.start_urls),
+    )
+
+
+ROOT = Path(__file__).parents[4]
+"""What holds `solvent`: the checkout, or site-packages."""
+
+
+def tasks_folder() -> Path:
+    """Return the directory of submitted bundles, which has one folder per task."""
+    return data_path("tasks")
+
+
+def capture(  # noqa: PLR0913 - one for each option of the subprocess
+    file: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
+    archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (), is_released: bool = False,
+    as_script: bool = False, for_verification: bool = False,
+) -> Bundle:  # fmt: skip
+    """Compile a task file or archive (with its `Settings`, ``archive``) in a subprocess, for one of ``shards`` shards.
+    ``figures`` are overrides such as lr=0.001. If it ``is_released``, a loader is read as release 0.2.0 did. With
+    ``as_script``, random initial weights are kept where `solvent.train` keeps them. With ``for_verification``, a
+    trainer may stop early or pick its best checkpoint. Raises `CaptureFailed`."""
+    for library in ("torch", "numpy"):
+        if importlib.util.find_spec(library) is None:
+            raise ModuleNotFoundError(f"no {library}", name=library)
+    warn_if_torch_is_untested()  # here, because the child's output is shown only when it fails
+    command = [str(folder)]
+    command += ["--steps", str(steps)] if steps else []
+    command += ["--batch-size", str(batch_size)] if batch_size else []
+    command += ["--shards", str(shards)] if shards > 1 else []
+    command += [word for figure in figures for word in ("--set", figure)]
+    command += ["--released"] if is_released else []
+    command += ["--as-script"] if as_script else []
+    command += ["--for-verification"] if for_verification else []
+    said = {name: value for name, value in (archive or {}).items() if value is not None}
+    command += ["--archive", json.dumps(said)] if said else []
+    if (reason := run_capture(file, command)) is not None:
+        raise CaptureFailed(reason)
+    return open_compiled(folder)
+
+
+def is_url(source: Source) -> bool:
+    """Return whether a task's source is a URL."""
+    return isinstance(source, str) and "://" in source
+
+
+def open_task(
+    source: Source, folder: Path, steps: int | None = None, batch_size: int | None = None,
+    archive: Mapping[str, Any] | None = None, reach: Reach = PUBLIC_ONLY,
+) -> Bundle:  # fmt: skip
+    """Open a compiled task, or compile or download it into ``folder``. Raises `SolventError`."""
+    if isinstance(source, str | Path) and not is_url(source) and not Path(source).is_dir():
+        return capture(Path(source), folder, steps, batch_size, archive)
+    if steps or batch_size or any(value is not None for value in (archive or {}).values()):
+        raise AlreadyCompiled("a compiled program is fixed; give its task file to change anything but `seed`")
+    if not isinstance(source, str | Path):
+        return source
+    return fetch_bundle(str(source), folder, reach) if is_url(source) else open_compiled(Path(source))
+
+
+def compile_into(
+    source: Source | TrainingConfig, reach: Reach, steps: int | None, batch_size: int | None, folder: Path, shards: int,
+    overrides: Sequence[str],
+) -> Bundle:  # fmt: skip
+    """Compile a source into a run's folder, per shard and with overrides. Raises `WrongRequest`, or as `open_task`."""
+    if not isinstance(source, str | Path | training.bundle.Bundle):
+        from solvent.ml.capture.compiler import compile_task
+
+        if overrides:
+            raise WrongRequest(f"{overrides[0]} overrides a setting of a task file: give a file, not a TrainingConfig")
+        return compile_task(source, folder, shards=shards)
+    if shards > 1 or overrides:
+        if isinstance(source, training.bundle.Bundle) or is_url(source) or Path(source).is_dir():
+            raise AlreadyCompiled("a compiled program has fixed batches and settings: give its task file instead")
+        return capture(Path(source), folder, steps, batch_size, shards=shards, figures=overrides)
+    bundle = open_task(source, folder, steps, batch_size, reach=reach)
+    if bundle.folder != folder:
+        _copy_bundle(bundle, folder, "note.json", "fingerprint.json")
+        write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
+    return training.bundle.Bundle.open(folder)
+
+
+def as_compiled(bundle: Bundle) -> Callable[[Path, int, Sequence[str]], Bundle]:
+    """Return the source from which a run takes a bundle as it is, without matching it with a continued task."""
+    return partial(compile_into, bundle, PUBLIC_ONLY, None, None)
+
+
+def settle_folder(compiled: Bundle, chosen: Bundle) -> None:
+    """Move the large weights in a run's ``compiled`` folder into the cache, and store the ``chosen`` programs."""
+    files = training.bundle
+    if compiled.start_layout and compiled.is_start_as_stored:
+        training.weight_cache.share_tensors(compiled.folder / files.START_FILE, compiled.start_roots)
+    if chosen.record != compiled.record:
+        write_atomically(compiled.folder / files.RECORD_FILE, encode(chosen.record))
+
+
+def open_compiled(folder: Path, *_: object) -> Bundle:
+    """Open a compiled task. Other arguments are ignored, so that it can stand in for `compile_into`."""
+    return training.bundle.Bundle.open(folder)
+
+
+def keep_bundle(bundle: Bundle, task: bytes) -> Bundle:
+    """Copy a bundle to where `kept_bundle` looks for it."""
+    return open_compiled(_copy_bundle(bundle, tasks_folder() / task.hex()))
+
+
+def _copy_bundle(bundle: Bundle, folder: Path, *ignored: str) -> Path:
+    """Link what is in Solvent's own folders, where no file is written in place, and uploaded weights; copy the rest."""
+
+    def share(source: str, target: str) -> None:
+        Path(target).unlink(missing_ok=True)
+        if Path(source).is_relative_to(tasks_folder().parent) or Path(source).name == "start.safetensors":
+            with contextlib.suppress(OSError):  # the file system has no links
+                os.link(source, target)
+                return
+        shutil.copy2(source, target)
+
+    ignore = shutil.ignore_patterns(*ignored)
+    with stage("copying the task"):
+        return shutil.copytree(bundle.folder, folder, ignore=ignore, copy_function=share, dirs_exist_ok=True)
+
+
+def kept_bundle(task: bytes) -> Bundle | None:
+    """Return the bundle of a task that was submitted from this machine."""
+    try:
+        return open_compiled(tasks_folder() / task.hex())
+    except training.tensors.ArtifactError:
+        return None

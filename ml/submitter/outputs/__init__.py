@@ -1,0 +1,1 @@
+"""What a task delivers: downloading, verifying and saving its model."""

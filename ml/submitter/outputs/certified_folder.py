@@ -1,0 +1,186 @@
+"""``solvent.train(..., certify=FOLDER)``: checking the folder before anything is paid, and writing it afterwards."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from shlex import quote
+from typing import Any
+
+from torch import nn
+
+from solvent.certificates.records import verify_evidence
+from solvent.client import Client
+from solvent.formats.model_format import PLAIN
+from solvent.machine.directories import expand_home
+from solvent.ml.submitter.engine.retry import patiently
+from solvent.ml.submitter.engine.task_names import find_task, read_note
+from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.outputs.results import Trained, fetch_trained
+from solvent.ml.submitter.train_call.model_origin import Origin
+from solvent.ml.submitter.train_call.user_objects import digest_of
+from solvent.ml.training.bundle import RECORD_FILE, Bundle
+from solvent.ml.training.companions import find_local_companions
+from solvent.ml.training.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
+from solvent.ml.training.model_folder import explain_unfixed_files, write_model_folder
+from solvent.ml.training.tensors import ArtifactError
+from solvent.runtime.errors import SolventError
+from solvent.terminal import print_line
+
+UNCERTIFIABLE = "no settled task has the weights that it ends with; a callback may have changed them"
+
+
+@dataclass
+class CertifiedFolder:
+    """The folder that a call writes; without a ``path``, the call only says how to get one. Mutable."""
+
+    path: Path | None = None
+    loaded_tasks: list[bytes] = field(default_factory=list)
+    """The tasks whose results the call has loaded, in order."""
+    last_result: Trained | None = None
+
+    @classmethod
+    def of(cls, certify: str | os.PathLike[str] | None, trainer: Any) -> CertifiedFolder:
+        """Return the folder that the user named. Raises `WrongRequest` if it cannot hold a certified model."""
+        if certify is None:
+            return cls()
+        if not isinstance(certify, str | os.PathLike) or certify == "":
+            raise WrongRequest(f"`certify` is {certify!r}; it must be the path of a folder")
+        path = expand_home(Path(certify)).absolute()  # a callback may change the working directory
+        try:
+            validate_destination(path)
+        except ArtifactError as error:
+            raise WrongRequest(f"`certify`: {error}. Nothing was paid") from None
+        if EarlierResult.read(path) is None and any((path / name).exists() for name in WEIGHTS_FILES):
+            raise WrongRequest(f"`certify`: {path} holds another model. Nothing was paid; choose a new or empty folder")
+        output = _find_checkpoint_folder(trainer)
+        if output is not None and output.resolve().is_relative_to(path.resolve()):
+            raise WrongRequest(
+                f"`certify`: the trainer saves its checkpoints in {output}, and a folder with those does not verify. "
+                f"Nothing was paid; choose another folder, such as {str(output / 'certified')!r}"
+            )
+        return cls(path)
+
+    def validate_owner(self, own_tasks: Collection[bytes], start: Origin, advances: bool) -> None:
+        """Raise `WrongRequest` if the folder holds the certified model of another training.
+
+        :param own_tasks: the tasks that an earlier call of this training submitted.
+        :param start: where the model's weights come from.
+        :param advances: whether the call is a round of a loop, which replaces the model of the round before. After a
+            restart, the loop's first round finds the model of a later one.
+        """
+        earlier = EarlierResult.read(self.path) if self.path else None
+        if earlier is None or earlier.task_id in own_tasks:
+            return
+        if advances and (earlier.task_id in start.tasks or not _list_lineage(earlier).isdisjoint(own_tasks)):
+            return
+        raise WrongRequest(
+            f"`certify`: {self.path} holds {earlier.describe()}, which is not this training. Nothing was paid; choose "
+            "another folder, or delete that one"
+        )
+
+    def note_loaded(self, trained: Trained) -> None:
+        """Note that the model holds a task's result."""
+        self.loaded_tasks.append(trained.name)
+        self.last_result = trained
+
+    def finish(self, client: Client, model: nn.Module, start: Origin, compiled: Path) -> None:
+        """Write the folder of the weights that the model ends with or, without a ``path``, print how to get one.
+
+        :param compiled: the folder of the bundle that this call compiled, if it did.
+        :raises NoResult: if the folder cannot be written.
+        """
+        task_id = self._find_final_task(client, model)
+        if task_id is None:
+            self._report_uncertifiable(client)
+            return
+        command = _show_command(client, task_id)
+        if self.path is None:
+            print_line(f"For a folder with the model and its certificate, pass certify=FOLDER, or run: {command}")
+            return
+        if not self.loaded_tasks:  # the model came from a checkpoint, so no run was opened
+            self.validate_owner([task_id], start, advances=False)
+        try:
+            self._write(client, self.path, task_id, start)
+        except SolventError as error:
+            raise NoResult(
+                f"the model is trained and loaded, but {self.path} was not written: {error}. Write it at no cost "
+                f"with: {command}"
+            ) from error
+        _report_earlier_files(self.path, compiled)
+        verify = f"solvent verify {quote(str(self.path))} --genesis 0x{client.genesis_hash().hex()}"
+        print_line(f"Wrote the model and its certificate. Anybody can check them: {verify}")
+
+    def _find_final_task(self, client: Client, model: nn.Module) -> bytes | None:
+        """Return the settled task whose weights the model holds. The call's own tasks come first, and need no node."""
+        weights = digest_of(model)
+        for task_id in reversed(self.loaded_tasks):
+            note = read_note(task_id)
+            if note is not None and note.model == weights:
+                return task_id
+        return Origin.of(client, model).task
+
+    def _write(self, client: Client, path: Path, task_id: bytes, start: Origin) -> None:
+        trained = self.last_result
+        if trained is None or trained.name != task_id:  # an earlier part was the best
+            trained = patiently(client, partial(fetch_trained, client, task_id, kept_bundle(task_id)))
+        earlier = EarlierResult.read(path)
+        is_previous_round = earlier is not None and earlier.task_id in start.tasks
+        write_model_folder(client, task_id, trained.state, trained.bundle, path, is_previous_round, print_line)
+
+    def _report_uncertifiable(self, client: Client) -> None:
+        advice = ""
+        if self.loaded_tasks:
+            advice = f". To certify the last task's weights, run: {_show_command(client, self.loaded_tasks[-1])}"
+        if self.path is not None:
+            raise NoResult(f"the model is trained, but {self.path} was not written: {UNCERTIFIABLE}{advice}")
+        print_line(f"The model cannot be certified: {UNCERTIFIABLE}{advice}")
+
+
+def _report_earlier_files(folder: Path, compiled: Path) -> None:
+    """Say so if a folder lacks the call's configuration or tokenizer, because an earlier call fixed none or another."""
+    wanted = Bundle.open(compiled).model_format if (compiled / RECORD_FILE).exists() else PLAIN
+    differing = wanted.companions.keys() - find_local_companions(wanted, [folder]).keys()
+    if explanation := explain_unfixed_files(folder):
+        print_line(explanation)
+        differing.clear()
+    for path, text in wanted.files.items():
+        if not (folder / path).is_file() or (folder / path).read_bytes() != text.encode():
+            differing.add(path)
+    if differing:
+        print_line(
+            f"The folder does not have the current {', '.join(sorted(differing))}: the first call of this training "
+            "fixed its configuration and tokenizer. Another `name` trains again with the current ones."
+        )
+
+
+def _find_checkpoint_folder(trainer: Any) -> Path | None:
+    """Return the folder in which a trainer of Transformers saves checkpoints, if it saves any."""
+    arguments = getattr(trainer, "args", None)
+    if getattr(arguments, "save_strategy", "no") == "no" or not getattr(arguments, "output_dir", None):
+        return None
+    return Path(getattr(arguments, "output_dir", ""))
+
+
+def _list_lineage(earlier: EarlierResult) -> set[bytes]:
+    """Return the ids of a folder's task and its ancestors; none if its evidence is damaged."""
+    if earlier.evidence is not None:
+        with suppress(SolventError):
+            return set(verify_evidence(earlier.evidence).lineage)
+    return set()
+
+
+def _show_command(client: Client, task_id: bytes) -> str:
+    """Return the command that writes a task's folder. It uses the task's name if that is unambiguous."""
+    note = read_note(task_id)
+    name = f"0x{task_id.hex()}"
+    if note is not None and not note.name.startswith("-"):
+        with suppress(SolventError):
+            if find_task(note.name, client) == task_id:
+                name = note.name
+    return f"solvent task result {quote(name)} --folder FOLDER"

@@ -1,0 +1,244 @@
+"""`Promise`: what an estimate says about a false segment, and what the task requires of the chain to make that true."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from solvent.amounts import show_amount
+from solvent.certificates.pools import describe_pool, is_narrow, show_percent
+from solvent.ml.submitter.engine.retry import log
+from solvent.ml.submitter.pricing.verifier_pools import Pools
+from solvent.runtime import codec
+from solvent.runtime.market_parameters import PARTS
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks import Assurance, Estimate, Options, TaskSpec
+from solvent.runtime.pallets.tasks.pricing import coverage_of
+from solvent.runtime.pallets.tasks.stakes import detection_of_one, deterred_gain
+
+
+class Risk(NamedTuple):
+    """The least chance that one false segment is caught, in parts, and the value that this deters, in nano-SOLV."""
+
+    detection: int
+    deterred: int
+
+
+@dataclass(frozen=True)
+class Promise:
+    """What a task's verifiers and its solver's stake guarantee."""
+
+    spec: TaskSpec
+    estimate: Estimate
+    level: str
+    pool: tasks.Pool | None
+    """The verifiers that could be drawn; None before runtime version 4."""
+    undeclared: int
+    """The stake in that pool which cannot demand a withheld checkpoint, and so counts as careless."""
+    requirements: tasks.Requirements
+    bad_share: int
+    """The parts of all verifier stake that may be careless or collude."""
+    honest_detection: int
+    """The chance, in parts, that a false segment is caught if the drawn verifiers are honest."""
+    loss: int
+    """The stake that a caught solver is sure to lose."""
+    risk: Risk
+    """It holds for ``pool``."""
+    safe_stake: int
+    """The least stake of a pool in which colluding verifiers cannot make the task wait."""
+    shrunk_risk: Risk
+    """It holds for any part of ``pool`` that has ``safe_stake``."""
+    allowlist_risk: Risk | None
+    """For a private task, what holds if only ``bad_share`` of its allowlist's stake is bad."""
+    wait_seconds: int
+    """How long the task waits after its proof for the pool that it requires."""
+
+    @property
+    def assurance(self) -> Assurance:
+        """The figures for the pool, with a sentence that names their condition."""
+        text = f"{self._describe_detection()}; {self._describe_loss()}."
+        return Assurance(self.level, self.risk.detection, self.loss, self.risk.deterred, text)
+
+    @property
+    def sentences(self) -> list[str]:
+        """The pool, the assurance, and what happens if the pool shrinks."""
+        if self.pool is None:
+            return [self.assurance.text]
+        sentences = [describe_pool(self.pool, self.spec, self.estimate), self.assurance.text]
+        if self.allowlist_risk is not None and self.allowlist_risk != self.risk:
+            condition = f"If only {show_percent(self.bad_share)} of the allowlist's stake is careless or colludes"
+            sentences.append(f"{condition}, {self._describe_risk(self.allowlist_risk)}.")
+        if self.requirements.pool_stake:
+            sentences.append(self._describe_wait())
+        elif self.pool.verifiers:
+            sentences.append("The task does not wait if this pool shrinks before the draw; the figures are then lower.")
+        return sentences
+
+    @property
+    def warnings(self) -> list[str]:
+        """What is not guaranteed, with the remedies."""
+        if self.pool is None:
+            return [
+                f"Before runtime version {tasks.OPTIONS_SINCE}, a small stake can choose its verifier, and a solver "
+                "that withholds a checkpoint may keep its stake. Neither the probability nor the stake is guaranteed."
+            ]
+        warnings = []
+        if is_narrow(self.pool):
+            warnings.append(f"Under half of all verifier stake can audit this task.{self._advise(self.pool)}")
+        if self.undeclared:
+            warnings.append(
+                f"Verifiers with {show_amount(self.undeclared)} of the pool's stake have not declared runtime version "
+                f"{tasks.OPTIONS_SINCE}, and cannot demand a withheld checkpoint. The figures count them as careless."
+            )
+        if not self.requirements.slashable:
+            warnings.append(
+                "The solver's stake is not guaranteed. No solver that declares runtime version "
+                f"{tasks.OPTIONS_SINCE} or later can take this task, and any other may withhold a checkpoint and keep "
+                "its stake."
+            )
+        return warnings
+
+    def _describe_detection(self) -> str:
+        subject = "A single segment beyond the tolerance" if self._is_tolerant else "A single false segment"
+        caught = f"{subject} is caught with probability"
+        honest = f"{show_percent(self.honest_detection)} if its verifiers are honest"
+        if self.pool is None:
+            return f"{caught} {honest}"
+        if not self.pool.verifiers:
+            return f"{subject} may go unnoticed"
+        condition = f"if {show_percent(self.bad_share)} of all verifier stake is careless or colludes"
+        least = show_percent(self.risk.detection)
+        if is_narrow(self.pool):
+            return f"{caught} as low as {least} {condition}"
+        return f"{caught} {honest}, and at least {least} {condition}"
+
+    def _describe_loss(self) -> str:
+        stake = f" and a stake of {show_amount(self.loss, 'down')}" if self.loss else ""
+        loss = f"a caught solver loses its fee{stake}"
+        if self._is_tolerant:
+            return f"{loss}, but tampering within the tolerance is not detected"
+        if not self.risk.deterred:
+            return f"{loss}, but tampering may still pay"
+        return f"{loss}, so tampering worth up to {show_amount(self.risk.deterred, 'down')} does not pay"
+
+    def _describe_wait(self) -> str:
+        floor = show_amount(self.requirements.pool_stake, "up")
+        safe_stake = show_amount(self.safe_stake, "up")
+        shrunk = f"; at that size {self._describe_risk(self.shrunk_risk)}" if self.shrunk_risk.detection else ""
+        return (
+            f"The task waits if this pool falls below {floor} of stake. Below {safe_stake}, colluding verifiers can "
+            f"have the draw repeated{shrunk}. Verifiers that decline it or miss a deadline count as careless, and it "
+            f"does not wait for them. If it has waited {_show_duration(self.wait_seconds)} after its proof, any "
+            "verifier may audit it, and its certificate warns of that."
+        )
+
+    def _describe_risk(self, risk: Risk) -> str:
+        value = f", which deters {show_amount(risk.deterred, 'down')}" if risk.deterred else ""
+        bound = "at least" if risk.detection else "as low as"
+        return f"the probability is {bound} {show_percent(risk.detection)}{value}"
+
+    @property
+    def _is_tolerant(self) -> bool:
+        return self.spec.mode == tasks.TOLERANT
+
+    @staticmethod
+    def _advise(pool: tasks.Pool) -> str:
+        largest = max(pool.exclusions, key=lambda exclusion: exclusion.stake, default=None)
+        if largest is not None and largest.reason == tasks.Reason.PRICE:
+            return " A higher price limit admits more."
+        if largest is not None and largest.reason in (tasks.Reason.BOND, tasks.Reason.STAKE_LIMIT):
+            return " Fewer steps per task, or shorter segments, admit more."
+        return ""
+
+
+def _show_duration(seconds: int) -> str:
+    return f"{seconds // 3600:,} hours" if seconds >= 2 * 3600 else f"{seconds:,} seconds"
+
+
+def make_promise(
+    pools: Pools, spec: TaskSpec, estimate: Estimate, options: Options, is_slashable: bool, slot_milliseconds: int
+) -> Promise:
+    """Return what a priced task guarantees. ``is_slashable`` says whether it excludes undeclared solvers."""
+    drawn = pools.estimate(spec, options)
+    loss = estimate.solver_lock if is_slashable else 0
+    segments, audits, verifiers = coverage_of(spec, options)
+    floor = 0
+    safe_stake = 0
+    if drawn is not None:
+        verifiers = min(verifiers, drawn.pool.verifiers)
+        floor = pools.compute_floor(drawn)
+        safe_stake = pools.compute_safe_stake(drawn)
+
+    def compute_risk(catch_chance: int, verifiers: int) -> Risk:
+        detection = detection_of_one(segments, audits, verifiers, catch_chance)
+        if not detection or spec.mode == tasks.TOLERANT:
+            return Risk(detection, 0)
+        market = codec.replace(pools.market, catch_chance=catch_chance)
+        return Risk(detection, deterred_gain(loss, estimate.solver_fee, segments, audits, verifiers, market))
+
+    # A pool that has shrunk may have fewer members than the task asks for.
+    fewest = _count_fewest(drawn.bonds, safe_stake) if drawn else 0
+    allowlist_risk = None
+    if pools.allowlist is not None:
+        allowlist_risk = compute_risk(pools.catch_chance(spec, options, chosen=True), verifiers)
+    return Promise(
+        spec=spec,
+        estimate=estimate,
+        level=tasks.FULL if options.full_audit else tasks.SAMPLED,
+        pool=drawn.pool if drawn else None,
+        undeclared=drawn.undeclared if drawn else 0,
+        requirements=tasks.Requirements(pool_stake=floor, slashable=is_slashable),
+        bad_share=PARTS - pools.market.catch_chance,
+        honest_detection=detection_of_one(segments, audits, verifiers, PARTS),
+        loss=loss,
+        risk=compute_risk(pools.catch_chance(spec, options), verifiers),
+        safe_stake=safe_stake,
+        shrunk_risk=compute_risk(pools.catch_chance(spec, options, safe_stake), min(verifiers, fewest)),
+        allowlist_risk=allowlist_risk,
+        wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000 if drawn else 0,
+    )
+
+
+def _count_fewest(bonds: Sequence[int], stake: int) -> int:
+    """Return how few of these bonds, the largest first, make up a stake."""
+    return next((count for count in range(len(bonds)) if sum(bonds[:count]) >= stake), len(bonds))
+
+
+def find_weakest(promises: Sequence[Promise]) -> Promise:
+    """Return the narrowest pool of several tasks, with their lowest figures: a false segment in any plants weights."""
+    narrowest = min(promises, key=lambda promise: promise.pool.share if promise.pool else 0)
+    allowlist_risks = [promise.allowlist_risk for promise in promises if promise.allowlist_risk]
+    requirements = tasks.Requirements(
+        pool_stake=min(promise.requirements.pool_stake for promise in promises),
+        slashable=all(promise.requirements.slashable for promise in promises),
+    )
+    return replace(
+        narrowest,
+        requirements=requirements,
+        honest_detection=min(promise.honest_detection for promise in promises),
+        loss=min(promise.loss for promise in promises),
+        risk=_find_lowest([promise.risk for promise in promises]),
+        safe_stake=max(promise.safe_stake for promise in promises),
+        shrunk_risk=_find_lowest([promise.shrunk_risk for promise in promises]),
+        allowlist_risk=_find_lowest(allowlist_risks) if allowlist_risks else None,
+    )
+
+
+def _find_lowest(risks: Sequence[Risk]) -> Risk:
+    return Risk(min(risk.detection for risk in risks), min(risk.deterred for risk in risks))
+
+
+def describe_promises(promises: Sequence[Promise]) -> list[str]:
+    """Return the lines in which an estimate states what its tasks guarantee, and warns of what they do not."""
+    weakest = find_weakest(promises)
+    lines = weakest.sentences
+    if len({(promise.risk, promise.loss) for promise in promises}) > 1:
+        lines.append("These are the lowest figures of the run's tasks.")
+    return lines + [f"Warning: {warning}" for warning in weakest.warnings]
+
+
+def log_warnings(promises: Sequence[Promise]) -> None:
+    """Log what tasks do not guarantee, for a caller that shows no estimate."""
+    for warning in find_weakest(promises).warnings:
+        log(warning)

@@ -1,0 +1,145 @@
+"""Who could be drawn for a task, and the chance that such a verifier catches a false segment.
+
+The guarantee assumes that a part of *all* verifier stake, a fifth on every preset, is careless or colludes. All of that
+stake may be in a task's pool, and then weighs the more, the narrower the pool is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
+
+from solvent.client import Client
+from solvent.ml.submitter.pricing.worker_snapshot import Census, build_state
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.market_parameters import PARTS, MarketParameters
+from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets.tasks import NO_OPTIONS, Options, TaskSpec
+from solvent.runtime.pallets.tasks.pricing import count_audited
+from solvent.runtime.pallets.tasks.reserves import Reservation
+from solvent.runtime.pallets.workers import consent
+from solvent.runtime.releases.quotes import pool_as_of
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
+
+
+def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws: int) -> int:
+    """Return the least chance, in parts, that a drawn verifier is honest, whichever of the ``draws`` it is.
+
+    Verifiers are drawn by stake without replacement. So the last one is honest less often than the first if the honest
+    stake is in a few large bonds. After k draws, at least ``stake`` less the k largest bonds is left, and a given
+    verifier is among those left with at most the chance 1 - k * smallest / stake. The bound is exact if all bonds are
+    equal.
+
+    :param bonds: the pool's bonds, the largest first.
+    :param stake: their sum, or less, for whatever part of the pool has that much.
+    :param bad_stake: the stake that is careless or colludes, in units times parts.
+    """
+    earlier = draws - 1
+    left = stake - sum(bonds[:earlier])
+    if left <= 0:
+        return 0
+    bad = -(-bad_stake * (stake - earlier * bonds[-1]) // (stake * left))
+    return max(PARTS - bad, 0)
+
+
+class Pools:
+    """The pools of one bundle under different terms. Mutable: it computes each pool once."""
+
+    def __init__(self, client: Client, bundle: Bundle, census: Census, allowlist: Collection[bytes] | None) -> None:
+        self.rules: int = client.read(system.RUNTIME_VERSION)
+        self.market: MarketParameters = client.read(system.PARAMETERS).market
+        self.allowlist = allowlist
+        self.may_split = census.may_split
+        self._programs = bundle.record.train, bundle.record.init
+        self._submitter = census.submitter or None
+        self._state = build_state(client, census)
+        self._known: dict[tuple[int, int, Options], tasks.PoolEstimate | None] = {}
+
+    def estimate(self, spec: TaskSpec, options: Options) -> tasks.PoolEstimate | None:
+        """Return the verifiers that could be drawn; None before runtime version 4, whose draws can be steered."""
+        if self.rules < tasks.OPTIONS_SINCE:
+            return None
+        options = replace(options, deterred=0, value=0)  # these change only the solver's stake
+        terms = spec.price_limit, count_audited(spec, self.market, options), options
+        if terms not in self._known:
+            submission = encode(spec), *self._programs
+            self._known[terms] = pool_as_of(self._state, submission, options, self._submitter, self.allowlist)
+        return self._known[terms]
+
+    def catch_chance(self, spec: TaskSpec, options: Options, stake: int | None = None, chosen: bool = False) -> int:
+        """Return the least chance, in parts, that a verifier of this task notices a false segment that it has drawn.
+
+        :param stake: what the pool has shrunk to by the time of the draw.
+        :param chosen: for a private task, assume that the bad stake is a part of its allowlist's, not of all.
+        """
+        estimate = self.estimate(spec, options)
+        if estimate is None or not estimate.bonds:
+            return 0
+        pool = estimate.pool
+        if stake is None:
+            stake = pool.stake
+        if not self.compute_safe_stake(estimate, chosen) <= stake <= pool.stake:
+            return 0
+        # A verifier that cannot demand a withheld checkpoint catches no more than a careless one.
+        bad_stake = self._compute_bad_stake(pool, chosen) + estimate.undeclared * PARTS
+        if options.full_audit and spec.verifiers > pool.verifiers:  # any of them may take the shares that are left
+            return compute_catch_chance(estimate.bonds[-1:], estimate.bonds[-1], bad_stake, 1)
+        draws = min(spec.verifiers, pool.verifiers)
+        return compute_catch_chance(estimate.bonds, stake, bad_stake, draws)
+
+    def compute_floor(self, estimate: tasks.PoolEstimate) -> int:
+        """Return the stake that a task requires of its pool; 0 if the chain takes no requirements."""
+        return estimate.floor if self.rules >= tasks.REQUIREMENTS_SINCE else 0
+
+    def compute_safe_stake(self, estimate: tasks.PoolEstimate, chosen: bool = False) -> int:
+        """Return the least stake of a pool that stays above its floor without the bad stake.
+
+        In a smaller pool no chance holds. Colluding verifiers can step out whenever they dislike a beacon, so that the
+        task waits and takes another one.
+        """
+        return self.compute_floor(estimate) + -(-self._compute_bad_stake(estimate.pool, chosen) // PARTS)
+
+    def _compute_bad_stake(self, pool: tasks.Pool, chosen: bool) -> int:
+        """Return the stake that may be careless or collude, in units times parts."""
+        counted = pool.all_stake
+        if chosen:
+            counted -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
+        return counted * (PARTS - self.market.catch_chance)
+
+    def can_require_slashable(
+        self, spec: TaskSpec, options: Options, lock: Reservation, needed: workers.Limits
+    ) -> bool:
+        """Return whether a task that locks and needs this much should exclude the solvers that cannot be slashed.
+
+        It should unless they are the only ones that could train it.
+        """
+        if self.rules < consent.CONSENT_SINCE:
+            return False
+        if options != NO_OPTIONS:  # the chain excludes them anyway
+            return True
+        has_undeclared = False
+        for account in workers.ROSTER.get(self._state, workers.SOLVER) or ():
+            if self.allowlist is not None and account not in self.allowlist:
+                continue
+            if not consent.can_resume(self._state, account, workers.SOLVER):
+                has_undeclared = True
+            elif self._could_train(account, spec, lock, needed):
+                return True
+        return not has_undeclared
+
+    def _could_train(self, account: bytes, spec: TaskSpec, lock: Reservation, needed: workers.Limits) -> bool:
+        """Return whether a solver could take a task, at the latest once its other jobs are done."""
+        key = account, workers.SOLVER
+        solver = workers.require_worker(self._state, *key)
+        limits = workers.LIMITS.get(self._state, key)
+        terms = workers.TERMS.get(self._state, key)
+        return (
+            solver.capacity > 0
+            and solver.price <= spec.price_limit
+            and solver.bond >= max(lock.total, self.market.minimum_bond)
+            and (limits is None or limits.covers(needed))
+            and (terms is None or terms.maximum_stake >= lock.stake)
+            and (self.allowlist is None or consent.takes_private(terms, consent.CONSENT_SINCE))
+        )

@@ -1,0 +1,243 @@
+"""`solvent.train`: train a model in one call, which can be repeated without paying twice.
+
+A training is identified by its model, loss, optimizer, schedule and data
+(`solvent.ml.submitter.train_call.deduplication`).
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+from functools import wraps
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
+
+from solvent.client import Client
+from solvent.errors import ClientError
+from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.engine.cost_cap import Cap
+from solvent.ml.submitter.errors import ChainRefused, NoResult, NothingTrained, RunBusy, TooDear, WrongRequest
+from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.request import USUAL, Request
+from solvent.ml.submitter.run import Run, connect
+from solvent.ml.submitter.train_call.confirmation import describe_cost
+from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.runtime.errors import SolventError
+from solvent.terminal import print_line
+
+if TYPE_CHECKING:
+    import torch
+
+    from solvent.ml.submitter.train_call.call import TrainingCall
+
+Given = ParamSpec("Given")
+Result = TypeVar("Result")
+NOT_REFUSALS = (TooDear, NoResult, ChainRefused, RunBusy, ClientError)
+"""The errors that come from the price or the network, whatever trainer and libraries the script uses."""
+UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
+AFRESH = (
+    "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
+    "advance=True continues them too."
+)
+
+
+class Variables(TypedDict, total=False):
+    """Keywords of `train` that a task file has too, in upper case."""
+
+    target: str
+    clip_norm: float
+    learning_rates: Any
+    schedule_interval: str
+    compare: bool
+    preprocess: Callable[[torch.Tensor], torch.Tensor]
+    initial: Mapping[str, Any]
+    features: int | str
+    mapped: bool
+    quick_gelu: bool
+    matmul: str
+
+
+def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result]:
+    """Re-raise Solvent's own errors without their traceback through Solvent and PyTorch."""
+
+    @wraps(function)
+    def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
+        try:
+            return function(*args, **kwargs)
+        except (SolventError, KeyboardInterrupt) as error:
+            raise error.with_traceback(None) from None
+
+    return call
+
+
+def _fitting_libraries(function: Callable[Given, Result]) -> Callable[Given, Result]:
+    """Make `train` take ``(trainer, model=module)`` as Lightning's ``fit`` does, though ``model`` is its first
+    parameter. Also make its refusals name the library's trainer, and the libraries of untested versions."""
+
+    @wraps(function)
+    def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
+        warn_if_torch_is_untested()
+        from solvent.ml.capture.frontends.library_versions import naming_untested_versions
+        from solvent.ml.capture.frontends.trainers.trainer_kinds import naming_trainer
+
+        positional: list[Any] = list(args)
+        if len(positional) == 1 and "model" in kwargs and hasattr(positional[0], "fit_loop"):
+            positional.append(kwargs.pop("model"))
+        trainer = positional[0] if positional else kwargs.get("model")
+        with naming_untested_versions(*NOT_REFUSALS), naming_trainer(trainer, *NOT_REFUSALS):
+            return function(*positional, **kwargs)
+
+    return call
+
+
+@in_one_sentence
+@_fitting_libraries
+def train(  # noqa: PLR0913 - a training loop has so many parts
+    model: Any,
+    loss: Any = None,
+    optimizer: Any = None,
+    data: Any = None,
+    *,
+    steps: int | None = None,
+    epochs: float | None = None,
+    batch_size: int | None = None,
+    scheduler: torch.optim.lr_scheduler.LRScheduler | None = None,
+    validation: Any = None,
+    metrics: Mapping[str, Callable[..., Any]] | None = None,
+    budget: float | str | None = None,
+    limit: float | str | None = None,
+    name: str | None = None,
+    account: Submitter | str | None = None,
+    request: Request = USUAL,
+    advance: bool = False,
+    certify: str | os.PathLike[str] | None = None,
+    **variables: Unpack[Variables],
+) -> Any:
+    """Train ``model`` on the network, load the trained weights into it, and return it.
+
+    The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
+    restart. A training that has finished is loaded at no cost; give another ``name`` to train again.
+
+    ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
+    returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with
+    ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task up to each
+    evaluation or checkpoint. They take the library's own keywords too, such as ``resume_from_checkpoint``,
+    ``datamodule`` and ``ckpt_path``.
+
+    :param loss: None if the model returns its own, as Hugging Face models do.
+    :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
+    :param steps: optimizer steps; 1000 unless ``epochs`` is given.
+    :param batch_size: by default the loader's, or 64.
+    :param scheduler: from ``torch.optim.lr_scheduler``; stepped after every step, unless ``schedule_interval="epoch"``.
+    :param validation: held-out samples that score the model, in any form that ``data`` may have.
+    :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
+    :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and
+        holders' pay. Without it, you are asked.
+    :param limit: the older cap, in SOLV. For a training in one task it bounds only the escrow, and transaction fees
+        come on top. For one in several parts it is the same as ``budget``.
+    :param name: the task's name, which is public on chain. The id of an earlier task (``0x...``) confirms that it is
+        this training, where Solvent cannot tell.
+    :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
+        chain. The node is at ``SOLVENT_URL``, or on this machine.
+    :param request: ``assurance``, ``value``, audits, verifiers and mode: see `solvent.ml.submitter.Request`.
+    :param advance: train as a PyTorch loop would: optimizer and scheduler go in as they are and come back advanced,
+        and the same call again trains further. After a restart, each such call is recognised and not paid again.
+    :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
+        certificate (docs/certificates.md). It is checked before anything is paid.
+    :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
+        in a task file (docs/models.md); ``matmul="int8"`` for cheaper linear layers (docs/int8.md); ``features``
+        and ``mapped`` (docs/private-data.md).
+    :raises TooDear: if the price exceeds ``budget`` or ``limit``, or you decline it.
+    :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
+    :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
+    """
+    from solvent.ml.capture.frontends.accelerated import unwrap_prepared
+    from solvent.ml.capture.frontends.trainers import find_loop
+    from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
+    from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
+    from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+    from solvent.ml.submitter.train_call.trainer_adapter import train_loop
+
+    cap = Cap.parse(budget, limit)
+    if steps is not None and epochs is not None:
+        raise WrongRequest("`steps` and `epochs` both set the length of the training: give one")
+    settings: dict[str, Any] = {key: value for key, value in variables.items() if key in Variables.__annotations__}
+    keywords = {key: value for key, value in variables.items() if key not in settings}
+    try:
+        loop = find_loop(model, loss, optimizer, data, validation, steps=steps, epochs=epochs, keywords=keywords)
+    except UnknownKeyword as error:
+        raise WrongRequest(str(error)) from None
+    if loop is None and keywords:
+        raise WrongRequest(f"solvent.train has no argument `{next(iter(keywords))}`; help(solvent.train) lists them")
+    if loop is None and (optimizer is None or data is None):
+        raise WrongRequest(
+            "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
+            f"loader; it got a {type(model).__name__} without {'an optimizer' if optimizer is None else 'data'}"
+        )
+    settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
+    certified = CertifiedFolder.of(certify, model if loop is not None else None)
+    with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
+        payer = Payer(*connection, request, cap, name)
+        if loop is not None:
+            call = TrainingCall(
+                payer, loop.model, Path(folder), advances=True, own_seed=loop.seed or None, certified=certified
+            )
+            result = train_loop(call, loop, settings | {"metrics": metrics})
+        else:
+            call = TrainingCall(payer, model, Path(folder), advance, certified=certified)
+            settings |= {"steps": steps, "epochs": epochs, "validation": validation}
+            _train_objects(call, (model, loss, optimizer, data), settings, metrics or {})
+            result = model
+        certified.finish(payer.client, call.model, call.origin, call.folder)
+    return result
+
+
+def _train_objects(
+    call: TrainingCall, objects: Sequence[Any], settings: Mapping[str, Any], metrics: Mapping[str, Callable[..., Any]]
+) -> None:
+    """Train (model, loss, optimizer, data) in one task, and print its cost and scores."""
+    from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
+
+    model, loss, optimizer, data = objects
+    objects = (model, loss, unwrap_prepared(optimizer), data)
+    # Beside a plain optimizer, such a loader is read as release 0.4.0 did, whose tasks must be found again.
+    prepared_loader = data if objects[2] is not optimizer else None
+    with keeping_epoch(prepared_loader):
+        setup = call.describe(objects, settings)
+        setup, run = call.open_released(setup, objects, settings) or (setup, call.open(setup, type(model).__name__))
+    trained, config = _follow(run), setup.config
+    call.load(trained, setup.trainer.optimizer, config.steps)
+    call.finish()
+    if call.advances:
+        call.advance(data, settings["scheduler"], config)
+        advance_epoch(prepared_loader, config.steps)
+    accuracy = trained.accuracy()
+    scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
+    if accuracy is None and (held_out := trained.loss()) is not None:
+        scores.append(f"loss {held_out:.4g}")
+    scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics).items()]
+    scored = f"; on {len(config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
+    print_line(f"{run.name!r} is trained and loaded. {describe_cost(run)}{scored}.")
+    if trained.name in call.origin.tasks and not call.advances:
+        warnings.warn(f"the model already held the result of {run.name!r}, {UNCHANGED}", NothingTrained, stacklevel=5)
+    elif call.origin.tasks and not call.advances:
+        print_line(AFRESH)
+
+
+def _follow(run: Run) -> Trained:
+    """Show a run's progress until it has its model."""
+    from solvent.ml.submitter.train_call.call import follow_round
+
+    return follow_round(run, 0, Display())
+
+
+@contextmanager
+def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]]:
+    """Yield the payer's seed and a client. Raises `NodeUnreachable` or `WrongRequest`."""
+    seed, client = (account.seed, account.client) if isinstance(account, Submitter) else connect(account, None)
+    with nullcontext() if isinstance(account, Submitter) else client:
+        yield seed, client

@@ -1,0 +1,219 @@
+"""`Submitter` as a notebook uses it: a development node, a solver and a verifier are processes of their own."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from solvent.downloads.url_policy import Reach
+from solvent.errors import FetchFailed, UnknownTask, WaitTimedOut
+from solvent.ml.submitter import Hosting, Request, Rule, Start, Submitter
+from solvent.ml.submitter.errors import (
+    AlreadyCompiled,
+    CaptureFailed,
+    ChainRefused,
+    DoesNotFit,
+    NoResult,
+    NotMeasurable,
+    TooDear,
+    WrongRequest,
+)
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.training.bundle import DATA_FILE, SCALARS_FILE, Bundle
+from solvent.runtime.codec import replace
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import tasks
+from tests.support.chain import account
+from tests.support.node import running_node
+from tests.support.web import serve_files, serving
+
+ROOT = Path(__file__).resolve().parents[4]
+GUIDE = ROOT / "docs" / "first-task.md"
+SECTIONS = GUIDE.read_text("utf-8").split("## From Python")[1] + GUIDE.with_name("continuing.md").read_text("utf-8")
+PROGRAMS = [one for one in re.findall(r"```python\n(.*?)```", SECTIONS, flags=re.DOTALL) if "Submitter(" in one]
+SOURCE = """
+import numpy as np
+from torch import nn, optim
+def DATA():
+    x = np.arange(240, dtype="float32").reshape(40, 6) / 240
+    y = (x[:, 0] > 0.5).astype("int32")
+    return {"x": x, "y": y}, {"x": x[::2], "y": y[::2]}
+BATCH_SIZE, STEPS = 10, 60
+def build():
+    model = nn.Sequential(nn.Linear(6, 8), nn.BatchNorm1d(8), nn.ReLU(), nn.Linear(8, 2))
+    return model, nn.CrossEntropyLoss(), optim.Adam(model.parameters(), lr=0.05)
+"""
+SAMPLES = torch.arange(240, dtype=torch.float32).reshape(40, 6)[::2] / 240
+
+
+def build(classes: int = 2) -> nn.Module:
+    return nn.Sequential(nn.Linear(6, 8), nn.BatchNorm1d(8), nn.ReLU(), nn.Linear(8, classes))
+
+
+@pytest.fixture(scope="module")
+def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("file") / "model.py"
+    path.write_text(SOURCE)
+    return path
+
+
+@pytest.fixture(scope="module")
+def bundle(file: Path) -> Bundle:
+    """The file, compiled once."""
+    return capture(file, file.parent / "out")
+
+
+@pytest.mark.extended
+def test_a_model_comes_back_into_the_module_that_it_was_made_of(
+    me: Submitter, file: Path, bundle: Bundle, capfd: pytest.CaptureFixture[str]
+) -> None:
+    fee = me.price(file, Request(audits=2)).estimate.escrow
+    with pytest.raises(TooDear, match=r"more than `max_fee` 0\.000000001 SOLV"):
+        me.submit(bundle, max_fee=1)
+    assert me.tasks() == []
+    task = me.submit(bundle, Request(audits=2), max_fee=fee)
+    assert [one.name for one in me.tasks()] == [task.name]
+    stages = [str(snapshot) for snapshot in task.follow()]
+    assert stages[-1].startswith("settled")
+    trained = task.result()
+    model = trained.load_into(build()).eval()
+    right = model(SAMPLES).argmax(1) == (SAMPLES[:, 0] > 0.5)
+    assert trained.accuracy() == pytest.approx(right.float().mean().item())
+    assert right.float().mean() > 0.7
+    assert model[1].num_batches_tracked == 60
+    assert trained.model().keys() == build().state_dict().keys()
+    with pytest.raises(DoesNotFit, match=r"'3.bias' is of shape \[3\] in this Sequential, and of shape \[2\]"):
+        trained.load_into(build(classes=3))
+    assert capfd.readouterr() == ("", "")
+
+
+@pytest.mark.story
+def test_a_task_goes_on_from_another_one(me: Submitter, bundle: Bundle) -> None:
+    first = me.submit(bundle, Request(start=Start(until=20)))
+    begun = first.result().state
+    rest = me.submit(bundle, Request(start=Start(continues=first.name))).result()
+    assert rest.model()["1.num_batches_tracked"] == 60
+    tuned = me.submit(bundle, Request(start=Start(fine_tunes=first.name, until=1)))
+    assert tuned.look().task.spec.base == first.name
+    found = tuned.result().state
+    assert np.abs(found["model.0.weight"] - begun["model.0.weight"]).max() < 0.06, "one step of Adam away"
+
+
+@pytest.mark.story
+def test_a_training_in_parts_lasts_as_long_as_its_submitter_wants_more(me: Submitter, bundle: Bundle) -> None:
+    known = len(me.tasks())
+    part = next(me.train(bundle, Rule(accuracy=1.1), part=10))
+    assert part.task.look().task.spec.steps == 10
+    assert len(me.tasks()) == known + 1, "whoever leaves the loop pays for no more"
+    parts = list(me.train(bundle, Rule(accuracy=0.8), Request(start=Start(continues=part.task.name)), part=25))
+    assert parts[0].task == part.task, "it is taken up where it was left, and not paid for again"
+    assert parts[-1].score.accuracy is not None
+    assert [one.score.accuracy >= 0.8 for one in parts if one.score.accuracy is not None].index(True) == len(parts) - 1
+    assert len(me.tasks()) == known + len(parts)
+    assert parts[-1].paid >= parts[0].paid == part.paid > 0
+
+
+@pytest.mark.story
+@pytest.mark.parametrize("program", PROGRAMS, ids=("whole", "parts"))
+def test_a_program_of_the_guide_runs_as_it_is_written(
+    url: str, program: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(ROOT)
+    usual = 'Submitter("//Submitter")'
+    assert usual in program
+    exec(compile(program.replace(usual, f'Submitter("//Submitter", "{url}")'), str(GUIDE), "exec"), {})
+    assert float(re.findall(r"test accuracy ([\d.]+)%", capsys.readouterr().out)[-1]) > 80
+
+
+@pytest.mark.story
+def test_samples_that_not_everybody_may_read_give_a_model_that_reads_plain_ones(me: Submitter, file: Path) -> None:
+    """Each choice of the guide, and a tolerant task for chosen workers, at the same time."""
+    chosen = Request(readers=tuple(to_ss58(account(who)) for who in ("//Solver", "//Verifier")))
+    plain = SOURCE.replace("nn.BatchNorm1d(8), ", "")
+    submitted = []
+    for number, (choice, request) in enumerate(
+        (
+            ("FEATURES = 2", Request()),
+            ("FEATURES = 2", chosen),
+            ("MAPPED = True", chosen),
+            ("", Request(readers=chosen.readers, mode="tolerant", precision="fp32")),
+        )
+    ):
+        source = file.with_name(f"private{number}.py")
+        source.write_text(f"{plain}\n{choice}\n")
+        submitted.append(me.submit(source, request))
+    for task in submitted:
+        trained = task.result()
+        model = trained.load_into(nn.Sequential(nn.Linear(6, 8), nn.ReLU(), nn.Linear(8, 2)))
+        right = model(SAMPLES).argmax(1) == (SAMPLES[:, 0] > 0.5)
+        assert trained.accuracy() == pytest.approx(right.float().mean().item())
+        assert right.float().mean() > 0.7
+
+
+@pytest.mark.extended
+def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bundle, tmp_path: Path) -> None:
+    with running_node(tmp_path) as (_, client), Submitter("//Alice", client) as me:
+        task = me.submit(bundle)
+        assert (str(task.look()), me.task(task.name.hex())) == ("waiting for a solver", task)
+        with pytest.raises(WaitTimedOut, match="not ended after 0 seconds: waiting for a solver"):
+            task.wait(timeout=0)
+        with pytest.raises(DoesNotFit, match="is pooled; it can be continued once it is settled"):
+            me.price(bundle, Request(start=Start(continues=task.name)))
+        with pytest.raises(WrongRequest, match="not from a file such as"):
+            me.price(bundle, Request(start=Start(continues=tmp_path / "state")))
+        assert 0 < task.cancel() < task.look().task.estimate.escrow
+        with pytest.raises(ChainRefused, match=r"tasks\.WrongStatus"):
+            task.cancel()
+        with pytest.raises(NoResult, match="ended as cancelled"):
+            task.result()
+        with pytest.raises(UnknownTask):
+            me.task(bytes(32)).result()
+        assert me.tasks("settled") == []
+        later = [me.submit(bundle) for _ in range(2)]
+        assert me.tasks() == [later[1], later[0], task], "the latest first"
+        with pytest.raises(WrongRequest, match="`status` is 'setled'; it must be one of profiling, pooled, "):
+            me.tasks("setled")
+        with pytest.raises(AlreadyCompiled):
+            me.compile(bundle, steps=5)
+        with pytest.raises(NotMeasurable, match="`loss` needs a test set of at least one batch; this file has 20"):
+            me.train(Bundle(bundle.folder, replace(bundle.record, batch_size=30)), Rule(loss=0.5))
+        with pytest.raises(CaptureFailed, match=r"none\.py"):
+            me.submit(tmp_path / "none.py")
+
+
+@pytest.mark.extended
+def test_a_compiled_folder_behind_a_url_is_submitted_and_nothing_uploaded(
+    home: None, bundle: Bundle, tmp_path: Path
+) -> None:
+    files = {f"/task/{path.name}": path.read_bytes() for path in bundle.folder.iterdir()}
+    with serving(serve_files(files)) as site, running_node(tmp_path) as (node, client):
+        with Submitter("//Alice", client) as me:
+            with pytest.raises(FetchFailed, match="not public"):
+                me.submit(f"{site.url}task/")
+            hosting = Hosting(reach=Reach(allowed=(site.url,)))
+            task = me.submit(f"{site.url}task/", Request(hosting=hosting))
+        located = client.read(tasks.LOCATIONS, task.name)
+        assert [one.url for one in located] == [f"{site.url}task/{name}" for name in (DATA_FILE, SCALARS_FILE)]
+        assert [node.blobs.size(one.root) for one in located] == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("kind", "said", "words"),
+    [
+        (Request, {"mode": "tolerent"}, "`mode` is 'tolerent'; it must be exact or tolerant"),
+        (Request, {"precision": "bf16"}, "need `mode=tolerant`"),
+        (Request, {"mode": "tolerant", "precision": "fp8"}, "one of fp32, tf32, bf16"),
+        (Request, {"audits": 0}, "`audits` is 0; it must be 1 or more"),
+        (Start, {"continues": bytes(32), "fine_tunes": bytes(32)}, "give one"),
+        (Start, {"first_step": 3}, "`first_step` needs `continues`"),
+    ],
+)
+def test_a_request_that_makes_no_sense_is_refused_where_it_is_made(kind: Any, said: dict[str, Any], words: str) -> None:
+    with pytest.raises(WrongRequest, match=re.escape(words)):
+        kind(**said)

@@ -1,0 +1,105 @@
+"""What leaves the account, read from the chain, never exceeds the printed maximum or the budget."""
+
+import json
+import re
+from decimal import Decimal
+
+import pytest
+import torch
+from click.testing import CliRunner
+
+import solvent
+from solvent.cli.task.main import command
+from solvent.keys import account_of
+from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.runtime.pallets import balances
+from solvent.runtime.parameters import TOKEN
+
+pytestmark = pytest.mark.extended
+TASK_FILE = """
+import torch
+DATA = torch.arange(120.0).reshape(40, 3) / 120, torch.arange(40.0).reshape(40, 1) / 40
+STEPS, BATCH_SIZE = 8, 4
+def build():
+    model = torch.nn.Linear(3, 1)
+    return model, torch.nn.MSELoss(), torch.optim.SGD(model.parameters(), lr=0.1)
+"""
+
+
+def read_free(me):
+    return me.client.read(balances.ACCOUNTS, account_of(me.seed)).free
+
+
+def find_maximum(text):
+    return Decimal(re.search(r"(?:samples cost|In all it costs) at most ([\d.]+) SOLV", text)[1])
+
+
+def train(steps, **options):
+    names = {}
+    exec(TASK_FILE, names)
+    torch.manual_seed(0)
+    return solvent.train(*names["build"](), names["DATA"], steps=steps, batch_size=4, **options)
+
+
+def read_journal(name):
+    return next(journal for journal in list_runs().values() if journal.name == name)
+
+
+@pytest.fixture(autouse=True)
+def _node(url, monkeypatch):
+    monkeypatch.setenv("SOLVENT_URL", url)
+
+
+def test_a_call_stays_within_its_quote_which_suffices_as_its_budget(me, capsys):
+    before = read_free(me)
+    with pytest.raises(TooDear, match=r"with transaction fees, more than `budget` 0\.001 SOLV") as refusal:
+        train(6, budget=0.001, name="quoted")
+    quoted = re.search(r"may cost ([\d.]+) SOLV", str(refusal.value))[1]
+    assert read_free(me) == before
+
+    train(6, budget=quoted, name="quoted")
+    assert find_maximum(capsys.readouterr().out) == Decimal(quoted)
+    journal = read_journal("quoted")
+    assert journal.fees > 0
+    assert before - read_free(me) == journal.paid + journal.fees
+    assert journal.entries[0].escrow + journal.fees <= Decimal(quoted) * TOKEN, "also while the escrow is held"
+
+
+def test_limit_still_bounds_only_the_escrow_of_one_task(me, capsys):
+    with pytest.raises(TooDear, match="more than `limit`") as refusal:
+        train(7, limit=0.001)
+    escrow = Decimal(re.search(r"may cost ([\d.]+) SOLV", str(refusal.value))[1])
+    with pytest.raises(TooDear, match="more than `budget`"):
+        train(7, budget=str(escrow))
+    with pytest.raises(WrongRequest, match="give only `budget`"):
+        train(7, budget=1, limit=1)
+
+    train(7, limit=str(escrow), name="limited")
+    printed = capsys.readouterr().out
+    journal = read_journal("limited")
+    assert escrow * TOKEN < journal.entries[0].escrow + journal.fees <= find_maximum(printed) * TOKEN
+    assert "`budget` sets a hard cap" in printed
+
+
+def test_the_commands_quote_transaction_fees_and_take_a_budget(me, url, tmp_path):
+    def invoke(*arguments):
+        return CliRunner().invoke(command, [*map(str, arguments), "--url", url])
+
+    (tmp_path / "line.py").write_text(TASK_FILE)
+    compiled = tmp_path / "line"
+    assert CliRunner().invoke(command, ["compile", str(tmp_path / "line.py"), "--out", str(compiled)]).exit_code == 0
+    estimate = json.loads(invoke("estimate", compiled, "--json").stdout)
+    assert int(estimate["maximum"]) > int(estimate["escrow"])
+
+    before = read_free(me)
+    paying = (compiled, "--suri", "//Submitter", "--yes")
+    escrow = f"{Decimal(estimate['escrow']) / TOKEN:f}"
+    assert "with transaction fees, more than --budget" in invoke("submit", *paying, "--budget", escrow).output
+    assert "give only --budget" in invoke("submit", *paying, "--budget", 1, "--max-fee", 1).output
+    assert read_free(me) == before
+
+    trained = invoke("train", *paying, "--part", 4, "--budget", 5, "--out", tmp_path / "model.safetensors")
+    assert trained.exit_code == 0, trained.output
+    assert "never beyond the budget of 5 SOLV" in trained.output
+    assert 0 < before - read_free(me) <= find_maximum(trained.output) * TOKEN

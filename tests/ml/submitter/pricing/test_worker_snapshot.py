@@ -1,0 +1,142 @@
+"""A run keeps the pool that its estimate showed, and says so whenever it continues with another."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from solvent import Run
+from solvent.bench.market.shards import REQUEST, SOURCE, InTurns
+from solvent.ml.adversaries.solvers import SolverStrategy
+from solvent.ml.submitter import Request, Submitter
+from solvent.ml.submitter import run as runs
+from solvent.ml.submitter.engine import retry
+from solvent.ml.submitter.errors import JournalUnreadable, PartFailed
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.pricing import detection_guarantee
+from solvent.ml.submitter.pricing.worker_snapshot import CENSUS_FILE
+from solvent.ml.submitter.request import make_offer
+from solvent.ml.training.bundle import Bundle
+from solvent.runtime.pallets import tasks
+from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
+from tests.scenarios.test_workloads import ReadyStage
+from tests.support.chain import seed
+
+pytestmark = pytest.mark.extended
+OTHERS = ("//Solver2", "//Mallory", "//Whistle")
+"""Three more verifiers."""
+
+
+@pytest.fixture(scope="module")
+def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
+    folder = tmp_path_factory.mktemp("compiled")
+    (folder / "model.py").write_text(SOURCE)
+    return capture(folder / "model.py", folder / "out")
+
+
+@pytest.fixture
+def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ReadyStage:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    monkeypatch.setattr(retry, "FIRST_PAUSE", 0.0)
+    stage = ReadyStage(tmp_path, Market(tmp_path, DirectChain({"market": {"pool_blocks": 40}})))
+    stage.enter("Solver1", SolverStrategy(), 4)
+    stage.turn()  # the verifiers declare their version
+    return stage
+
+
+@pytest.fixture
+def client(stage: ReadyStage) -> Any:
+    return InTurns(stage.market.chain, stage.turn)
+
+
+@pytest.fixture
+def logged(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    lines: list[str] = []
+    for module in (runs, detection_guarantee):
+        monkeypatch.setattr(module, "log", lambda event: lines.append(str(event)))
+    return lines
+
+
+def start(client: Any, bundle: Bundle, request: Request = REQUEST) -> Run:
+    run = Run.create(seed(SUBMITTER), client, bundle.folder, request=request)
+    run.start(10 * run.quote.total)
+    return run
+
+
+def reopen(run: Run) -> Run:
+    return Run.open(run.folder, seed(SUBMITTER), run.client)
+
+
+def add_small_verifiers(stage: ReadyStage, client: Any, bundle: Bundle) -> Request:
+    """Leave only verifiers that cannot take the whole audit of the returned request."""
+    request = replace(REQUEST, assurance="full", price_limit=10**6)
+    lock = make_offer(client, bundle, request).estimate.verifier_lock
+    request = replace(request, price_limit=10**6 * BOND * 5 // (4 * lock))
+    for name in OTHERS:
+        stage.market.verifier(name).turn()
+    return request
+
+
+def test_a_task_expires_without_the_pool_of_its_run_and_a_retry_states_the_new_one(
+    stage: ReadyStage, client: Any, bundle: Bundle, logged: list[str]
+) -> None:
+    for name in OTHERS:
+        stage.market.verifier(name).turn()
+    run = start(client, bundle)
+    required = run.quote.promises[0].requirements.pool_stake
+    stage.market.leave(*OTHERS)
+
+    run = reopen(run)
+    (task,) = run.submit_round()
+    assert client.read(tasks.REQUIREMENTS, task).pool_stake == required > 0
+    with pytest.raises(PartFailed, match="ended as expired"):
+        run.result()
+
+    run.retry()
+    assert logged[-1].startswith("A task has expired, so this replaces the estimate. 2 of 5 verifiers, with 40% of")
+    assert "Warning: Under half" in logged[-1]
+    assert client.read(tasks.REQUIREMENTS, reopen(run).result().name).pool_stake == BOND
+
+
+def test_a_run_of_a_release_is_not_split_beyond_its_budget(stage: ReadyStage, client: Any, bundle: Bundle) -> None:
+    run = start(client, bundle, add_small_verifiers(stage, client, bundle))
+    assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 2
+    (run.folder / CENSUS_FILE).unlink()
+    assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 1
+
+
+def test_an_interrupted_task_of_a_release_keeps_its_id_and_gets_the_estimate_of_its_own_terms(
+    stage: ReadyStage, client: Any, bundle: Bundle, logged: list[str]
+) -> None:
+    run = start(client, bundle, add_small_verifiers(stage, client, bundle))
+    census = (run.folder / CENSUS_FILE).rename(run.folder / "aside")
+    run = reopen(run)
+    with mock.patch.object(runs, "submit_bundle", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        run.submit_round()
+    census.rename(run.folder / CENSUS_FILE)  # as if `solvent.train` had adopted that task into a new run
+
+    (task,) = reopen(run).submit_round()
+    assert task == run.journal.entries[0].task
+    assert client.read(tasks.REQUIREMENTS, task).pool_stake == 0
+    assert logged[-1].startswith("An interrupted task keeps its terms, so this replaces the estimate. 0 of 5 verifiers")
+
+
+def test_a_damaged_census_is_named(client: Any, bundle: Bundle) -> None:
+    run = start(client, bundle)
+    (run.folder / CENSUS_FILE).write_bytes(b"\xff")
+    with pytest.raises(JournalUnreadable, match=r"census\.bin cannot be read"):
+        reopen(run).submit_round()
+
+
+def test_a_submitter_that_shows_no_estimate_logs_its_warnings(
+    stage: ReadyStage, client: Any, bundle: Bundle, logged: list[str]
+) -> None:
+    for name in OTHERS:
+        stage.market.verifier(name, price=10**7).turn()
+    with Submitter(SUBMITTER, client) as submitter:
+        submitter.submit(bundle, replace(REQUEST, price_limit=10**6))
+    assert logged == ["Under half of all verifier stake can audit this task. A higher price limit admits more."]

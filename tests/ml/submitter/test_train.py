@@ -1,0 +1,202 @@
+"""`solvent.train` as a notebook calls it: once, again, after an interruption, and by mistake."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import traceback
+from pathlib import Path
+from typing import Any, NoReturn
+from unittest.mock import Mock
+
+import pytest
+import torch
+from click.testing import CliRunner
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+import solvent
+from solvent.cli.ports import reserve_port
+from solvent.cli.task.main import command
+from solvent.errors import NodeUnreachable
+from solvent.ml.submitter import Request, Submitter, run
+from solvent.ml.submitter.engine import snapshots
+from solvent.ml.submitter.engine.task_names import find_task
+from solvent.ml.submitter.errors import NothingTrained, TooDear, WrongRequest
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import groups, tasks
+from tests.support.chain import account
+
+GUIDE = Path(__file__).resolve().parents[3] / "docs" / "first-task.md"
+X = torch.arange(240, dtype=torch.float32).reshape(40, 6) / 240
+Y = (X[:, 0] > 0.5).long()
+
+
+def setup(seed: int = 0) -> tuple[nn.Module, nn.Module, torch.optim.Optimizer]:
+    """What a notebook has after its first cells."""
+    torch.manual_seed(seed)
+    model = nn.Sequential(nn.Linear(6, 8), nn.ReLU(), nn.Linear(8, 2))
+    return model, nn.CrossEntropyLoss(), torch.optim.Adam(model.parameters(), lr=0.05)
+
+
+def same(one: nn.Module, other: nn.Module) -> bool:
+    return all(map(torch.equal, one.state_dict().values(), other.state_dict().values()))
+
+
+@pytest.fixture(autouse=True)
+def node(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SOLVENT_URL", url)
+
+
+@pytest.mark.extended
+def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
+    me: Submitter, capsys: pytest.CaptureFixture[str]
+) -> None:
+    model, loss, optimizer = setup()
+    loader = DataLoader(TensorDataset(X, Y), batch_size=10, shuffle=True)
+    scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, T_max=60)
+    right = {"right": lambda outputs, targets: (outputs.argmax(1) == targets).float().mean()}
+    more: dict[str, Any] = {"epochs": 15, "validation": (X[::2], Y[::2]), "metrics": right, "name": "halves"}
+    assert solvent.train(model, loss, optimizer, loader, scheduler=scheduler, limit=2, **more) is model
+    told = capsys.readouterr().out
+    score = (model(X[::2]).argmax(1) == Y[::2]).float().mean().item()
+    assert score > 0.7
+    assert "\n60 steps of 10 samples cost at most 0." in told
+    assert f"on 20 held-out samples: accuracy {score:.1%}, right {score:.4g}." in told
+    (name,) = (task.name for task in me.tasks())
+    assert me.client.read(tasks.NAMES, name) == "halves"
+    assert find_task("halves", me.client) == name
+    again, loss, optimizer = setup(seed=1)  # as after a restart of the kernel
+    scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, T_max=60)
+    solvent.train(again, loss, optimizer, loader, scheduler=scheduler, **more)
+    assert same(again, model)
+    assert "'halves' was submitted before, and is settled" in capsys.readouterr().out
+    assert len(me.tasks()) == 1
+    with pytest.raises(WrongRequest, match="another training"):
+        solvent.train(*setup(), (X, Y), steps=5, limit=2, name="halves")
+
+
+@pytest.mark.story
+def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
+    me: Submitter, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: Any) -> NoReturn:
+        raise KeyboardInterrupt
+
+    before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
+    request = Request(readers=tuple(chosen))
+    model, loss, optimizer = setup()
+    for module, function in ((run, "submit_bundle"), (snapshots, "look")):  # before anything is sent, and after
+        with monkeypatch.context() as patches:
+            patches.setattr(module, function, interrupt)
+            with pytest.raises(KeyboardInterrupt) as caught:
+                solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, request=request)
+    assert "'Sequential' continues on the network" in str(caught.value)
+    solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, request=request)
+    assert len(me.tasks()) == before + 1
+    first = find_task("Sequential", me.client)
+    assert me.client.read(groups.READERS, first) is not None
+    assert not same(model, setup()[0])
+    solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, name="further", request=request)
+    assert me.task("further").look().task.spec.base == first
+
+
+@pytest.mark.story
+def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
+    me: Submitter, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def call(model: nn.Module | None = None) -> nn.Module:
+        if model is None:
+            model = nn.Linear(6, 50)
+            nn.init.normal_(model.weight, std=0.02)  # as the new last layer of a pretrained model
+        optimizer = torch.optim.SGD(model.parameters())
+        return solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=10, limit=2)
+
+    before = len(me.tasks())
+    with monkeypatch.context() as patches:
+        patches.setattr(snapshots, "look", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            call()
+    model = call()
+    with pytest.warns(NothingTrained):
+        call(model)
+    with pytest.raises(WrongRequest, match="other initial weights: name='Linear'"):
+        call()
+    assert len(me.tasks()) == before + 1
+    lineage = CliRunner().invoke(command, ["lineage", "Linear", "--url", url]).output
+    assert "Linear" in lineage
+    assert "started from uploaded weights" in " ".join(lineage.split())
+
+
+@pytest.mark.extended
+def test_the_guides_first_program_trains_a_table(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rows = [f"{row % 3},{row % 3 + 1},{row % 7 / 10},2.5,{('iris', 'lily', 'rose')[row % 3]}" for row in range(150)]
+    (tmp_path / "flowers.csv").write_text("\n".join(["stem,petal,leaf,width,kind", *rows]))
+    monkeypatch.chdir(tmp_path)
+    exec(GUIDE.read_text("utf-8").split("```python\n")[1].split("```")[0], {})
+    told = capsys.readouterr().out
+    assert told.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
+    assert "steps agree.\n75 steps of 64 samples cost at most 0.1" in told
+    assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in told
+
+
+def test_a_mistake_is_told_without_the_frames_that_led_to_it(me: Submitter) -> None:
+    model = nn.Linear(5, 2)
+    with pytest.raises(SolventError, match=r"must have same reduction dim, but got \[40, 6\] X \[5, 2\]") as caught:
+        solvent.train(model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1), (X, Y), limit=2)
+    assert caught.value.__cause__ is None
+    assert len(traceback.extract_tb(caught.value.__traceback__)) == 2
+
+
+@pytest.mark.extended
+def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = len(me.tasks())
+    call = (*setup(), (X, Y))
+    with pytest.raises(WrongRequest, match="no argument `epoch`"):
+        solvent.train(*call, epoch=3, limit=2)
+    with pytest.raises(TooDear, match=r"more than `limit` 0\.0001 SOLV"):
+        solvent.train(*call, steps=7, limit=0.0001)
+    with pytest.raises(WrongRequest, match=r"`budget=0\.1\d`"):
+        solvent.train(*call, steps=7)
+    monkeypatch.setattr("builtins.input", lambda question: "n")
+    with pytest.raises(TooDear, match="nothing was submitted"):
+        solvent.train(*call, steps=7)
+    monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{reserve_port()}")
+    with pytest.raises(NodeUnreachable, match="`solvent dev`"):
+        solvent.train(*call, steps=7)
+    assert len(me.tasks()) == before
+
+
+@pytest.mark.extended
+def test_the_package_offers_the_call_without_loading_pytorch() -> None:
+    program = "import sys, solvent; assert 'train' in dir(solvent); solvent.Client; assert 'torch' not in sys.modules"
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@pytest.mark.extended
+def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
+    me: Submitter, capsys: pytest.CaptureFixture[str]
+) -> None:
+    loader = DataLoader(TensorDataset(X[:39], torch.cat([X[:20, :1], -X[20:39, :1]])), batch_size=8)
+    before = {one.name for one in me.tasks()}
+    models = [nn.Linear(6, 1, bias=False) for _ in range(3)]
+    for model in models:
+        nn.init.zeros_(model.weight)
+    optimizers = [torch.optim.SGD(model.parameters(), lr=0.1) for model in models]
+    for inputs, targets in loader:
+        optimizers[0].zero_grad()
+        nn.functional.mse_loss(models[0](inputs), targets).backward()
+        optimizers[0].step()
+    for model, optimizer in zip(models[1:], optimizers[1:], strict=True):
+        solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, limit=2)
+        torch.testing.assert_close(model.weight, models[0].weight)
+    (task,) = (one for one in me.tasks() if one.name not in before)
+    told = capsys.readouterr().out
+    assert "Its 5 updates take 7 steps of the program." in told
+    assert "5/5" in told
+    assert "7/7" not in told
+    shown = CliRunner().invoke(command, ["losses", "0x" + task.name.hex()]).output
+    assert shown.splitlines()[-1].startswith("5,")

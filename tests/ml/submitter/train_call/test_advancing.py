@@ -1,0 +1,273 @@
+"""`solvent.train(advance=True)` continues as a PyTorch loop does, and a rerun of the loop pays nothing."""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn, optim
+from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_collate
+
+import solvent
+from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.optim.carried import carrying
+from solvent.ml.submitter import Request, Start
+from solvent.ml.submitter.errors import NothingTrained, WrongRequest
+from solvent.ml.submitter.inputs.task_files import tasks_folder
+from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.train_call.deduplication import FINGERPRINT_FILE
+from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, read_carried, without_state
+from solvent.ml.submitter.train_call.user_objects import Setup
+from solvent.ml.training.local import run_locally
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.extended
+GUIDE = Path(__file__).resolve().parents[4] / "docs" / "continuing.md"
+X = torch.sin(torch.arange(96.0) ** 2).reshape(16, 6)
+Y = X[:, :3].argmax(1)
+LOSS = nn.functional.cross_entropy
+OPTIMIZERS: dict[str, Callable[..., optim.Optimizer]] = {
+    "sgd": partial(optim.SGD, momentum=0.9, dampening=0.5),
+    "adamw": partial(optim.AdamW, amsgrad=True),
+    "adamax": optim.Adamax,
+    "nadam": optim.NAdam,
+    "radam": optim.RAdam,
+    "adagrad": partial(optim.Adagrad, lr_decay=0.1, initial_accumulator_value=0.1),
+    "rmsprop": partial(optim.RMSprop, centered=True, momentum=0.5),
+    "adafactor": optim.Adafactor,
+    "adadelta": optim.Adadelta,
+    "asgd": partial(optim.ASGD, t0=2, lambd=0.1),
+    "rprop": optim.Rprop,
+}
+
+
+@pytest.fixture
+def notebook(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch, getattr(request, "param", 0))) as opened:
+        yield opened
+
+
+def build() -> nn.Sequential:
+    """Return a model whose weights are uploaded, so that PyTorch can start from the same."""
+    model = nn.Sequential(nn.Linear(6, 5), nn.Tanh(), nn.Linear(5, 3))
+    with torch.no_grad():
+        for one in model.parameters():
+            one.copy_(torch.cos(torch.arange(one.numel()) ** 2.0).view_as(one) / 2)
+    return model
+
+
+def step_locally(model: nn.Module, optimizer: optim.Optimizer, steps: int, scheduler: Any = None) -> None:
+    for _ in range(steps):
+        optimizer.zero_grad()
+        LOSS(model(X), Y).backward()  # type: ignore[no-untyped-call]
+        optimizer.step()
+        if scheduler:
+            scheduler.step()
+
+
+def assert_alike(ours: optim.Optimizer, theirs: optim.Optimizer) -> None:
+    """Check weights, state and learning rates."""
+    for one, other in zip(ours.param_groups, theirs.param_groups, strict=True):
+        torch.testing.assert_close(one["params"], other["params"], rtol=1e-3, atol=1e-5)
+        assert one["lr"] == pytest.approx(other["lr"])
+    torch.testing.assert_close(ours.state_dict()["state"], theirs.state_dict()["state"], rtol=1e-3, atol=1e-5)
+
+
+@pytest.mark.parametrize("kind", OPTIMIZERS)
+def test_an_optimizer_goes_in_as_it_is_and_comes_back_as_in_pytorch(kind: str, tmp_path: Path) -> None:
+    model = build()
+    optimizer = OPTIMIZERS[kind](model.parameters(), lr=0.02)
+    model[0].requires_grad_(False)
+    step_locally(model, optimizer, 4)
+    model[0].weight.requires_grad_(True)  # so its updates count from another number than the others'
+    step_locally(model, optimizer, 2)
+    model[0].bias.requires_grad_(True)
+    plain, theirs = copy.deepcopy((model, optimizer))
+    step_locally(plain, theirs, 3)
+
+    carried = read_carried(model, optimizer)
+    with carrying(carried), without_state(optimizer):
+        bundle = Setup(from_objects(model, LOSS, optimizer, (X, Y), steps=3)).compile_quietly(tmp_path)
+    trained = Trained(bytes(32), run_locally(bundle, 0, 1, lambda *_: None)[1], bundle)
+    load_optimizer(optimizer, trained.load_into(model), trained, carried, 3)
+
+    assert_alike(optimizer, theirs)
+
+
+@pytest.mark.parametrize("notebook", [0, 2], ids=["draft", "sealed"], indirect=True)
+def test_a_loop_of_epochs_trains_as_in_pytorch_and_its_rerun_pays_nothing(notebook: Notebook) -> None:
+    def script(rounds: int, train: Callable[..., object]) -> optim.Optimizer:
+        model = build()
+        optimizer = optim.Adam(model.parameters(), lr=0.05)
+        scheduler = optim.lr_scheduler.OneCycleLR(optimizer, 0.05, total_steps=20)
+        for _ in range(rounds):
+            train(model, optimizer, 4, scheduler)
+        return optimizer
+
+    def train(model: nn.Module, optimizer: optim.Optimizer, steps: int, scheduler: Any) -> None:
+        more = {"scheduler": scheduler, "name": "loop", "advance": True} | notebook.terms
+        solvent.train(model, LOSS, optimizer, (X, Y), steps=steps, **more)
+
+    script(2, train)
+    assert_alike(script(3, train), script(3, step_locally))
+    (first, _), (second, middle), (_, last) = notebook.tasks.items()
+    assert [(one.base, one.init_program) for one in (middle, last)] == [(first, b""), (second, b"")]
+
+
+def test_rounds_without_optimizer_state_train_further_also_after_an_edit(notebook: Notebook) -> None:
+    def script(train: Callable[..., object]) -> optim.Optimizer:
+        model = build()
+        optimizer = optim.SGD(model.parameters(), lr=0.1)
+        for number in range(3):
+            train(model, optimizer, 2)
+            model[2].bias.data.add_(number)  # from the second round on, it holds no task's result
+        return optimizer
+
+    def train(model: nn.Module, optimizer: optim.Optimizer, steps: int) -> None:
+        solvent.train(model, LOSS, optimizer, (X, Y), steps=steps, advance=True, **notebook.terms)
+
+    for _ in range(2):
+        assert_alike(script(train), script(step_locally))
+        assert [bool(spec.base) for spec in notebook.tasks.values()] == [False, True, False]
+
+
+def test_local_steps_and_a_layer_that_is_unfrozen_between_rounds_are_carried(notebook: Notebook) -> None:
+    def script(train: Callable[..., object]) -> optim.Optimizer:
+        model = build()
+        optimizer = optim.AdamW(model.parameters(), lr=0.05)
+        model[0].requires_grad_(False)
+        step_locally(model, optimizer, 2)
+        train(model, optimizer, 2)
+        model[0].requires_grad_(True)
+        train(model, optimizer, 2)
+        step_locally(model, optimizer, 1)
+        return optimizer
+
+    def train(model: nn.Module, optimizer: optim.Optimizer, steps: int) -> None:
+        solvent.train(model, LOSS, optimizer, (X, Y), steps=steps, advance=True, **notebook.terms)
+
+    assert_alike(script(train), script(step_locally))
+
+
+def test_a_model_in_half_precision_keeps_its_dtype_and_continues_from_the_tasks_state(notebook: Notebook) -> None:
+    model = nn.Sequential(nn.Linear(6, 200).requires_grad_(False), nn.Linear(200, 3)).bfloat16()
+    optimizer = optim.Adam(model.parameters(), lr=0.05)
+    for _ in range(2):
+        solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
+    kept = [optimizer.state[one] for one in model[1].parameters()]
+    assert {one.dtype for one in (*model.parameters(), *(entry["exp_avg"] for entry in kept))} == {torch.bfloat16}
+    assert {int(entry["step"]) for entry in kept} == {4}
+    (first, _), (_, second) = notebook.tasks.items()
+    assert (second.base, second.init_program) == (first, b"")
+    assert "model.0.weight:bf16" in notebook.me.task(list(notebook.tasks)[1]).result().state
+
+
+@pytest.mark.parametrize("has_generator", [False, True])
+def test_each_round_records_other_batches_and_a_restart_with_another_seed_the_same(
+    has_generator: bool, notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def add_noise(rows: list[Any]) -> tuple[Tensor, Tensor]:
+        x, y = default_collate(rows)
+        return x + torch.randn(x.shape, generator=generator), y
+
+    for seed in (1, 2):
+        torch.manual_seed(seed)
+        model, generator = build(), torch.Generator().manual_seed(0) if has_generator else None
+        optimizer = optim.Adam(model.parameters(), lr=0.05)
+        scheduler = optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+        loader = DataLoader(TensorDataset(X, Y), 6, shuffle=True, collate_fn=add_noise, generator=generator)
+        more = {"scheduler": scheduler, "schedule_interval": "epoch", "advance": True} | notebook.terms
+        for _ in range(2):
+            solvent.train(model, LOSS, optimizer, loader, epochs=1, **more)
+        assert (scheduler.get_last_lr(), optimizer.state[model[0].bias]["step"]) == ([0.0125], 6)
+        assert len(notebook.tasks) == len({spec.data.root for spec in notebook.tasks.values()}) == 2
+    assert "3 steps on recorded batches (0.00 MB" in capsys.readouterr().out
+
+
+def test_the_guides_loop_lowers_the_loss_in_each_round(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(solvent, "train", partial(solvent.train, account=notebook.me))
+    exec(GUIDE.read_text("utf-8").split("```python\n")[1].split("```")[0], {})
+    first, second = map(float, re.findall(r"^loss (\S+)", capsys.readouterr().out, re.MULTILINE))
+    assert second < first
+
+
+def test_without_the_option_a_repeated_call_warns_and_names_it(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    model = build()
+    optimizer = optim.Adam(model.parameters(), lr=0.05)
+    train = partial(solvent.train, model, LOSS, optimizer, (X, Y), steps=2, **notebook.terms)
+    train()
+    with pytest.warns(NothingTrained, match=r"nothing was trained or paid\. Pass advance=True") as warned:
+        train()
+    assert (warned[0].filename, len(notebook.tasks), len(optimizer.state)) == (__file__, 1, 0)
+    train(name="further")
+    assert "the optimizer's moments and the schedule did not continue: advance=True" in capsys.readouterr().out
+    with pytest.raises(WrongRequest, match="leave `start` out"):
+        train(advance=True, request=Request(start=Start(until=1)))
+    with pytest.raises(WrongRequest, match="`advance` cannot be combined with `mapped`"):
+        train(advance=True, mapped=True)
+
+
+@pytest.mark.parametrize("size", [4, 5])
+def test_later_rounds_take_the_order_of_a_loaders_own_generator(size: int, notebook: Notebook) -> None:
+    def build_loader() -> Any:
+        generator = torch.Generator().manual_seed(0)
+        sampler = RandomSampler(range(16), replacement=False, num_samples=12, generator=generator)
+        return DataLoader(TensorDataset(X, Y), size, sampler=sampler, generator=generator)
+
+    ours, theirs, model = build_loader(), build_loader(), build()
+    optimizer = optim.SGD(model.parameters(), lr=0.1)
+    solvent.train(model, LOSS, optimizer, ours, epochs=1, advance=True, **notebook.terms)
+    list(theirs)
+    torch.testing.assert_close(list(ours), list(theirs))
+
+
+def pad_rows(rows: list[Any]) -> tuple[Tensor, Tensor]:
+    x, y = zip(*sorted(rows, key=lambda row: -len(row[0])), strict=True)
+    return nn.utils.rnn.pad_sequence(list(x), batch_first=True), torch.stack(y)
+
+
+@pytest.mark.parametrize("name", [None, "named"])
+@pytest.mark.parametrize("is_padded", [False, True])
+def test_a_loader_that_a_release_has_shuffled_is_not_paid_again(
+    is_padded: bool, name: str | None, notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rows = [(x[: 3 + at % 4 if is_padded else 6], y) for at, (x, y) in enumerate(zip(X, Y, strict=True))]
+    loader = DataLoader(rows, 4, collate_fn=pad_rows if is_padded else None)  # type: ignore[arg-type,var-annotated]
+    padded = nn.utils.rnn.pad_sequence([x for x, _ in rows], batch_first=True)
+
+    def train(data: Any, **more: Any) -> Tensor:
+        model = build()
+        more = {"epochs": 1, "batch_size": 4, "name": name} | notebook.terms | more
+        return solvent.train(model, LOSS, optim.Adam(model.parameters()), data, **more)[0].weight
+
+    paid = train(TensorDataset(padded, Y))  # which is what 0.2.0 made of the loader
+    (tasks_folder() / next(iter(notebook.tasks)).hex() / FINGERPRINT_FILE).unlink()
+    assert all(torch.equal(train(loader), paid) for _ in range(2))
+    assert (len(notebook.tasks), capsys.readouterr().out.count("Release 0.2.0 submitted")) == (1, 2)
+    assert not torch.equal(train(loader, name="in order"), paid)
+
+
+def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: Notebook) -> None:
+    def train(seed: int, is_fresh: bool = True) -> Tensor:
+        torch.manual_seed(seed)
+        model = nn.Sequential(nn.Linear(6, 5).requires_grad_(False), nn.Tanh(), nn.Linear(5, 3))
+        model[0] = model[0] if is_fresh else build()[0].requires_grad_(False)
+        return solvent.train(model, LOSS, optim.Adam(model[2].parameters()), (X, Y), steps=2, **notebook.terms)[
+            0
+        ].weight
+
+    assert torch.equal(train(1), train(2))
+    with pytest.raises(WrongRequest, match="from other initial weights"):
+        train(1, is_fresh=False)
+    assert len(notebook.tasks) == 1
