@@ -11,8 +11,8 @@ from typing import Protocol
 from solvent.chain.ledger import Ledger
 from solvent.chain.pool import Pool, PoolEntry
 from solvent.chain.rules import announced_version, rules_of_block
-from solvent.chain.store import read_outcome
-from solvent.chain.views import Layer, ReadCache
+from solvent.chain.storage.store import read_outcome
+from solvent.chain.storage.views import Layer, ReadCache
 from solvent.runtime import merkle
 from solvent.runtime.block import (
     BeaconOutput,

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from solvent.chain.db import Batch
+from solvent.chain.storage.db import Batch
 from solvent.runtime.block import Block
 from solvent.runtime.pallet import Defect
 

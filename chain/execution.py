@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from solvent.chain.ledger import Ledger, UnknownBlock
 from solvent.chain.rules import rules_for
-from solvent.chain.store import read_outcome
-from solvent.chain.views import Layer, ReadCache
+from solvent.chain.storage.store import read_outcome
+from solvent.chain.storage.views import Layer, ReadCache
 from solvent.runtime import merkle
 from solvent.runtime.block import Block, header_hash
 from solvent.runtime.errors import InvalidBlock

@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from solvent.chain.consensus.slots import SlotClock, slot_of_header, verify_slot
 from solvent.chain.effects import Effect, Punish
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import Ledger, StatePruned, UnknownBlock
-from solvent.chain.slots import SlotClock, slot_of_header, verify_slot
 from solvent.runtime.block import Block, Header, Inherent, decode_extrinsic, extrinsics_root, header_hash, slot_of
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError, InvalidBlock, InvalidExtrinsic

@@ -1,7 +1,7 @@
 """The ledger: a node's finalized chain in the database, and layers of executed but unfinalized blocks above it.
 
-The *best* block is the one that `solvent.chain.fork_choice` prefers of those that descend from the finalized head.
-An imported block (`solvent.chain.execution`) becomes a `Layer`, and finalizing a block folds its layers into the
+The *best* block is the one that `solvent.chain.consensus.fork_choice` prefers of those that descend from the finalized
+head. An imported block (`solvent.chain.execution`) becomes a `Layer`, and finalizing a block folds its layers into the
 database in one batch, so no change of the best chain ever touches what is stored. Methods that change anything return
 effects.
 """
@@ -13,11 +13,12 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
-from solvent.chain.db import Batch, Database
+from solvent.chain.consensus.fork_choice import Rank
 from solvent.chain.effects import Commit, Effect, NewBest, NewFinalized, ReportDefect
-from solvent.chain.fork_choice import Rank
 from solvent.chain.rules import Upgrades, resolve_plan, rules_of_block
-from solvent.chain.store import (
+from solvent.chain.signature_cache import VerifiedSignatures
+from solvent.chain.storage.db import Batch, Database
+from solvent.chain.storage.store import (
     DEFAULT_WINDOW,
     JOURNAL,
     META,
@@ -29,8 +30,7 @@ from solvent.chain.store import (
     Store,
     schema_for,
 )
-from solvent.chain.verified import VerifiedSignatures
-from solvent.chain.views import BlockState, Layer, entry_of, layer_of
+from solvent.chain.storage.views import BlockState, Layer, entry_of, layer_of
 from solvent.runtime import crypto, merkle
 from solvent.runtime.block import Block, Header, genesis_header, header_hash
 from solvent.runtime.codec import encode

@@ -13,20 +13,19 @@ from collections import deque
 from collections.abc import Callable
 from typing import Literal
 
-from solvent.chain.checkpoint import CheckpointConflict, TrustedChain
-from solvent.chain.clock_watch import STEADY_SLOTS, ClockWatch
-from solvent.chain.db import Batch
+from solvent.chain.consensus.evidence import EvidenceBook
+from solvent.chain.consensus.finality import Finality, FinalityEffect, FinalizeBlock, Outdated
+from solvent.chain.consensus.keyring import Keyring
+from solvent.chain.consensus.slot_author import SlotAuthor
+from solvent.chain.consensus.slots import SlotClock
 from solvent.chain.effects import Commit, Effect, Judge, NewBest, NewFinalized, Punish
-from solvent.chain.evidence import EvidenceBook
-from solvent.chain.finality import Finality, FinalityEffect, FinalizeBlock, Outdated
-from solvent.chain.finality_requests import FinalityRequests
-from solvent.chain.gossip import judge_announcement, take_extrinsics
 from solvent.chain.grandpa.effects import NeedBlock, ReportEquivocation, RequestCatchUp
-from solvent.chain.history import History
 from solvent.chain.importer import Equivocation, Imported, Importer, ImportLimits, Missing
-from solvent.chain.keyring import Keyring
 from solvent.chain.ledger import Ledger
-from solvent.chain.messages import (
+from solvent.chain.network.clock_drift import STEADY_SLOTS, ClockWatch
+from solvent.chain.network.finality_requests import FinalityRequests
+from solvent.chain.network.gossip import judge_announcement, take_extrinsics
+from solvent.chain.network.messages import (
     BLOCKS,
     EXTRINSICS,
     POOL,
@@ -40,17 +39,18 @@ from solvent.chain.messages import (
     decode_message,
     encode_message,
 )
+from solvent.chain.network.peer_status import BAN_POINTS, Statuses
+from solvent.chain.network.propagation import Propagation
+from solvent.chain.network.requests import Requests
+from solvent.chain.network.serve import answer, build_status
 from solvent.chain.pool import Pool
-from solvent.chain.propagation import Propagation
-from solvent.chain.readiness import ReadinessExchange
-from solvent.chain.requests import Requests
-from solvent.chain.serve import answer, build_status
-from solvent.chain.slot_author import SlotAuthor
-from solvent.chain.slots import SlotClock
-from solvent.chain.state_download import DOWNLOAD
-from solvent.chain.statuses import BAN_POINTS, Statuses
-from solvent.chain.sync import Sync, SyncState
-from solvent.chain.warp import Warp, WarpOptions, WarpRefused
+from solvent.chain.runtime_upgrades.readiness import ReadinessExchange
+from solvent.chain.storage.db import Batch
+from solvent.chain.sync.block_sync import Sync, SyncState
+from solvent.chain.sync.history import History
+from solvent.chain.sync.state_download import DOWNLOAD
+from solvent.chain.sync.trusted_checkpoint import CheckpointConflict, TrustedChain
+from solvent.chain.sync.warp import Warp, WarpOptions, WarpRefused
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.offences import HeaderEquivocation
 
@@ -81,7 +81,7 @@ class ChainNode:
         For the first ``quiet_slots`` in which it has peers and is in sync, it signs nothing, and listens for another
         node that signs with one of its keys. Whenever it detects one, it emits `KeyInUse`; then call `silence`. With
         ``warp`` it first downloads the state of a finalized block, if its peers are far ahead. The caller decides
-        whether that is safe (`solvent.chain.warp.plan_warp`).
+        whether that is safe (`solvent.chain.sync.warp.plan_warp`).
         """
         self.ledger, self.pool = ledger, pool
         self.clock = SlotClock(system.parameters(ledger.state()).block.slot_milliseconds)

@@ -9,10 +9,10 @@ from typing import Any, NoReturn, TypeVar
 
 import click
 
-from solvent.chain.db import Database
+from solvent.chain.consensus.slots import is_primary
 from solvent.chain.ledger import Ledger, WrongGenesis
-from solvent.chain.slots import is_primary
-from solvent.chain.store import Store
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.store import Store
 from solvent.cli.output import fail
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.machine.directories import expand_home

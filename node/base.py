@@ -16,11 +16,11 @@ from typing import Any
 
 import trio
 
-from solvent.chain.db import Batch, Database, DatabaseError
 from solvent.chain.ledger import IsPrimary, Ledger, open_ledger
 from solvent.chain.pool import Pool
 from solvent.chain.rules import import_later_runtimes, rules_of_block
-from solvent.chain.sync import SyncState
+from solvent.chain.storage.db import Batch, Database, DatabaseError
+from solvent.chain.sync.block_sync import SyncState
 from solvent.node.blobs.bucket_store import BucketStore
 from solvent.node.blobs.exchange import StoredBlob
 from solvent.node.blobs.holder import BlobHolder

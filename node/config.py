@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from solvent.chain.author import Signer
 from solvent.chain.pool import PoolLimits
-from solvent.chain.store import DEFAULT_WINDOW
+from solvent.chain.storage.store import DEFAULT_WINDOW
 from solvent.node import VERSION as VERSION
 from solvent.node.keystore import SeedSigner, development_signer
 from solvent.rpc.transport.settings import RpcSettings

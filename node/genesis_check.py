@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from solvent.chain.author import BlockBuilder
+from solvent.chain.consensus.slots import SlotClock, is_primary
 from solvent.chain.effects import Commit
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import Pool
-from solvent.chain.slots import SlotClock, is_primary
 from solvent.node.keystore import development_signer
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.runtime import vrf

@@ -15,20 +15,20 @@ from typing import Any
 
 import trio
 
-from solvent.chain import messages
-from solvent.chain.checkpoint import CheckpointConflict
+from solvent.chain.consensus.finality import FinalityBroken
+from solvent.chain.consensus.keyring import KeyInUse, Keyring
+from solvent.chain.consensus.signing_memory import signing_memory
+from solvent.chain.consensus.slots import is_primary
 from solvent.chain.effects import Ask, Commit, Judge, Leave, NewBest, NewFinalized, Publish, Punish, ReportDefect
-from solvent.chain.finality import FinalityBroken
 from solvent.chain.grandpa.effects import ReportEquivocation
 from solvent.chain.importer import Equivocation
-from solvent.chain.keyring import KeyInUse, Keyring
-from solvent.chain.messages import MalformedMessage, UpgradeSchedule, decode_message, encode_message
+from solvent.chain.network import messages
+from solvent.chain.network.messages import MalformedMessage, UpgradeSchedule, decode_message, encode_message
+from solvent.chain.network.requests import TIMEOUT
 from solvent.chain.network_node import ChainNode, NodeEffect
-from solvent.chain.requests import TIMEOUT
-from solvent.chain.signing_memory import signing_memory
-from solvent.chain.slots import is_primary
-from solvent.chain.sync import SyncState
-from solvent.chain.warp import CheckpointNeeded, WarpOptions, WarpRefused, plan_warp
+from solvent.chain.sync.block_sync import SyncState
+from solvent.chain.sync.trusted_checkpoint import CheckpointConflict
+from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions, WarpRefused, plan_warp
 from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, log_defect, slice_is_over
 from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.validator import ValidatorHolder

@@ -17,7 +17,7 @@ import trio
 
 from solvent.chain.author import BlockBuilder
 from solvent.chain.effects import Commit, Effect, NewBest, NewFinalized, ReportDefect
-from solvent.chain.views import Layer
+from solvent.chain.storage.views import Layer
 from solvent.node.base import BaseNode, log_defect, run_node, slice_is_over
 from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.config import NodeConfig

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from typing import Any
 
 from solvent.chain.ledger import Ledger
-from solvent.chain.messages import MAX_SCHEDULED, ScheduledUpgrade, UpgradeSchedule
+from solvent.chain.network.messages import MAX_SCHEDULED, ScheduledUpgrade, UpgradeSchedule
 from solvent.chain.rules import resolve_plan
 from solvent.runtime.genesis import build_genesis, planned_upgrades
 from solvent.runtime.pallets import system

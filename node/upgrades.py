@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.rules import Upgrades, resolve_plan
-from solvent.chain.upgrades import Upgrade, readiness, upgrades_to_come
+from solvent.chain.runtime_upgrades.schedule import Upgrade, readiness, upgrades_to_come
 from solvent.runtime.pallets import system
 from solvent.runtime.releases.versions import advise, describe_version, is_draft_requested
 

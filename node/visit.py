@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 
 import trio
 
-from solvent.chain.clock_watch import ClockWatch
-from solvent.chain.messages import BLOCKS, Announce, decode_message
-from solvent.chain.slots import SlotClock
+from solvent.chain.consensus.slots import SlotClock
+from solvent.chain.network.clock_drift import ClockWatch
+from solvent.chain.network.messages import BLOCKS, Announce, decode_message
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.dial_back import ask_whether_reached
 from solvent.p2p.host import Contacts, SocketHost

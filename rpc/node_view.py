@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.pool import Pool
-from solvent.chain.sync import SyncState
+from solvent.chain.sync.block_sync import SyncState
 from solvent.rpc.answers.node import RoundStateJson
 from solvent.rpc.bell import Bell
 from solvent.rpc.index.follower import Indexes

@@ -38,7 +38,7 @@ ON_DEMAND = {
 HOMES: dict[str, set[str]] = {
     "nacl": {"runtime/crypto.py"},
     "msgspec": {"ml/submitter/engine/journal.py", "ml/submitter/run.py", "runtime/codec.py", "rpc/encoding.py"},
-    "plyvel": {"chain/db.py"},
+    "plyvel": {"chain/storage/db.py"},
     "torch": {"ml"},
     "numpy": {"ml"},
     "safetensors": {"ml"},

@@ -23,17 +23,17 @@ from pathlib import Path
 from typing import Any
 
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.chain import slots
 from solvent.chain.author import BlockBuilder
-from solvent.chain.db import Database
+from solvent.chain.consensus import slots
 from solvent.chain.effects import Ask, Commit, Effect
 from solvent.chain.ledger import Ledger, open_ledger
-from solvent.chain.messages import STATUS, encode_message
+from solvent.chain.network.messages import STATUS, encode_message
+from solvent.chain.network.serve import answer, build_status
 from solvent.chain.network_node import ChainNode, NodeEffect
 from solvent.chain.pool import Pool
-from solvent.chain.serve import answer, build_status
-from solvent.chain.store import BLOCK, changes_authorities
-from solvent.chain.warp import WarpOptions
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.store import BLOCK, changes_authorities
+from solvent.chain.sync.warp import WarpOptions
 from solvent.node.keystore import SeedSigner, development_signer
 from solvent.node.networks import Validator, build_network_genesis
 from solvent.runtime import merkle

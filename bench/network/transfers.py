@@ -21,11 +21,11 @@ from typing import Any
 
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.chain.author import BlockBuilder
-from solvent.chain.db import Database
 from solvent.chain.effects import Commit, Effect, NewBest
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import Pool, PoolLimits
+from solvent.chain.storage.db import Database
 from solvent.node.config import development_genesis
 from solvent.node.keystore import development_signer
 from solvent.runtime.block import (

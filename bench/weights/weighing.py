@@ -20,9 +20,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from solvent.bench.report import percentile
-from solvent.chain.db import Batch, Database
-from solvent.chain.store import Store
-from solvent.chain.views import BlockState, ReadCache
+from solvent.chain.storage.db import Batch, Database
+from solvent.chain.storage.store import Store
+from solvent.chain.storage.views import BlockState, ReadCache
 from solvent.runtime import merkle
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.deadlines import DeadlineQueue

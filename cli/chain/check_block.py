@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from solvent.chain.ledger import Ledger
-from solvent.chain.maintenance import check_block, check_state
+from solvent.chain.storage.maintenance import check_block, check_state
 from solvent.cli.chains import chain_options, describe_blocks, existing_chain, tell_of_defect
 from solvent.cli.output import fail, format_amount, print_json, say, with_progress_bar
 

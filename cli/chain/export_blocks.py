@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from solvent.chain.archive import ArchiveHead, export_blocks, write_block, write_head
+from solvent.chain.storage.archive import ArchiveHead, export_blocks, write_block, write_head
 from solvent.cli.chains import chain_options, describe_blocks, existing_chain
 from solvent.cli.output import fail, say, with_progress_bar
 from solvent.cli.paths import UserPath

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import click
 
-from solvent.chain.archive import ArchiveError, ArchiveImport, read_archive, survey
-from solvent.chain.db import Database
+from solvent.chain.consensus.slots import is_primary
 from solvent.chain.effects import Commit, ReportDefect
 from solvent.chain.ledger import Ledger, open_ledger
-from solvent.chain.slots import is_primary
-from solvent.chain.store import Store
+from solvent.chain.storage.archive import ArchiveError, ArchiveImport, read_archive, survey
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.store import Store
 from solvent.cli.chains import chain_options, data_of, load_chain_for, tell_of_defect
 from solvent.cli.output import fail, progress_bar, say
 from solvent.cli.paths import UserPath

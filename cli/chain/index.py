@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from solvent.chain.db import Database
 from solvent.chain.ledger import Ledger
-from solvent.chain.store import Store
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.store import Store
 from solvent.cli.chains import miss_chain
 from solvent.cli.output import fail, progress_bar, say
 from solvent.cli.paths import UserPath, default_base_path

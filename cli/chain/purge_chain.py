@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from solvent.chain.db import Batch, Database, DatabaseError, DatabaseLocked
-from solvent.chain.signing_memory import signing_memory
+from solvent.chain.consensus.signing_memory import signing_memory
+from solvent.chain.storage.db import Batch, Database, DatabaseError, DatabaseLocked
 from solvent.cli.asking import confirm
 from solvent.cli.chains import PINNED, chain_options, data_of, miss_chain
 from solvent.cli.output import fail, say

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from solvent.chain.maintenance import revert
+from solvent.chain.storage.maintenance import revert
 from solvent.cli.chains import chain_options, existing_chain
 from solvent.cli.output import say
 

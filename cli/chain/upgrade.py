@@ -10,12 +10,18 @@ from typing import Any
 
 import click
 
-from solvent.chain.copying import copy_database
-from solvent.chain.db import Database
+from solvent.chain.consensus.slots import is_primary
 from solvent.chain.ledger import Ledger
-from solvent.chain.slots import is_primary
-from solvent.chain.store import Store
-from solvent.chain.trial import BlockTrial, next_version, recent_blocks, try_block, try_migration
+from solvent.chain.runtime_upgrades.upgrade_dry_run import (
+    BlockTrial,
+    next_version,
+    recent_blocks,
+    try_block,
+    try_migration,
+)
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.db_snapshot import copy_database
+from solvent.chain.storage.store import Store
 from solvent.cli.chains import chain_options, data_of, miss_chain
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
-from solvent.chain.db import Database, DatabaseError
-from solvent.chain.signing_memory import MemoryRefused, export_memory, import_memory
+from solvent.chain.consensus.signing_memory import MemoryRefused, export_memory, import_memory
+from solvent.chain.storage.db import Database, DatabaseError
 from solvent.cli.chains import CHAIN_HELP, chain_options, existing_chain, load_chain
 from solvent.cli.output import fail, say
 from solvent.cli.paths import UserPath

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from solvent.chain.ledger import Ledger
-from solvent.chain.upgrades import upgrades_to_come
+from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
 from solvent.connection.outdated_runtime import describe_outdated_runtime
 from solvent.runtime.pallets import system
 

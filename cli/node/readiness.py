@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from solvent.chain.slots import SlotClock
+from solvent.chain.consensus.slots import SlotClock
 from solvent.cli.checks import Check, find_disk, refused, size_of
 from solvent.cli.node.joining import Joining
 from solvent.client import Client, ClientError

@@ -20,7 +20,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from solvent.chain.messages import (
+from solvent.chain.network.messages import (
     BLOB_SIZE,
     BLOB_UNITS,
     MAX_REQUEST_BYTES,

@@ -14,7 +14,7 @@ from typing import NoReturn
 
 import trio
 
-from solvent.chain.messages import (
+from solvent.chain.network.messages import (
     BLOB_SIZE,
     BLOB_UNITS,
     BlobSize,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 
-from solvent.chain.messages import MAX_UNITS
+from solvent.chain.network.messages import MAX_UNITS
 
 RUNS = 6
 LARGEST = RUNS * MAX_UNITS

@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from solvent.chain.consensus.slots import slot_of_header
 from solvent.chain.grandpa.messages import SignedProposal, decode_gossip
 from solvent.chain.ledger import Ledger
-from solvent.chain.messages import BLOCKS, VOTES, Announce, Votes, decode_message
-from solvent.chain.slots import slot_of_header
+from solvent.chain.network.messages import BLOCKS, VOTES, Announce, Votes, decode_message
 from solvent.node.simulation.machine import Machine
 from solvent.runtime import merkle
 from solvent.runtime.block import header_hash

@@ -1,8 +1,8 @@
 """A simulated in-memory disk that, like a real one, may lose unsynced writes in a crash.
 
-`MemoryDatabase` stands in for `solvent.chain.db.Database` in simulations, with the same promises. A batch is written
-whole or not at all. After `MemoryDatabase.crash` the synced batches are all there, and of those after the last synced
-one the first few, as LevelDB's log loses its tail and nothing in its middle.
+`MemoryDatabase` stands in for `solvent.chain.storage.db.Database` in simulations, with the same promises. A batch is
+written whole or not at all. After `MemoryDatabase.crash` the synced batches are all there, and of those after the last
+synced one the first few, as LevelDB's log loses its tail and nothing in its middle.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from random import Random
 
-from solvent.chain.db import Batch, Database, DatabaseError
+from solvent.chain.storage.db import Batch, Database, DatabaseError
 
 _FEW = 64
 """Pairs of a range that are gathered at once; of a longer one, each when it is asked for."""

@@ -11,7 +11,7 @@ from random import Random
 
 from solvent.chain.grandpa.messages import decode_gossip
 from solvent.chain.ledger import Ledger
-from solvent.chain.messages import (
+from solvent.chain.network.messages import (
     BLOCK_RANGE,
     BLOCKS,
     VOTES,
@@ -26,7 +26,7 @@ from solvent.chain.messages import (
     encode_message,
 )
 from solvent.chain.rules import rules_of_block
-from solvent.chain.views import ReadCache
+from solvent.chain.storage.views import ReadCache
 from solvent.node.keystore import SeedSigner
 from solvent.node.simulation.plan import Fault
 from solvent.runtime import merkle

@@ -12,17 +12,17 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Protocol
 
-from solvent.chain import slots
+from solvent.chain.consensus import slots
+from solvent.chain.consensus.finality import FinalityBroken
+from solvent.chain.consensus.keyring import KeyInUse, Keyring
 from solvent.chain.effects import Ask, Commit, Judge, NewFinalized, Publish, Punish, ReportDefect
-from solvent.chain.finality import FinalityBroken
 from solvent.chain.grandpa.effects import ReportEquivocation
 from solvent.chain.importer import Equivocation
-from solvent.chain.keyring import KeyInUse, Keyring
 from solvent.chain.ledger import Ledger, open_ledger
-from solvent.chain.messages import BLOCKS, EXTRINSICS, VOTES
+from solvent.chain.network.messages import BLOCKS, EXTRINSICS, VOTES
 from solvent.chain.network_node import ChainNode, NodeEffect
 from solvent.chain.pool import Pool
-from solvent.chain.warp import WarpOptions, WarpRefused
+from solvent.chain.sync.warp import WarpOptions, WarpRefused
 from solvent.node.keystore import SeedSigner
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.faults import Traitor

@@ -14,10 +14,10 @@ from hashlib import blake2b
 from itertools import combinations
 from random import Random
 
-from solvent.chain import slots
+from solvent.chain.consensus import slots
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import PoolError
-from solvent.chain.warp import WarpOptions
+from solvent.chain.sync.warp import WarpOptions
 from solvent.node.simulation.checks import Watch, accused_by, check_agreement, check_state, has_recovered, punished_by
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.faults import Traitor

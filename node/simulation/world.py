@@ -18,7 +18,7 @@ from solvent.runtime import crypto
 class VerifiedSignatures:
     """Remembers which signatures are valid: what one simulated node has checked, the others need not. Mutable.
 
-    (VRF proofs are remembered by `solvent.chain.slots` in any node.)
+    (VRF proofs are remembered by `solvent.chain.consensus.slots` in any node.)
     """
 
     def __init__(self) -> None:

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import trio
 
-from solvent.chain.db import Batch, Database, DatabaseCorrupt
 from solvent.chain.ledger import Ledger
-from solvent.chain.store import Changed, pack_changes, unpack_changes
+from solvent.chain.storage.db import Batch, Database, DatabaseCorrupt
+from solvent.chain.storage.store import Changed, pack_changes, unpack_changes
 from solvent.rpc.index.income import EMPTY, Purse
 from solvent.rpc.index.rows import (
     Mention,

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from solvent.chain.store import Outcome
+from solvent.chain.storage.store import Outcome
 from solvent.rpc.causes import find_cause, unwrap
 from solvent.rpc.index.earnings import STORAGE, Earning, earnings_of
 from solvent.rpc.index.income import EMPTY, Purse, count

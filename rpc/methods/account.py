@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from solvent.chain.upgrades import newest_rules
+from solvent.chain.runtime_upgrades.schedule import newest_rules
 from solvent.rpc.answers.chain import ListedExtrinsicJson
 from solvent.rpc.answers.explorer import (
     AccountDetailJson,

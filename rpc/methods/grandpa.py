@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from solvent.chain.messages import WarpRequest
-from solvent.chain.serve import answer_warp
+from solvent.chain.network.messages import WarpRequest
+from solvent.chain.network.serve import answer_warp
 from solvent.rpc.answers.node import FinalityProofJson, RoundStateJson, StepsJson
 from solvent.rpc.errors import UNAVAILABLE, RpcError
 from solvent.rpc.kinds import NUMBER

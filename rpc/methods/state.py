@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from solvent.chain import ledger as chain_ledger
-from solvent.chain.views import BlockState
+from solvent.chain.storage.views import BlockState
 from solvent.rpc.answers.node import ChangeSetJson, MetadataJson, ReadProofJson, RuntimeVersionJson
 from solvent.rpc.answers.words import BytesJson
 from solvent.rpc.errors import InvalidParameter, UnknownBlock

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from solvent.chain.upgrades import Upgrade, readiness, upgrades_to_come
+from solvent.chain.runtime_upgrades.schedule import Upgrade, readiness, upgrades_to_come
 from solvent.rpc.answers.node import HealthJson, PeerJson, PropertiesJson, RulesJson, SyncStateJson, UpgradeJson
 from solvent.rpc.kinds import ACCOUNT
 from solvent.rpc.node_view import NodeView

@@ -15,7 +15,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from solvent.chain.upgrades import readiness, upgrades_to_come
+from solvent.chain.runtime_upgrades.schedule import readiness, upgrades_to_come
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.transport.connections import Gate

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
-from solvent.chain.db import DatabaseError
+from solvent.chain.storage.db import DatabaseError
 from solvent.rpc.encoding import decode_json, encode_json
 from solvent.rpc.errors import (
     ANSWER_TOO_BIG,

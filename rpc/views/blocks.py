@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any
 
 from solvent.chain.ledger import Ledger
-from solvent.chain.store import Outcome
+from solvent.chain.storage.store import Outcome
 from solvent.rpc.answers.chain import (
     BlockDetailJson,
     BlockSummaryJson,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from solvent.chain.store import Outcome
+from solvent.chain.storage.store import Outcome
 from solvent.rpc.answers.chain import CallJson, EmittedJson, ErrorJson, HeaderJson, OutcomeJson, ReceiptJson
 from solvent.rpc.causes import unwrap
 from solvent.runtime import registry

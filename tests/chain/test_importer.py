@@ -9,7 +9,7 @@ import pytest
 
 from solvent.chain.effects import Commit, NewBest, Punish
 from solvent.chain.importer import Equivocation, Imported, ImportEffect, Importer, ImportLimits, Missing, noted_finality
-from solvent.chain.views import Layer
+from solvent.chain.storage.views import Layer
 from solvent.runtime.block import Block, Header, Seal, Slot, header_hash, seal_message
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import InvalidBlock

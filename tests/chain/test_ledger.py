@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from solvent.chain.db import Database, DatabaseCorrupt
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import StatePruned, UnknownBlock, WrongGenesis, open_ledger
-from solvent.chain.store import META
-from solvent.chain.views import Layer
+from solvent.chain.storage.db import Database, DatabaseCorrupt
+from solvent.chain.storage.store import META
+from solvent.chain.storage.views import Layer
 from solvent.node.config import development_genesis
 from solvent.runtime import merkle
 from solvent.runtime.block import Block, Header, Seal, header_hash, seal_message

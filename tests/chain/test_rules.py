@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from solvent.chain.archive import ArchiveHead, export_blocks, write_block, write_head
-from solvent.chain.db import Database
 from solvent.chain.ledger import Ledger
 from solvent.chain.rules import executive_of, rules_of_block
-from solvent.chain.store import SCHEMA_VERSION, UPGRADED_SCHEMA, Store
-from solvent.chain.upgrades import upgrades_to_come
+from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
+from solvent.chain.storage.archive import ArchiveHead, export_blocks, write_block, write_head
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.store import SCHEMA_VERSION, UPGRADED_SCHEMA, Store
 from solvent.cli.chain.import_blocks import command as import_blocks
 from solvent.node.config import development_genesis
 from solvent.runtime import registry

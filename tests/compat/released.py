@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from solvent.chain import effects as told
-from solvent.chain.finality import FinalityBroken
+from solvent.chain.consensus.finality import FinalityBroken
 from solvent.node.keystore import SeedSigner
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.machine import TOPICS, Machine, Setup, World

@@ -18,11 +18,11 @@ from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.network import START, VALIDATORS, Morning, NetworkMarket, build_genesis
 from solvent.bench.market.latency import begin_dispute
 from solvent.bench.market.stories import small_bundle, submit
-from solvent.chain import slots
-from solvent.chain.db import Database
+from solvent.chain.consensus import slots
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.rules import rules_of_block
+from solvent.chain.storage.db import Database
 from solvent.client import build_call
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
 from solvent.node.simulation.disk import MemoryDatabase

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.chain.upgrades import upgrades_to_come
+from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
 from solvent.node.upgrades import BLOCKS_BETWEEN_WARNINGS, UpgradeReminder
 from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import Record, encode, replace

@@ -13,11 +13,11 @@ from random import Random
 
 import pytest
 
-from solvent.chain.db import Database
+from solvent.chain.consensus.slots import is_primary
 from solvent.chain.ledger import Ledger, open_ledger
-from solvent.chain.maintenance import check_block
-from solvent.chain.slots import is_primary
-from solvent.chain.store import Store
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.maintenance import check_block
+from solvent.chain.storage.store import Store
 from solvent.cli.processes import Family
 from solvent.client import Client, ClientError
 from solvent.errors import SubmissionRefused

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import pytest
 
+from solvent.chain.consensus.vote_memory import VoteMemory
 from solvent.chain.grandpa.memory import Memory
 from solvent.chain.grandpa.messages import decode_gossip
-from solvent.chain.messages import BLOCKS, CATCH_UP, VOTES, Votes, decode_message
-from solvent.chain.vote_memory import VoteMemory
+from solvent.chain.network.messages import BLOCKS, CATCH_UP, VOTES, Votes, decode_message
 from solvent.node.simulation import faults
 from solvent.node.simulation.machine import Machine
 from solvent.node.simulation.plan import Fault, Plan

@@ -13,11 +13,11 @@ from inspect import signature
 
 import pytest
 
-from solvent.chain.finality import MAX_RELAYED
+from solvent.chain.consensus.finality import MAX_RELAYED
 from solvent.chain.importer import ImportLimits
-from solvent.chain.messages import BLOCKS, EXTRINSICS, VOTES, Extrinsics, Votes, encode_message
+from solvent.chain.network.messages import BLOCKS, EXTRINSICS, VOTES, Extrinsics, Votes, encode_message
 from solvent.chain.pool import PoolLimits
-from solvent.chain.verified import MAX_REMEMBERED
+from solvent.chain.signature_cache import MAX_REMEMBERED
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.plan import SLOT_SECONDS, Plan
 from solvent.node.simulation.simulator import Simulation

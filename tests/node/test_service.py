@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from solvent.chain.db import Database, DatabaseLocked
 from solvent.chain.effects import Commit
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import WrongGenesis, open_ledger
+from solvent.chain.storage.db import Database, DatabaseLocked
 from solvent.client import Client
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, NodeConfig, development_genesis

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from solvent.chain.ledger import open_ledger
-from solvent.chain.messages import UPGRADES, ScheduledUpgrade, UpgradeSchedule
+from solvent.chain.network.messages import UPGRADES, ScheduledUpgrade, UpgradeSchedule
 from solvent.node.config import NodeConfig
 from solvent.node.network_service import NetworkNode
 from solvent.node.networks import NetworkConfig, local_genesis, upgraded_genesis

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from solvent.chain.consensus.slots import is_primary
 from solvent.chain.ledger import open_ledger
-from solvent.chain.slots import is_primary
 from solvent.node.config import development_genesis
 from solvent.node.upgrades import describe_rules, warn_of_late_dates, warn_of_upgrades
 from solvent.runtime.pallets import system

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from solvent.chain.warp import CheckpointNeeded, WarpOptions
+from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions
 from solvent.node import network_service
 from solvent.node.config import NodeConfig
 from solvent.node.network_service import NetworkNode

@@ -8,7 +8,7 @@ from typing import Any
 
 import trio
 
-from solvent.chain.sync import SyncState
+from solvent.chain.sync.block_sync import SyncState
 from solvent.node.blobs.store import BlobStore
 from solvent.rpc.bell import Bell
 from solvent.rpc.index.follower import Indexes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from solvent.chain.maintenance import check_state
+from solvent.chain.storage.maintenance import check_state
 from solvent.cli.chains import existing_chain
 
 

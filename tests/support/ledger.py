@@ -6,12 +6,12 @@ from pathlib import Path
 
 from solvent.bench.market.harness.ledger import carry_out
 from solvent.chain.author import BlockBuilder
-from solvent.chain.db import Database
 from solvent.chain.effects import Effect
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import Pool
-from solvent.chain.views import Layer
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.views import Layer
 from solvent.node.config import development_genesis
 from solvent.node.keystore import development_signer
 from solvent.runtime.block import IMMORTAL, Block, Call, Era, Slot, sign_extrinsic

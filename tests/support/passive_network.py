@@ -7,14 +7,14 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from solvent.chain import slots
-from solvent.chain.db import Database
+from solvent.chain.consensus import slots
+from solvent.chain.consensus.keyring import KeyInUse, Keyring
 from solvent.chain.effects import Ask, Commit, Judge, Publish, Punish
-from solvent.chain.keyring import KeyInUse, Keyring
 from solvent.chain.ledger import open_ledger
 from solvent.chain.network_node import ChainNode, NodeEffect
 from solvent.chain.pool import Pool
-from solvent.chain.warp import WarpOptions
+from solvent.chain.storage.db import Database
+from solvent.chain.sync.warp import WarpOptions
 from solvent.node.keystore import SeedSigner
 from solvent.runtime.trees import hash_tagged
 from tests.support.validators import NAMES, START, network_genesis, session_signer

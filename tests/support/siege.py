@@ -13,7 +13,7 @@ import trio
 from libp2p.pubsub.pb import rpc_pb2
 from libp2p.utils.varint import encode_varint_prefixed
 
-from solvent.chain.messages import (
+from solvent.chain.network.messages import (
     BLOCKS,
     EXTRINSICS,
     POOL,

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from solvent.chain import slots
 from solvent.chain.author import BlockBuilder
-from solvent.chain.db import Database
+from solvent.chain.consensus import slots
+from solvent.chain.consensus.slots import Claim, SlotClock, claim_slot
 from solvent.chain.effects import Commit, Effect
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import Pool
-from solvent.chain.slots import Claim, SlotClock, claim_slot
-from solvent.chain.views import Layer
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.views import Layer
 from solvent.node.keystore import SeedSigner
 from solvent.runtime.block import Slot
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58

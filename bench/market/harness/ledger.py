@@ -8,11 +8,11 @@ from typing import Any
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.connection import InstantConnection
 from solvent.chain.author import BlockBuilder
-from solvent.chain.db import Database
 from solvent.chain.effects import Commit, Effect, NewBest
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import Pool
-from solvent.chain.views import Layer
+from solvent.chain.storage.db import Database
+from solvent.chain.storage.views import Layer
 from solvent.client import Outcome
 from solvent.node.config import development_genesis
 from solvent.node.keystore import development_signer

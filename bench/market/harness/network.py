@@ -20,7 +20,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.market import BALANCE, AtOnce, Market
 from solvent.bench.market.harness.node_line import NodeLine
 from solvent.bench.market.harness.rules import check_invariants
-from solvent.chain import slots
+from solvent.chain.consensus import slots
 from solvent.chain.ledger import open_ledger
 from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
 from solvent.ml.workers.common.journal import EventLog

@@ -12,9 +12,9 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.bench.market.harness.ledger import LedgerConnection
-from solvent.chain.db import Database
-from solvent.chain.signing_memory import signing_memory
-from solvent.chain.slot_author import AUTHORED
+from solvent.chain.consensus.signing_memory import signing_memory
+from solvent.chain.consensus.slot_author import AUTHORED
+from solvent.chain.storage.db import Database
 from solvent.cli.chains import PINNED, load_chain, load_chain_for, pin_genesis
 from solvent.cli.families import solvent
 from solvent.cli.node.outdated import warn_of_outdated_runtime

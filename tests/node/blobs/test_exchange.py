@@ -13,7 +13,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from solvent.chain.messages import (
+from solvent.chain.network.messages import (
     BLOB_SIZE,
     BLOB_UNITS,
     BlobSize,

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from solvent.chain.messages import BLOB_UNITS, MAX_UNIT_MESSAGE_BYTES, BlobUnit
+from solvent.chain.network.messages import BLOB_UNITS, MAX_UNIT_MESSAGE_BYTES, BlobUnit
 from solvent.node.blobs import fetch, server
 from solvent.node.blobs.units import UNIT_BYTES
 from solvent.node.blobs.window import LARGEST, QUEUE_SECONDS, Window

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from solvent.chain.db import Database, DatabaseError
+from solvent.chain.storage.db import Database, DatabaseError
 from solvent.node.simulation.disk import MemoryDatabase
 
 

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 
 import pytest
 
+from solvent.chain.consensus.evidence import EvidenceBook
+from solvent.chain.consensus.finality import Finality
 from solvent.chain.effects import Punish
-from solvent.chain.evidence import EvidenceBook
-from solvent.chain.finality import Finality
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.plan import Crash, Fault, Joiner, Partition, Plan, draw_plan
 from solvent.node.simulation.simulator import Simulation, SimulationFailed, simulate

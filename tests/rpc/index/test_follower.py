@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from solvent.chain.db import Database
+from solvent.chain.storage.db import Database
 from solvent.rpc.errors import UnknownBlock
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.methods.registry import TABLE

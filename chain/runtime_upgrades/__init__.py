@@ -1,0 +1,1 @@
+"""Scheduled runtime upgrades: validators' readiness, and dry runs."""

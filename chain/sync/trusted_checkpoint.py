@@ -1,0 +1,106 @@
+"""A trusted checkpoint for full sync: the node executes only blocks that lead to it.
+
+Validators that have unbonded can sign another history at no cost, and each of its blocks is valid. A node that has
+finalized one cannot go back. So before it imports anything, it follows the parent hashes from the checkpoint down to
+its own finalized block, and keeps them: 32 bytes per block.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from solvent.chain.effects import Effect
+from solvent.chain.ledger import Ledger
+from solvent.chain.network.messages import BLOCK_RANGE, MAX_RANGE, MAX_RESPONSE_BYTES, BlockRequest, FromHash
+from solvent.chain.network.requests import Requests
+from solvent.chain.sync.block_sync import PeerState, read_blocks
+from solvent.runtime.block import Header, header_hash
+
+PAUSE_SECONDS = 5.0
+"""How long a peer that lacks the wanted block is not asked again."""
+_HASH_BYTES = 32
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointConflict:
+    """This node has finalized a chain that does not contain the checkpoint, so it cannot continue."""
+
+    reason: str
+
+
+class TrustedChain:
+    """The hashes of a checkpoint's ancestors. Mutable; call `advance` until `is_traced`."""
+
+    def __init__(self, ledger: Ledger, requests: Requests[Any], peers: dict[str, PeerState], checkpoint: bytes) -> None:
+        self._ledger, self._requests, self._peers = ledger, requests, peers
+        self.checkpoint = self._wanted = checkpoint
+        self.number: int | None = None
+        """The checkpoint's height, once a peer has served it."""
+        self._hashes = bytearray()
+        """From the checkpoint downwards."""
+        self._paused: dict[str, float] = {}
+        self._is_asking = False
+        self.is_traced = False
+        known = ledger.header(checkpoint)
+        if known is not None and known.number <= ledger.finalized_number:
+            self.number, self.is_traced = known.number, True
+
+    @property
+    def is_reached(self) -> bool:
+        """Whether this node's chain contains the checkpoint."""
+        return self.is_traced and self._ledger.head_number >= (self.number or 0)
+
+    def allows(self, number: int, hash_: bytes) -> bool:
+        """Return whether a block is an ancestor of the checkpoint, or higher than it."""
+        if self.number is None or number > self.number:
+            return self.is_traced
+        at = (self.number - number) * _HASH_BYTES
+        return self._hashes[at : at + _HASH_BYTES] == hash_
+
+    def advance(self, now: float) -> list[Effect]:
+        """Request the next ancestors, unless a request is open."""
+        self._paused = {peer: until for peer, until in self._paused.items() if peer in self._peers}
+        free = [peer for peer in self._peers if self._paused.get(peer, 0) <= now and self._requests.has_room(peer)]
+        if self._is_asking or not free:
+            return []
+        self._is_asking, peer = True, min(free, key=lambda one: (self._paused.get(one, 0), one))
+        request = BlockRequest(FromHash(self._wanted), MAX_RANGE)
+        return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, partial(self._take, peer))]
+
+    def _take(self, peer: str, data: bytes | None, now: float) -> list[Effect | CheckpointConflict]:
+        self._is_asking = False
+        blocks, fault = read_blocks(peer, data, lambda found: header_hash(found[-1].block.header) == self._wanted)
+        # Peers take turns, so that one that serves a single block at a time cannot set the pace.
+        self._paused[peer] = now if fault is None else now + PAUSE_SECONDS
+        if fault is not None:
+            return [fault] if fault.points else []
+        return [*self._descend([item.block.header for item in reversed(blocks)])]
+
+    def _descend(self, headers: list[Header]) -> list[CheckpointConflict]:
+        """Record linked headers, highest first, down to this node's finalized block."""
+        if self.number is None:
+            self.number = headers[0].number
+        final = self._ledger.finalized_number
+        for header in headers:
+            if header.number <= final:
+                return self._attach(header.number, self._wanted)
+            self._hashes += self._wanted
+            self._wanted = header.parent
+            if header.number == final + 1:
+                return self._attach(final, header.parent)
+        return []
+
+    def _attach(self, number: int, hash_: bytes) -> list[CheckpointConflict]:
+        own = self._ledger.hash_at(number)
+        if own is not None and own != hash_:  # None: pruned here, or skipped by a warp sync
+            self._is_asking = True
+            return [
+                CheckpointConflict(
+                    f"the checkpoint 0x{self.checkpoint.hex()} is not on the chain that this node has finalized: they "
+                    f"differ at block {number}. Check --checkpoint and --chain, or start over with solvent purge-chain"
+                )
+            ]
+        self.is_traced = True
+        return []

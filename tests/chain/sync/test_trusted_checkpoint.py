@@ -1,0 +1,74 @@
+"""Full sync with a trusted checkpoint, against validators that have signed two histories."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from solvent.chain.sync import trusted_checkpoint
+from solvent.chain.sync.trusted_checkpoint import CheckpointConflict
+from tests.support.passive_network import PassiveNetwork, PassiveNode
+from tests.support.validators import START
+
+pytestmark = pytest.mark.extended
+
+
+@pytest.fixture
+def forked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PassiveNetwork]:
+    """Two full nodes that cannot hear each other: Honest has the real history, and Forger a longer one."""
+    monkeypatch.setattr(trusted_checkpoint, "MAX_RANGE", 4)
+    for name, start, seconds in (("Honest", START, 30), ("Forger", START + 6, 50)):
+        with PassiveNetwork(tmp_path / f"{name}s", now=start) as history:
+            history.run(seconds)
+        (tmp_path / f"{name}s" / "Alice").rename(tmp_path / name)
+    with PassiveNetwork(tmp_path, names=(), genesis=history.genesis, now=START + 200) as network:
+        network.cut = lambda source, target: {source, target} == {"Honest", "Forger"}
+        for name in ("Honest", "Forger"):
+            network.add(name)
+        network.disconnect("Honest")
+        yield network
+
+
+def final(node: PassiveNode, number: int) -> bytes:
+    hash_ = node.chain.ledger.store.hash_at(number)
+    assert hash_ is not None
+    return hash_
+
+
+def test_a_node_with_a_checkpoint_never_executes_the_false_history(forked: PassiveNetwork) -> None:
+    honest, forger = forked.nodes["Honest"], forked.nodes["Forger"]
+    trusted = final(honest, 10)
+    naive, careful = forked.add("Naive"), forked.add("Careful")
+    careful.chain.trust(trusted)
+    forked.run(20)
+    assert final(naive, 10) == final(forger, 10) != trusted
+    assert careful.chain.ledger.head_number == 0
+    assert careful.chain.sync_state.is_syncing
+    forked.disconnect("Naive")
+    forked.connect("Honest")
+    forked.run(40)
+    assert final(careful, 10) == trusted
+    assert not careful.chain.sync_state.is_syncing
+    assert {effect.peer for effect in careful.punished} == {"Forger"}
+    careful.close()
+    careful.open()
+    careful.chain.trust(trusted)
+    assert careful.chain.trusted is not None
+    assert careful.chain.trusted.is_reached, "a restart asks nobody again"
+
+
+def test_a_node_that_has_finalized_another_history_says_so(forked: PassiveNetwork) -> None:
+    misled = forked.add("Misled")
+    forked.run(20)
+    for name in ("Misled", "Forger"):
+        forked.disconnect(name)
+    misled.close()
+    misled.open()
+    misled.chain.trust(final(forked.nodes["Honest"], 10))
+    for name in ("Misled", "Honest"):
+        forked.connect(name)
+    forked.run(10)
+    (conflict,) = (effect for effect in misled.effects if isinstance(effect, CheckpointConflict))
+    assert "they differ at block 10" in conflict.reason
