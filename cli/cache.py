@@ -41,7 +41,7 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
     """Show each cache's size, and how much of it unfinished runs or a running worker need."""
     cached = list_weights()
     sizes, needed = [one.size for one in cached], sum(one.size for one in cached if one.is_needed)
-    caches = [_describe("weights", training.weight_cache.cache_folder(), sizes, needed, read_limit())]
+    caches = [_describe("weights", training.weights.weight_cache.cache_folder(), sizes, needed, read_limit())]
     for folder in _find_downloads(work_dir):
         with _locking(folder) as is_stopped:
             sizes = [path.stat().st_size for path in folder.glob("[0-9a-f]*")]

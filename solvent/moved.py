@@ -206,6 +206,30 @@ SINCE_0_4 = {
     "solvent.chain.views": "solvent.chain.storage.views",
     "solvent.chain.vote_memory": "solvent.chain.consensus.vote_memory",
     "solvent.chain.warp": "solvent.chain.sync.warp",
+    "solvent.ml.capture.frontends.trainers.arguments": (
+        "solvent.ml.capture.frontends.trainers.libraries.training_arguments"
+    ),
+    "solvent.ml.capture.frontends.trainers.hugging_face": (
+        "solvent.ml.capture.frontends.trainers.libraries.hugging_face"
+    ),
+    "solvent.ml.capture.frontends.trainers.lightning": "solvent.ml.capture.frontends.trainers.libraries.lightning",
+    "solvent.ml.training.base_downloads": "solvent.ml.training.weights.base_downloads",
+    "solvent.ml.training.base_files": "solvent.ml.training.weights.base_files",
+    "solvent.ml.training.checkpoint_writer": "solvent.ml.training.checkpoints.checkpoint_writer",
+    "solvent.ml.training.checkpoints": "solvent.ml.training.checkpoints.store",
+    "solvent.ml.training.data": "solvent.ml.training.datasets.data",
+    "solvent.ml.training.data_errors": "solvent.ml.training.datasets.errors",
+    "solvent.ml.training.dtypes": "solvent.ml.training.datasets.dtypes",
+    "solvent.ml.training.full_checkpoints": "solvent.ml.training.checkpoints.full_checkpoints",
+    "solvent.ml.training.half_programs": "solvent.ml.training.precision.half_programs",
+    "solvent.ml.training.int8_programs": "solvent.ml.training.precision.int8_programs",
+    "solvent.ml.training.loss_log": "solvent.ml.training.checkpoints.loss_log",
+    "solvent.ml.training.mapped_blobs": "solvent.ml.training.weights.mapped_blobs",
+    "solvent.ml.training.model_folder": "solvent.ml.training.saved_models.model_folder",
+    "solvent.ml.training.npz": "solvent.ml.training.datasets.npz",
+    "solvent.ml.training.partial_checkpoints": "solvent.ml.training.checkpoints.partial_checkpoints",
+    "solvent.ml.training.start_weights": "solvent.ml.training.weights.start_weights",
+    "solvent.ml.training.weight_cache": "solvent.ml.training.weights.weight_cache",
 }
 """Module of 0.4.0 or earlier -> the same module today."""
 
@@ -235,7 +259,7 @@ SINCE_0_2 = {
     },
     "solvent.ml.training.artifacts": (
         "solvent.ml.training.tensors solvent.ml.training.hashing solvent.ml.training.tensor_files "
-        "solvent.ml.training.large_arrays solvent.ml.training.atomic_files solvent.ml.training.checkpoints"
+        "solvent.ml.training.large_arrays solvent.ml.training.atomic_files solvent.ml.training.checkpoints.store"
     ),
     "solvent.ml.adversaries.strategies": "solvent.ml.adversaries.verifiers solvent.ml.adversaries.whistleblowers",
     "solvent.ml.workers.audit.replaying": "solvent.ml.adversaries.verifiers",

@@ -14,8 +14,11 @@ from tests.test_ci import get_folder
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
 TESTED_THROUGH = {
+    "ml.capture.frontends.trainers.guards": "ml.capture.frontends.trainers",
+    "ml.capture.frontends.trainers.libraries": "ml.capture.frontends.trainers",
     "ml.capture.lowering": "ml.capture.task",
     "ml.certificates": "cli.verify",
+    "ml.training.saved_models": "ml.submitter.outputs",
     "solvent.certificates": "cli.verify",
 }
 """Packages that tests reach only through a module that uses them."""

@@ -27,7 +27,7 @@ from solvent.ml.exact.cuda.plan import Kernel
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.masks import leave_out_masked
 from solvent.ml.exact.placement import place_compactly
-from solvent.ml.training.int8_programs import convert_program
+from solvent.ml.training.precision.int8_programs import convert_program
 from solvent.runtime.vm.check import CheckedProgram, check_program
 
 Row = dict[str, Any]

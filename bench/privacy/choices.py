@@ -25,7 +25,7 @@ from solvent.ml.capture.passes.secret_map import map_samples
 from solvent.ml.capture.trace.objective import find_objective
 from solvent.ml.privacy.keys import make_key
 from solvent.ml.privacy.sealing import HEADER_BYTES, seal, unseal
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 PAIRS, EPOCHS, BATCH, HIDDEN = 20, 10, 100, 64
 STUDENT = {2: 12.706, PAIRS: 2.093}

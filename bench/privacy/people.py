@@ -12,7 +12,7 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.training.data import DataMissing, Dataset, load_mnist, shuffled
+from solvent.ml.training.datasets.data import DataMissing, Dataset, load_mnist, shuffled
 
 FASHION = Path("/usr/share/datasets/fashion-mnist")
 """Where Debian's package has Zalando's pictures."""

@@ -15,7 +15,7 @@ from torch.nn import functional
 
 from solvent.bench.training.lora_llama import LoraLlama
 from solvent.bench.training.models import build_model, random_samples
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 Loss = Callable[[Tensor, Tensor], Tensor]
 

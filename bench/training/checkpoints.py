@@ -1,7 +1,7 @@
 """Checkpoint benchmark for GPT-2 small with Adam: how long training pauses, and what continues in the background.
 
-The state is copied from the training's buffers, and the stages of `solvent.ml.training.checkpoint_writer` run one after
-the other, until the file is on disk and at the node. Both wall time and CPU time are reported.
+The state is copied from the training's buffers, and the stages of `solvent.ml.training.checkpoints.checkpoint_writer`
+run one after the other, until the file is on disk and at the node. Both wall time and CPU time are reported.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import numpy as np
 
 from solvent.bench.processor import Spent, timing
 from solvent.bench.report import Table
-from solvent.ml.training.checkpoint_writer import Picture
+from solvent.ml.training.checkpoints.checkpoint_writer import Picture
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.tensors import Layout, Tensors
 from solvent.runtime.crypto import derive_seed

@@ -25,7 +25,7 @@ from solvent.ml.capture.task import capture_task
 from solvent.ml.capture.trace.eager import Training
 from solvent.ml.capture.trace.objective import find_objective
 from solvent.ml.capture.validate.comparison import compare_training
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 QUICK = 2
 """Models of a quick run."""

@@ -38,7 +38,7 @@ from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.placement import place_compactly
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root
 from solvent.ml.workers.common.activations import KEEP_VARIABLE

@@ -16,10 +16,10 @@ from solvent.bench.processor import Spent, timing
 from solvent.client import Client
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.keys import make_key
-from solvent.ml.training.checkpoint_writer import Picture
-from solvent.ml.training.checkpoints import StoredState
+from solvent.ml.training.checkpoints.checkpoint_writer import Picture
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor
+from solvent.ml.training.checkpoints.store import StoredState
 from solvent.ml.training.hashing import hash_tensors, tensor_content
-from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor
 from solvent.ml.training.proof import fetch_state
 from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.runtime.crypto import derive_seed

@@ -22,7 +22,7 @@ from solvent.bench.training.frozen import measure_frozen
 from solvent.cli.processes import ANY_RPC_PORT, Family
 from solvent.client import Client
 from solvent.connection.blobs import root_of_file
-from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.tensor_files import decode_state
 from solvent.ml.training.tensors import layout_of
 from solvent.runtime.crypto import derive_seed

@@ -170,7 +170,7 @@ def write_certificate(stage: Stage, name: bytes) -> None:
     """Write a task's model with its certificate."""
     from solvent.ml.submitter.inputs.task_files import open_compiled
     from solvent.ml.submitter.outputs.results import fetch_trained
-    from solvent.ml.training.model_folder import write_model_folder
+    from solvent.ml.training.saved_models.model_folder import write_model_folder
 
     with Client(stage.url) as client:
         trained = fetch_trained(client, name, open_compiled(stage.folder / "bundle"))

@@ -106,7 +106,7 @@ class Serving:
 
 def build_base_command(allowed: Sequence[str]) -> tuple[str, ...]:
     """Return the command with which a holder downloads base models, trusting these URL prefixes."""
-    return (sys.executable, "-P", "-m", "solvent.ml.training.base_downloads", *allowed)
+    return (sys.executable, "-P", "-m", "solvent.ml.training.weights.base_downloads", *allowed)
 
 
 def _open_bucket(url: str | None, endpoint: str | None) -> Bucket | None:

@@ -164,7 +164,7 @@ def result(
     name: bytes, out: Path, folder: Path | None, bundle: Path | None, url: str, as_json: bool, **options: Any
 ) -> None:
     """Download TASK's model as safetensors, verify it against the chain, and score it."""
-    from solvent.ml.training.model_folder import explain_unfixed_files
+    from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 
     if folder:
         _validate_folder(folder, name, options["force"])
@@ -207,7 +207,7 @@ def result(
 
 def _validate_folder(folder: Path, task_id: bytes, force: bool) -> None:
     """End the command before anything is downloaded if the folder cannot be written, or holds another task's model."""
-    from solvent.ml.training.folder_update import EarlierResult, validate_destination
+    from solvent.ml.training.saved_models.folder_update import EarlierResult, validate_destination
 
     validate_destination(folder)
     earlier = EarlierResult.read(folder)

@@ -20,7 +20,7 @@ from solvent.ml.submitter.plan import Parts, Rule, Single
 from solvent.ml.submitter.pricing.detection_guarantee import describe_promises
 from solvent.ml.submitter.request import most_of
 from solvent.ml.submitter.run import Run
-from solvent.ml.training.int8_programs import uses_int8
+from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes

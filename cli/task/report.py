@@ -12,7 +12,7 @@ from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, 
 from solvent.ml.submitter.inputs.start_state import drawn_anew
 from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
 from solvent.ml.submitter.request import Offer, paid_for
-from solvent.ml.training.int8_programs import uses_int8
+from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system
@@ -23,7 +23,7 @@ from solvent.runtime.vm.tolerance import MAX_DISTANCE
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
-    from solvent.ml.training.start_weights import Weights
+    from solvent.ml.training.weights.start_weights import Weights
 
 AMOUNTS = (
     "gas", "audit_gas", "profile_gas", "solver_fee", "verifier_fee", "profile_fee", "treasury_fee", "jackpot_fee",
@@ -80,11 +80,11 @@ def say_compiled(compared_steps: int, comparison_note: str, weights: Weights | N
     if comparison_note:
         say(comparison_note)
     if weights and weights.brought:
-        drawn = training.start_weights.list_names(weights.drawn)
+        drawn = training.weights.start_weights.list_names(weights.drawn)
         count = f"{weights.brought:,} tensor{'s' if weights.brought > 1 else ''}"
         say(f"Uploads {count} of initial weights, {weights.bytes / 1e6:,.1f} MB; initialized at random: {drawn}.")
     elif weights and weights.drawn:
-        say(training.start_weights.describe_drawn(weights.drawn))
+        say(training.weights.start_weights.describe_drawn(weights.drawn))
 
 
 def describe_part(bundle: Bundle, spec: TaskSpec) -> str:
@@ -107,7 +107,11 @@ def describe_price(offer: Offer) -> str:
 
 
 def _uploaded(offer: Offer) -> Weights | None:
-    return None if offer.spec.base else training.start_weights.describe_weights(check_bytes(offer.bundle.record.init))
+    return (
+        None
+        if offer.spec.base
+        else training.weights.start_weights.describe_weights(check_bytes(offer.bundle.record.init))
+    )
 
 
 def _wait_fee(offer: Offer) -> int:

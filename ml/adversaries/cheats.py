@@ -19,7 +19,7 @@ from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.adversaries.strategies import GARBLING, HONEST, SILENT
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner
 from solvent.ml.tolerant.magnitudes import Ruler
-from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay

@@ -28,7 +28,7 @@ from solvent.formats.model_format import (
     is_storable,
 )
 from solvent.ml.capture.saving import find_saver, list_modules, list_own_code
-from solvent.ml.training.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
+from solvent.ml.training.saved_models.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
 from solvent.runtime.commitments import tensor_root
 
 SIDES = ("padding_side", "truncation_side")

@@ -62,10 +62,10 @@ from solvent.ml.training.bundle import (
     save_hyperparameters,
     save_repository,
 )
-from solvent.ml.training.data import Dataset, data_root_of
-from solvent.ml.training.start_weights import find_untouched
+from solvent.ml.training.datasets.data import Dataset, data_root_of
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED, WEIGHT
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program

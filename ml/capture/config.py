@@ -17,7 +17,7 @@ from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval
 from solvent.ml.capture.trace.objective import Loss, Objective, Preprocess
 from solvent.ml.capture.trace.step_arguments import Step
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 DEFAULT_BATCH_SIZE, DEFAULT_STEPS = 64, 1000
 MAXIMUM_STEPS = 2**31 - 1

@@ -11,8 +11,8 @@ from solvent.formats.half_precision import join_name
 from solvent.ml.capture.task import CapturedTask
 from solvent.ml.capture.trace.lazy_weights import SUFFIXES, as_state_array, find_stored
 from solvent.ml.exact.halves import widen_halves
-from solvent.ml.training.start_weights import find_drawn, find_untouched
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import find_drawn, find_untouched
 from solvent.runtime.vm.check import MAX_NAME, check_program
 from solvent.runtime.vm.operator_base import MAX_RANK
 

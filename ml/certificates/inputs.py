@@ -22,14 +22,14 @@ from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, i
 from solvent.ml.submitter.inputs.task_files import capture, open_task
 from solvent.ml.submitter.outputs.results import SCORED
 from solvent.ml.training.bundle import Bundle, stays_at_home
-from solvent.ml.training.data import data_root_of
-from solvent.ml.training.half_programs import Formats
+from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
-from solvent.ml.training.start_weights import find_drawn, find_untouched
+from solvent.ml.training.precision.half_programs import Formats
 from solvent.ml.training.tensor_files import map_file, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.training.updates import choose_order
-from solvent.ml.training.weight_cache import read_shared
+from solvent.ml.training.weights.start_weights import find_drawn, find_untouched
+from solvent.ml.training.weights.weight_cache import read_shared
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.pallets.tasks import TaskSpec

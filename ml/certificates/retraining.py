@@ -21,7 +21,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, replay
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.training.weight_cache import read_shared
+from solvent.ml.training.weights.weight_cache import read_shared
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks

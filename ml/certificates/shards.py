@@ -11,7 +11,7 @@ from solvent.ml.certificates.formats import is_same_init
 from solvent.ml.submitter.errors import CaptureFailed, WrongRequest
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.half_programs import Formats
+from solvent.ml.training.precision.half_programs import Formats
 from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, plan_course
 from solvent.ml.workloads.merging import merge_program
 from solvent.runtime.codec import encode

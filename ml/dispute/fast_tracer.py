@@ -19,11 +19,11 @@ from solvent.ml.dispute import ElementRuns
 from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.dispute.tracer import Buffer, ElementRun
 from solvent.ml.exact.executor import Overwrite, Step, StepResult
-from solvent.ml.training.data import data_tree_of
+from solvent.ml.training.datasets.data import data_tree_of
 from solvent.ml.training.hashing import compute_state_root, tensor_content, view_content
 from solvent.ml.training.replay import State, StepRunner
-from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.check import CheckedProgram

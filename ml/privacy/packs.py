@@ -3,8 +3,8 @@
 Each task has its own key, so tasks cannot share blobs encrypted with it. Common initial tensors, such as frozen weights
 or the models that a round's shards merge, go into a *pack* instead. A pack is concatenated tensors, encrypted with a
 key derived from their roots and the submitter's secret. The task's own start is a partial checkpoint
-(`solvent.ml.training.partial_checkpoints`) whose listing holds that key. The key decrypts only what the task's readers
-may read.
+(`solvent.ml.training.checkpoints.partial_checkpoints`) whose listing holds that key. The key decrypts only what the
+task's readers may read.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from solvent.client import BlobFailed
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.sealing import seal, sealed_size, unseal
 from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor, note_roots, pack_listing
 from solvent.ml.training.hashing import hash_tensors, view_content
 from solvent.ml.training.large_arrays import page_out
-from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor, note_roots, pack_listing
-from solvent.ml.training.start_weights import find_sources, find_untouched
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
+from solvent.ml.training.weights.start_weights import find_sources, find_untouched
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets.blobs import Item

@@ -13,7 +13,7 @@ from solvent.ml.samples import json_lines
 from solvent.ml.samples.images import PLAIN_MODES, Source
 from solvent.ml.samples.pieces import gather
 from solvent.ml.samples.table_form import NUMBER
-from solvent.ml.training.data import DataMalformed, DataMissing
+from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 from solvent.ml.training.large_arrays import LARGE
 
 Array = np.ndarray

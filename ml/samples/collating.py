@@ -8,7 +8,7 @@ from typing import Any
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples.parts import Array, parts_of
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 
 
 class Collated(TorchDataset[Mapping[str, Array]]):

@@ -16,7 +16,7 @@ import numpy as np
 from solvent.ml.samples import arrow_tables, images, tables
 from solvent.ml.samples.parts import as_array, build_fields
 from solvent.ml.samples.splits import NO_LABEL, TRAIN_NAMES, has_labels, rank_held_out, split_in
-from solvent.ml.training.data import DataMalformed, DataMissing
+from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 
 Array = np.ndarray
 FEWEST_COLUMNS = 4

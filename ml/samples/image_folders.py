@@ -10,7 +10,7 @@ import numpy as np
 from solvent.ml.samples import images, tables
 from solvent.ml.samples.splits import TRAIN_NAMES, group_splits, has_labels, split_in
 from solvent.ml.samples.text_tables import Columns
-from solvent.ml.training.data import DataMalformed, Dataset
+from solvent.ml.training.datasets.data import DataMalformed, Dataset
 
 METADATA = ("metadata.csv", "metadata.jsonl", "metadata.parquet")
 FILE_NAME = "file_name"

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from solvent.ml.training.data import DataMalformed, DataMissing
+from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 from solvent.ml.training.large_arrays import room_for
 
 if TYPE_CHECKING:

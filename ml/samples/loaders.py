@@ -19,7 +19,7 @@ from solvent.ml.samples.hugging_face import is_stored, read_fields
 from solvent.ml.samples.parts import Array, parts_of
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.ml.samples.torch_data import has_fixed_samples, is_plain_shuffle
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 
 
 def find_loader(data: Any, batch_size: int | None, usual_size: int) -> DataLoader[Any] | None:

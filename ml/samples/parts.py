@@ -9,8 +9,8 @@ import numpy as np
 import torch
 
 from solvent.ml.samples.tables import is_field_name
-from solvent.ml.training.data import DataMalformed, Dataset
-from solvent.ml.training.dtypes import narrow, type_in_torch
+from solvent.ml.training.datasets.data import DataMalformed, Dataset
+from solvent.ml.training.datasets.dtypes import narrow, type_in_torch
 from solvent.runtime.vm.check import MAX_NAME
 
 Array = np.ndarray

@@ -14,7 +14,7 @@ from solvent.ml.samples import arrow_tables, hugging_face, image_folders, tables
 from solvent.ml.samples.splits import group_splits, has_labels, split_in
 from solvent.ml.samples.tables import Parts
 from solvent.ml.samples.text_tables import Columns
-from solvent.ml.training.data import (
+from solvent.ml.training.datasets.data import (
     TEST_FRACTION,
     DataMalformed,
     DataMissing,

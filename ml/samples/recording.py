@@ -17,7 +17,7 @@ import torch
 
 from solvent.ml.progress import stage
 from solvent.ml.samples.parts import Array, as_array
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import GrowingArray
 
 ALIGNMENT = 16

@@ -1,6 +1,6 @@
 """The forms of ``DATA``: a path, arrays by field, tensors, PyTorch datasets, or a function that returns one.
 
-Each becomes a (train, test) pair of `solvent.ml.training.data.Dataset`.
+Each becomes a (train, test) pair of `solvent.ml.training.datasets.data.Dataset`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from solvent.ml.samples.parts import as_array, build_fields, field_names
 from solvent.ml.samples.paths import load_pair, load_path
 from solvent.ml.samples.released_loaders import as_released
 from solvent.ml.samples.torch_data import has_fixed_samples, read_samples
-from solvent.ml.training.data import DataMalformed, Dataset
+from solvent.ml.training.datasets.data import DataMalformed, Dataset
 from solvent.runtime.errors import SolventError
 
 

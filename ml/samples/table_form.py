@@ -18,7 +18,7 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import IO
 
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 
 LOOKED_AT = 1 << 18
 """The number of characters from which the format is inferred."""

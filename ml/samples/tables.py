@@ -19,8 +19,8 @@ import numpy as np
 from solvent.ml.samples import arrow_tables, images
 from solvent.ml.samples.table_form import NUMBER
 from solvent.ml.samples.text_tables import Columns, read_text
-from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
-from solvent.ml.training.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
+from solvent.ml.training.datasets.data import DataMalformed, DataMissing, Dataset
+from solvent.ml.training.datasets.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
 from solvent.ml.training.large_arrays import room_for
 from solvent.runtime.vm.check import MAX_NAME
 

@@ -13,7 +13,7 @@ import numpy as np
 
 from solvent.ml.samples.pieces import gather
 from solvent.ml.samples.table_form import CURRENCY, Form, find_form, read_number
-from solvent.ml.training.data import DataMalformed
+from solvent.ml.training.datasets.data import DataMalformed
 from solvent.ml.training.large_arrays import LARGE
 from solvent.ml.training.tensor_files import PIECE_BYTES
 

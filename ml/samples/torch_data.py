@@ -25,7 +25,7 @@ from solvent.ml.samples.collating import Collated
 from solvent.ml.samples.hugging_face import is_stored, read_fields
 from solvent.ml.samples.parts import Array, as_array, field_names, parts_of
 from solvent.ml.samples.recording import seeded
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import room_for
 
 READ_AGAIN, READINGS, PATIENCE = 16, 40, 2.0

@@ -34,7 +34,7 @@ from solvent.ml.submitter.pricing.market import (
 from solvent.ml.submitter.pricing.min_speed import MOST_GFLOPS, choose_pace, count_training_blocks
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.ml.submitter.pricing.worker_snapshot import Census, take_census
-from solvent.ml.training.int8_programs import uses_int8
+from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment

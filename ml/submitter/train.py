@@ -82,7 +82,7 @@ def _fitting_libraries(function: Callable[Given, Result]) -> Callable[Given, Res
     def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
         warn_if_torch_is_untested()
         from solvent.ml.capture.frontends.library_versions import naming_untested_versions
-        from solvent.ml.capture.frontends.trainers.trainer_kinds import naming_trainer
+        from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import naming_trainer
 
         positional: list[Any] = list(args)
         if len(positional) == 1 and "model" in kwargs and hasattr(positional[0], "fit_loop"):

@@ -4,32 +4,33 @@ Submodules are imported on first use, as in ``training.bundle.Bundle``. Code tha
 ``solvent task list``, reaches them that way.
 """
 
-from importlib import import_module
-from importlib.util import find_spec
 from typing import TYPE_CHECKING
+
+from solvent.ml.lazy_imports import import_on_access
 
 if TYPE_CHECKING:
     from solvent.ml.training import (
-        base_files,
         bundle,
         hashing,
         large_arrays,
         local,
-        model_folder,
         proof,
-        start_weights,
+        saved_models,
         tensor_files,
         tensors,
-        weight_cache,
+        weights,
     )
 
     __all__ = [
-        "base_files", "bundle", "hashing", "large_arrays", "local", "model_folder", "proof", "start_weights",
-        "tensor_files", "tensors", "weight_cache",
-    ]  # fmt: skip
+        "bundle",
+        "hashing",
+        "large_arrays",
+        "local",
+        "proof",
+        "saved_models",
+        "tensor_files",
+        "tensors",
+        "weights",
+    ]
 else:
-
-    def __getattr__(name: str) -> object:
-        if name.startswith("_") or find_spec(f"{__name__}.{name}") is None:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module(f"{__name__}.{name}")
+    __getattr__ = import_on_access(__name__)

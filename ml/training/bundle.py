@@ -26,12 +26,11 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-from solvent.ml.training.half_programs import Formats, narrow_init, narrow_program, widen_program
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.large_arrays import page_out
+from solvent.ml.training.precision.half_programs import Formats, narrow_init, narrow_program, widen_program
 from solvent.ml.training.proof import state_layout
-from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensor_files import (
     encode_tensors,
     map_file,
@@ -41,7 +40,8 @@ from solvent.ml.training.tensor_files import (
 )
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout, widen_tensor
 from solvent.ml.training.updates import choose_order, find_update_ends
-from solvent.ml.training.weight_cache import list_shared, read_shared
+from solvent.ml.training.weights.start_weights import find_untouched
+from solvent.ml.training.weights.weight_cache import list_shared, read_shared
 from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.errors import CodecError

@@ -19,10 +19,10 @@ from solvent.ml.exact.placement import place_compactly
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
-from solvent.ml.training.start_weights import Weights, describe_weights
 from solvent.ml.training.tensor_files import map_tensors
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import choose_order
+from solvent.ml.training.weights.start_weights import Weights, describe_weights
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.tasks.needs import BROUGHT

@@ -15,7 +15,8 @@ from typing import Protocol
 
 from solvent.connection.blobs import root_of_file
 from solvent.errors import BlobFailed
-from solvent.ml.training.checkpoints import (
+from solvent.ml.training.checkpoints.partial_checkpoints import Find, find_nothing, read_hashed, read_state
+from solvent.ml.training.checkpoints.store import (
     MAX_MANIFEST_BYTES,
     CheckpointStore,
     Manifest,
@@ -23,7 +24,6 @@ from solvent.ml.training.checkpoints import (
     decode_manifest,
     encode_manifest,
 )
-from solvent.ml.training.partial_checkpoints import Find, find_nothing, read_hashed, read_state
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.runtime.pallets.tasks.spec import TaskSpec

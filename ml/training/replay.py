@@ -15,8 +15,8 @@ import numpy as np
 from solvent.ml.exact.executor import Executor, Patch, Step, StepResult
 from solvent.ml.training.hashing import RootKeeper, get_root
 from solvent.ml.training.job import JobInputs
-from solvent.ml.training.start_weights import find_sources, find_untouched
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import find_sources, find_untouched
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 

@@ -20,10 +20,10 @@ from solvent.ml.dispute import Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import Ruler, to_float
-from solvent.ml.training.checkpoints import Manifest
-from solvent.ml.training.full_checkpoints import list_whole, put_whole
-from solvent.ml.training.loss_log import LOSS_FILE
-from solvent.ml.training.partial_checkpoints import Elsewhere
+from solvent.ml.training.checkpoints.full_checkpoints import list_whole, put_whole
+from solvent.ml.training.checkpoints.loss_log import LOSS_FILE
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
+from solvent.ml.training.checkpoints.store import Manifest
 from solvent.ml.training.proof import INTERIM, READS_PARTIAL, Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors

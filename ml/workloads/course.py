@@ -22,13 +22,13 @@ from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.outputs.results import MODEL
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
-from solvent.ml.training.data import data_root_of
+from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
+from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import standalone_job
-from solvent.ml.training.partial_checkpoints import note_roots
 from solvent.ml.training.proof import state_layout
-from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.ml.workloads.merging import Mix, merge_program, merge_start, optimized, read_by_merge
 from solvent.ml.workloads.storage import Held, cut_samples, deal_samples, link_common, next_steps
 from solvent.runtime.codec import encode, replace

@@ -24,8 +24,8 @@ from solvent.ml.submitter.plan import NEVER, Finished, Job, Plan, Round, Rule, S
 from solvent.ml.submitter.pricing.worker_snapshot import Census
 from solvent.ml.submitter.request import Offer, Request, make_offer
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import note_root
-from solvent.ml.training.partial_checkpoints import note_roots
 from solvent.ml.training.proof import INTERIM
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, Merging, layout_of_state, make_scheme, plan_course

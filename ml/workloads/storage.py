@@ -24,10 +24,10 @@ from solvent.ml.training.bundle import (
     Bundle,
     save_repository,
 )
-from solvent.ml.training.data import data_root_of
+from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
+from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import hash_tensors, join_roots
 from solvent.ml.training.job import epoch_order
-from solvent.ml.training.partial_checkpoints import note_roots
 from solvent.ml.training.tensor_files import map_tensors, parse_tensors, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.runtime.codec import encode, replace

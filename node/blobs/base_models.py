@@ -1,8 +1,8 @@
 """A holder's download of a task's start tensors from the base model that the task names (`Options.base_url`).
 
-A child process fetches and searches the untrusted files (`solvent.ml.training.base_downloads`). It reads the task's
-first program and the missing roots as JSON, and writes each root that it finds, followed by the tensor. The store
-checks every tensor against its root.
+A child process fetches and searches the untrusted files (`solvent.ml.training.weights.base_downloads`). It reads the
+task's first program and the missing roots as JSON, and writes each root that it finds, followed by the tensor. The
+store checks every tensor against its root.
 """
 
 from __future__ import annotations

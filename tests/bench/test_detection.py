@@ -14,7 +14,7 @@ import solvent.bench.comparison.detection
 from solvent.bench.comparison import spoofs
 from solvent.bench.comparison.learning_proofs import Proof, Segment, calibrate, draw_weights, looks_fresh, prove, verify
 from solvent.ml.adversaries.cheats import jumping_states
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 SAMPLES, TOP_Q = 1280, 2
 STEPS_AWAY = 6

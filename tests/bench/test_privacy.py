@@ -12,7 +12,7 @@ from solvent.bench.privacy.choices import run
 from solvent.bench.privacy.people import Kind
 from solvent.bench.report import silent
 from solvent.cli.bench import privacy
-from solvent.ml.training.data import DataMissing
+from solvent.ml.training.datasets.data import DataMissing
 
 NUMBERS = 12
 

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.data import data_tree_of
+from solvent.ml.training.datasets.data import data_tree_of
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.replay import Inputs, StepRunner, replay

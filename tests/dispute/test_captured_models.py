@@ -18,7 +18,7 @@ from solvent.ml.capture.task import capture_task
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, Fault, FaultyRunner, faulty_trace
 from solvent.ml.dispute.reference import Inputs as Nothing
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, replay
 from solvent.ml.training.tensors import Tensors

@@ -43,8 +43,8 @@ from solvent.ml.submitter import run as run_module
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.inputs.task_files import fetch_bundle, kept_bundle
-from solvent.ml.training.companions import read_companions
-from solvent.ml.training.model_folder import explain_unfixed_files
+from solvent.ml.training.saved_models.companions import read_companions
+from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny

@@ -17,7 +17,7 @@ from sentence_transformers.sentence_transformer.modules import Dense, Router
 from solvent.certificates.redirects import find_redirects, has_vocabulary_path, is_configuration
 from solvent.certificates.stamps import find_malformed_stamps
 from solvent.formats.model_format import MAX_COMPANIONS
-from solvent.ml.training.companions import read_companions
+from solvent.ml.training.saved_models.companions import read_companions
 from tests.finetuning import tiny
 from tests.finetuning.test_complete_folders import fix, save_base
 

@@ -21,9 +21,9 @@ from sentence_transformers.sparse_encoder import losses as sparse_losses
 
 import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import REFUSED_TRAINERS
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.trainer_kinds import REFUSED_TRAINERS
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 from tests.finetuning import tiny
 from tests.support.notebook import Notebook
 

@@ -23,7 +23,8 @@ from transformers import (
     TrainingArguments,
 )
 
-from solvent.ml.capture.frontends.trainers import arguments, find_loop
+from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.frontends.trainers.libraries import training_arguments
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from tests.finetuning import tiny
 
@@ -223,9 +224,9 @@ def test_the_users_own_arguments_are_accepted_but_not_its_defaults_for_refused_o
     class Noisy(Own):
         neftune_noise_alpha: float = 5.0
 
-    arguments.validate_arguments(Own("out", longest_text=64), has_optimizer=False)
+    training_arguments.validate_arguments(Own("out", longest_text=64), has_optimizer=False)
     with pytest.raises(UnsupportedTrainer, match=r"^neftune_noise_alpha=5\.0 is not supported: [^;]*$"):
-        arguments.validate_arguments(Noisy("out", longest_text=64), has_optimizer=False)
+        training_arguments.validate_arguments(Noisy("out", longest_text=64), has_optimizer=False)
 
 
 def test_an_unknown_argument_of_a_library_is_refused_unless_it_has_its_default() -> None:
@@ -234,9 +235,9 @@ def test_an_unknown_argument_of_a_library_is_refused_unless_it_has_its_default()
         novelty: float = 0.0
 
     Newer.__module__ = "trl.trainer.newer_config"
-    arguments.validate_arguments(Newer("out"), has_optimizer=False)
+    training_arguments.validate_arguments(Newer("out"), has_optimizer=False)
     with pytest.raises(UnsupportedTrainer, match=r"novelty=0\.5"):
-        arguments.validate_arguments(Newer("out", novelty=0.5), has_optimizer=False)
+        training_arguments.validate_arguments(Newer("out", novelty=0.5), has_optimizer=False)
 
 
 def test_every_argument_of_the_tested_versions_is_in_exactly_one_list() -> None:
@@ -247,4 +248,6 @@ def test_every_argument_of_the_tested_versions_is_in_exactly_one_list() -> None:
     kinds = (Seq2SeqTrainingArguments, trl.SFTConfig, trl.DPOConfig, SentenceTransformerTrainingArguments)
     kinds += (trl.KTOConfig, trl.RewardConfig, ORPOConfig, CPOConfig, GKDConfig)
     names = {field.name for kind in kinds for field in dataclasses.fields(kind) if field.init}
-    assert sorted([*arguments.HONOURED, *arguments.HARMLESS, *arguments.REFUSED]) == sorted(names)
+    assert sorted([*training_arguments.HONOURED, *training_arguments.HARMLESS, *training_arguments.REFUSED]) == sorted(
+        names
+    )

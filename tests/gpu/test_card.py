@@ -20,7 +20,7 @@ from solvent.ml.exact.backend import Instruction, Placement
 from solvent.ml.exact.cuda import driver
 from solvent.ml.exact.cuda.machine import CudaMachine
 from solvent.ml.exact.instructions import KERNELS
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from tests.gpu.stand_in import StandIn
 
 STEP = Placement([0, 0, 0], schedule=[Instruction("matmul", (512, 768, 768), (0, 1), (2,), (0, 1))])

@@ -29,8 +29,8 @@ from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.results import fetch_trained
 from solvent.ml.submitter.request import Request, make_offer
 from solvent.ml.submitter.run import Run
-from solvent.ml.training.base_files import Search
 from solvent.ml.training.bundle import Bundle, save_repository
+from solvent.ml.training.weights.base_files import Search
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workloads.shards import Shards
 from solvent.node.config import development_genesis

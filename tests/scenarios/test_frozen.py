@@ -20,12 +20,12 @@ from solvent.ml.submitter.inputs.private_tasks import change_keys, find_chosen, 
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import capture, keep_bundle
 from solvent.ml.submitter.outputs.results import fetch_final_state
-from solvent.ml.training import checkpoint_writer as saving
 from solvent.ml.training import hashing
-from solvent.ml.training import partial_checkpoints as lean
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.checkpoints import Manifest, decode_manifest
+from solvent.ml.training.checkpoints import checkpoint_writer as saving
+from solvent.ml.training.checkpoints import partial_checkpoints as lean
+from solvent.ml.training.checkpoints.store import Manifest, decode_manifest
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import READS_PARTIAL, read_manifest
 from solvent.ml.training.tensor_files import decode_state, file_limit

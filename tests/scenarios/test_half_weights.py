@@ -27,10 +27,10 @@ from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.request import make_offer
 from solvent.ml.submitter.train_call import user_objects
-from solvent.ml.training import mapped_blobs
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
-from solvent.ml.training.weight_cache import cache_folder
+from solvent.ml.training.weights import mapped_blobs
+from solvent.ml.training.weights.weight_cache import cache_folder
 from solvent.ml.workers.common.materials import fetch_materials
 from solvent.ml.workers.common.session import claim_folder
 from solvent.runtime.crypto import to_ss58

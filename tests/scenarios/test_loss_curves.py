@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from solvent.cli.task import losses as command
 from solvent.following import fetch_losses
-from solvent.ml.training.loss_log import LOSS_FILE, LossLog
+from solvent.ml.training.checkpoints.loss_log import LOSS_FILE, LossLog
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.pallets import tasks

@@ -12,7 +12,7 @@ import pytest
 from solvent.downloads.url_policy import Reach
 from solvent.ml.adversaries.cheats import Forger
 from solvent.ml.capture.init.warm_start import inherit
-from solvent.ml.training.checkpoints import decode_manifest
+from solvent.ml.training.checkpoints.store import decode_manifest
 from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import encode_tensors

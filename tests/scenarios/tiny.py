@@ -8,7 +8,7 @@ from functools import cache
 import numpy as np
 
 from solvent.bench.market.harness.tasks import Tiny
-from solvent.ml.training.data import data_tree_of
+from solvent.ml.training.datasets.data import data_tree_of
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.runtime.codec import encode

@@ -29,7 +29,7 @@ from solvent.ml.adversaries.solvers import Nowhere, SolverStrategy
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
-from solvent.ml.training.checkpoints import checkpoint_name
+from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors

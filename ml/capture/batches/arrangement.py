@@ -18,7 +18,7 @@ from solvent.ml.capture.trace.objective import Argument, Objective
 from solvent.ml.progress import stage
 from solvent.ml.samples.parts import Array, build_fields
 from solvent.ml.samples.recording import Recording
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.large_arrays import room_for
 from solvent.ml.training.updates import RECORDED_ORDER

@@ -29,8 +29,8 @@ from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, 
 from solvent.ml.capture.builder import Shape
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording
-from solvent.ml.training.data import Dataset
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.datasets.errors import DataMalformed
 
 NOTABLE = 0.25
 """The share of padding in fixed samples from which it is pointed out."""

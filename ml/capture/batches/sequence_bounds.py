@@ -14,7 +14,7 @@ from solvent.ml.capture.batches.arrangement import Fields, count_elements
 from solvent.ml.capture.batches.packing import POSITIONS
 from solvent.ml.capture.batches.probe import Probe, agree
 from solvent.ml.samples.recording import Recording
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 
 BOUNDS = ("cu_seq_lens_q", "cu_seq_lens_k", "max_length_q", "max_length_k", "seq_idx")
 

@@ -26,7 +26,7 @@ from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, putting_
 from solvent.ml.capture.trace.eager_step import Loop, answering_steps, unheard
 from solvent.ml.capture.trace.objective import Argument, Objective
 from solvent.ml.capture.trace.side_effects import AsTraced
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.updates import ACCUMULATED
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.vm.check import check_program

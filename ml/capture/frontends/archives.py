@@ -28,7 +28,7 @@ from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.task import scale_bytes
 from solvent.ml.progress import stage
 from solvent.ml.samples.paths import load_path
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 SUFFIXES = (".pt2", ".onnx")
 NO_DATA_WARNING = (

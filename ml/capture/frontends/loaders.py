@@ -23,7 +23,7 @@ from solvent.ml.samples.loaders import find_loader, record_loader
 from solvent.ml.samples.parts import build_fields
 from solvent.ml.samples.recording import Recording, seeded
 from solvent.ml.samples.sources import TaskFileError, agreeing, as_dataset, split_source
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.large_arrays import GrowingArray
 
 

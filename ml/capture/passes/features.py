@@ -29,7 +29,7 @@ from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.objective import Loss, Objective, find_objective
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import FEATURES_FIELD
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 
 def keep_at_home(

@@ -26,8 +26,8 @@ from solvent.ml.capture.task import CapturedTask
 from solvent.ml.capture.trace.eager import Batch, Trainable
 from solvent.ml.capture.validate.comparison import State, run_program
 from solvent.ml.progress import stage
-from solvent.ml.training.data import Dataset
-from solvent.ml.training.int8_programs import choose_matmuls, convert_program, find_linear_layers
+from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.precision.int8_programs import choose_matmuls, convert_program, find_linear_layers
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.operators_int8 import MULTIPLY

@@ -14,7 +14,7 @@ from torch.utils.hooks import RemovableHandle
 
 from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.progress import stage
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.large_arrays import room_for
 from solvent.ml.training.tensors import Tensors
 

@@ -44,10 +44,10 @@ from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.atomic_files import write_secret
 from solvent.ml.training.bundle import MAP, MAPPED_FIELD
-from solvent.ml.training.data import Dataset
-from solvent.ml.training.start_weights import find_drawn
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.tensor_files import PIECE_BYTES
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import find_drawn
 from solvent.runtime.vm.check import CheckedProgram
 
 MOST_NUMBERS = 4096

@@ -14,7 +14,7 @@ from solvent.ml.capture.trace.eager import Batch, Draws, HandedDraws, Trainable,
 from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.capture.validate.plain_call import PlainCall, read_rows
 from solvent.ml.capture.validate.short_batches import find_length
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 
 @dataclass(frozen=True)

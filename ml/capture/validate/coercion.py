@@ -21,8 +21,8 @@ from solvent.ml.capture.validate.short_batches import (
     count_trial_rows,
 )
 from solvent.ml.capture.validate.unread_fields import find_unread
-from solvent.ml.training.data import Dataset
-from solvent.ml.training.dtypes import narrow
+from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.datasets.dtypes import narrow
 
 Fit = Callable[[Dataset], Dataset]
 FUNCTIONS = tuple(

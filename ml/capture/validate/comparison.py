@@ -52,13 +52,13 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import BundleRecord, hash_weights
-from solvent.ml.training.data import Dataset
-from solvent.ml.training.half_programs import narrow_program
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import join_roots
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.large_arrays import room_for
-from solvent.ml.training.start_weights import find_untouched
+from solvent.ml.training.precision.half_programs import narrow_program
 from solvent.ml.training.tensors import widen_tensor
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program

@@ -18,7 +18,7 @@ from solvent.ml.capture.trace.step_arguments import find_all
 from solvent.ml.capture.validate.labels import IGNORED, NOTHING_LEARNED, find_unlabelled
 from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 
 def validate_built(built: Any) -> None:

@@ -47,7 +47,7 @@ from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import repeatable
 from solvent.ml.samples.recording import MicroBatch, OwnLoop, Recording, seeded
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import JobInputs, standalone_job
 from solvent.ml.training.updates import RECORDED_ORDER, find_update_ends
 from solvent.runtime import codec

@@ -18,8 +18,8 @@ import torch
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
 from solvent.ml.capture.validate.short_batches import FEWEST_TOKENS, count_trial_rows, cut_rows, find_length
-from solvent.ml.training.data import DataMalformed, Dataset
-from solvent.ml.training.dtypes import describe
+from solvent.ml.training.datasets.data import DataMalformed, Dataset
+from solvent.ml.training.datasets.dtypes import describe
 
 Place = tuple[int, ...]
 FROM_ZERO = "number classes and tokens from 0, and make the output layer or embedding large enough"

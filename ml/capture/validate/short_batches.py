@@ -8,7 +8,7 @@ from dataclasses import replace
 import numpy as np
 from torch import nn
 
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.runtime.vm.check import CheckedProgram
 
 MOST_ACTIVATIONS = 512 * 2**20

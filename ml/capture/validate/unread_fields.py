@@ -13,7 +13,7 @@ from torch.utils._pytree import tree_leaves
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.trace.eager import Training, as_tensors, putting_back
 from solvent.ml.capture.trace.lazy_weights import is_unknown
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 
 
 class _AllRead(Exception):

@@ -1,4 +1,4 @@
-"""The size limit of the submitter's cache of weights (`solvent.ml.training.weight_cache`), and pruning it."""
+"""The size limit of the submitter's cache of weights (`solvent.ml.training.weights.weight_cache`), and pruning it."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def read_limit() -> int:
 def list_weights() -> list[Cached]:
     """List the cached tensors, the least recently used first."""
     needed, found = _find_needed(), []
-    for path in training.weight_cache.cache_folder().glob("[0-9a-f]*"):
+    for path in training.weights.weight_cache.cache_folder().glob("[0-9a-f]*"):
         with suppress(FileNotFoundError):  # another process has pruned it
             status = path.stat()
             found.append((status.st_mtime_ns, Cached(path, status.st_size, path.name in needed)))
@@ -66,7 +66,7 @@ def _find_needed() -> set[str]:
     for path in data_path("runs").glob(f"*/*/{training.bundle.START_FILE}"):
         with suppress(OSError, training.tensors.ArtifactError):
             if _may_upload(path.parents[1]):
-                needed |= {one.root.hex() for one in training.weight_cache.list_shared(path)}
+                needed |= {one.root.hex() for one in training.weights.weight_cache.list_shared(path)}
     return needed
 
 

@@ -155,7 +155,7 @@ def _upload(
     """Upload a task's blobs unless they are ``hosted``, and return the call that submits it."""
     from solvent.ml.privacy.keys import holders_seed, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
-    from solvent.ml.training.companions import upload_companions
+    from solvent.ml.training.saved_models.companions import upload_companions
 
     record, hashing = bundle.record, training.hashing
     size = len(bundle.scalars) + (0 if chosen else bundle.data_file.stat().st_size)

@@ -28,9 +28,9 @@ from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
 
 if TYPE_CHECKING:
-    from solvent.ml.training.base_files import Wanted
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Tensors
+    from solvent.ml.training.weights.base_files import Wanted
 
 PROBE_SECONDS, PROBE_LASTS = 20.0, 60
 """The timeout of the request that tests a URL, and the seconds for which its answer is reused."""
@@ -159,7 +159,7 @@ def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
     shards = set[Path]()
     for index in sorted(commit.rglob("model.safetensors.index.json")):
         with suppress(OSError, training.tensors.ArtifactError):
-            files = tuple(index.parent / name for name in training.base_files.parse_index(index.read_bytes()))
+            files = tuple(index.parent / name for name in training.weights.base_files.parse_index(index.read_bytes()))
             shards.update(files)
             if all(file.is_file() for file in files):
                 yield index.relative_to(commit).as_posix(), files
@@ -170,7 +170,7 @@ def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
 
 def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple[Snapshot, frozenset[bytes]] | None:
     """Return the snapshot that has most bytes of a start state, and the ``roots`` that it has. None if none has any."""
-    layout, files = training.tensors.layout_of(state), training.base_files
+    layout, files = training.tensors.layout_of(state), training.weights.base_files
     wanted = frozenset(files.Wanted.of(name, *kind, roots[name]) for name, kind in layout.items())
     sizes, limit = {roots[name]: array.nbytes for name, array in state.items()}, files.compute_size_limit(layout)
     found = [
@@ -185,5 +185,5 @@ def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple
 def _search(file: Path, wanted: frozenset[Wanted]) -> frozenset[bytes]:
     """Return the wanted roots that a file of the hub's cache has. Such files never change, and commits share them."""
     with stage("comparing with the hub's files"), suppress(OSError, training.tensors.ArtifactError):
-        return frozenset(root for root, _ in training.base_files.find_tensors(file, wanted))
+        return frozenset(root for root, _ in training.weights.base_files.find_tensors(file, wanted))
     return frozenset()

@@ -123,7 +123,7 @@ def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bun
     taken = find_common(init, theirs, [tensor.state for tensor in bundle.record.model_tensors])
     if not taken:
         raise DoesNotFit(f"no weight of this file matches the name and shape of one in {whose}")
-    own = sorted(name.removeprefix(MODEL) for name in training.start_weights.find_taken(init) - taken)
+    own = sorted(name.removeprefix(MODEL) for name in training.weights.start_weights.find_taken(init) - taken)
     if own:
         raise DoesNotFit(
             f"this file has fixed values for {', '.join(own)}, which {whose} lacks, and a task starts from one "
@@ -184,7 +184,7 @@ def choose_course(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Cours
     if before is None:
         return bundle, training.local.Course(*steps, bundle.start)
     try:
-        state = training.weight_cache.read_shared(before)
+        state = training.weights.weight_cache.read_shared(before)
     except training.tensors.ArtifactError as error:
         raise training.tensors.ArtifactError(f"{before} holds no state: {error}") from None
     return _start_from(

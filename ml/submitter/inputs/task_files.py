@@ -58,7 +58,7 @@ UPLOADED = Hosting()
 def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     """Read a compiled task from below a URL into a folder. Raises `ClientError` or `ArtifactError`."""
     from solvent.downloads.remote import save_url
-    from solvent.ml.training.companions import MAX_COMPANION_BYTES
+    from solvent.ml.training.saved_models.companions import MAX_COMPANION_BYTES
 
     files, file_limit = training.bundle, training.tensor_files.file_limit
 
@@ -191,7 +191,7 @@ def settle_folder(compiled: Bundle, chosen: Bundle) -> None:
     """Move the large weights in a run's ``compiled`` folder into the cache, and store the ``chosen`` programs."""
     files = training.bundle
     if compiled.start_layout and compiled.is_start_as_stored:
-        training.weight_cache.share_tensors(compiled.folder / files.START_FILE, compiled.start_roots)
+        training.weights.weight_cache.share_tensors(compiled.folder / files.START_FILE, compiled.start_roots)
     if chosen.record != compiled.record:
         write_atomically(compiled.folder / files.RECORD_FILE, encode(chosen.record))
 

@@ -25,9 +25,9 @@ from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.user_objects import digest_of
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
-from solvent.ml.training.companions import find_local_companions
-from solvent.ml.training.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
-from solvent.ml.training.model_folder import explain_unfixed_files, write_model_folder
+from solvent.ml.training.saved_models.companions import find_local_companions
+from solvent.ml.training.saved_models.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
+from solvent.ml.training.saved_models.model_folder import explain_unfixed_files, write_model_folder
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line

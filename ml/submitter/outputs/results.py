@@ -102,7 +102,9 @@ class Trained:
 
         :returns: The number of tensors.
         """
-        return training.model_folder.write_model_folder(client, self.name, self.state, self.bundle, Path(folder))
+        return training.saved_models.model_folder.write_model_folder(
+            client, self.name, self.state, self.bundle, Path(folder)
+        )
 
     def accuracy(self, threads: int = 1) -> float | None:
         """Return the test accuracy, from 0 to 1; None if this machine has no test set with class labels."""
@@ -170,7 +172,7 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     """
     trained = fetch_trained(client, name, bundle)
     if folder is not None:
-        write_folder = training.model_folder.write_model_folder
+        write_folder = training.saved_models.model_folder.write_model_folder
         count = write_folder(client, name, trained.state, bundle, folder, discards_earlier, warn)
     elif bundle is None and trained.model_format == PLAIN:
         training.tensor_files.write_model(
@@ -231,7 +233,7 @@ def fetch_end(
     upload). An unsettled state is checked against ``layout`` (default: the program's), and is kept on this machine,
     since nobody has to serve it later. Raises `SolventError`."""
     from solvent.ml.privacy.packs import fetch_elsewhere
-    from solvent.ml.training.partial_checkpoints import read_hashed
+    from solvent.ml.training.checkpoints.partial_checkpoints import read_hashed
 
     readers: groups.Readers | None = client.read(groups.READERS, name)
     sealed, blobs = readers.start if readers is not None else (), _KeptBlobs(client, name, not end.is_settled)

@@ -14,7 +14,7 @@ from solvent.client import Client
 from solvent.ml.submitter.errors import TooLarge
 from solvent.ml.submitter.pricing.detection_guarantee import Promise, make_promise
 from solvent.ml.submitter.pricing.verifier_pools import Pools
-from solvent.ml.training.int8_programs import estimate_saving
+from solvent.ml.training.precision.int8_programs import estimate_saving
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item

@@ -32,8 +32,8 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE, Run, read_plan
 from solvent.ml.submitter.train_call.confirmation import agree
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.ml.training.start_weights import describe_weights
 from solvent.ml.training.updates import RECORDED_ORDER
+from solvent.ml.training.weights.start_weights import describe_weights
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec

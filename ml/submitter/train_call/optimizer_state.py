@@ -18,7 +18,7 @@ from solvent.ml.capture.optim.schedules import Interval
 from solvent.ml.capture.trace.eager import KEPT, place_in_schedule
 from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.submitter.outputs.results import MODEL, Trained
-from solvent.ml.training.start_weights import find_untouched
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 

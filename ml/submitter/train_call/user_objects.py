@@ -34,8 +34,8 @@ from solvent.ml.submitter.inputs.task_files import ROOT
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.train_call.deduplication import Fingerprint, describe_terms, digest_compiled
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.data import Dataset
-from solvent.ml.training.start_weights import describe_drawn, describe_weights
+from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.weights.start_weights import describe_drawn, describe_weights
 from solvent.moved import forward
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line

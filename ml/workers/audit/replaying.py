@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
+from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.hashing import hash_tensors
-from solvent.ml.training.partial_checkpoints import pack_listing
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors

@@ -14,8 +14,8 @@ from solvent.machine.resources import count_cores, total_memory
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import measure_speed
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.large_arrays import MAPPED_PAGES_COUNT
-from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import Compute

@@ -17,7 +17,7 @@ import numpy as np
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.dispute.tracer import Trees
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.partial_checkpoints import Elsewhere
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.tensors import DTYPES
 from solvent.ml.workers.cluster.storage import Storage
 from solvent.ml.workers.common.compute import Allocation

@@ -18,10 +18,10 @@ import fsspec
 import numpy as np
 
 from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.hashing import get_root, note_root, view_content
-from solvent.ml.training.mapped_blobs import map_blob
-from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.tensors import ArtifactError, dtype_name
+from solvent.ml.training.weights.mapped_blobs import map_blob
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
 

@@ -16,12 +16,12 @@ import numpy as np
 from solvent.connection.blobs import limit_downloads, seconds_left
 from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, UrlRefused
-from solvent.ml.training import base_files
 from solvent.ml.training.atomic_files import write_atomically, write_pieces
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.hashing import view_content
-from solvent.ml.training.mapped_blobs import checked_in, describe_check
-from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.tensors import ArtifactError
+from solvent.ml.training.weights import base_files
+from solvent.ml.training.weights.mapped_blobs import checked_in, describe_check
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.session import Session
 
@@ -75,7 +75,7 @@ class BaseModel:
 
     def _download(self, reach: Reach) -> int:
         """Search the base model's files, and return the bytes that were downloaded. Only kept tensors take disk."""
-        from solvent.ml.training.base_downloads import download_tensors
+        from solvent.ml.training.weights.base_downloads import download_tensors
 
         missing = {tensor.root: tensor for tensor in self._list_missing()}
 

@@ -19,14 +19,14 @@ import numpy as np
 from solvent.connection.blobs import root_of_file
 from solvent.machine.resources import count_cores
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.checkpoints import CheckpointStore
-from solvent.ml.training.data import data_root_of
-from solvent.ml.training.partial_checkpoints import Elsewhere, LeanStore, find_nothing, is_worth_listing
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, LeanStore, find_nothing, is_worth_listing
+from solvent.ml.training.checkpoints.store import CheckpointStore
+from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.proof import Blobs, state_layout
 from solvent.ml.training.replay import Inputs, Runner, StepRunner
-from solvent.ml.training.start_weights import find_sources, find_untouched
 from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.training.weights.start_weights import find_sources, find_untouched
 from solvent.ml.workers.common.activations import choose_schedule
 from solvent.ml.workers.common.closed import blobs_of
 from solvent.ml.workers.common.compute import Allocation

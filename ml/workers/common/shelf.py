@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from solvent.client import BadAnswer, BlobFailed, RpcFailed
 from solvent.ml.privacy.blobs import SealedBlobs
-from solvent.ml.training.checkpoints import StoredState, checkpoint_name
-from solvent.ml.training.full_checkpoints import put_whole
-from solvent.ml.training.partial_checkpoints import Elsewhere
+from solvent.ml.training.checkpoints.full_checkpoints import put_whole
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
+from solvent.ml.training.checkpoints.store import StoredState, checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps, find_lean, read_manifest
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.common.closed import blobs_of, find_readers

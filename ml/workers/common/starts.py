@@ -16,12 +16,12 @@ from solvent.client import BlobFailed
 from solvent.ml.privacy.packs import open_blob
 from solvent.ml.privacy.sealing import sealed_size, unseal
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor, split_listing
 from solvent.ml.training.hashing import check_state
-from solvent.ml.training.mapped_blobs import checked_in, describe_check, map_blob
-from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor, split_listing
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.tensor_files import file_limit, parse_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, require_layout
+from solvent.ml.training.weights.mapped_blobs import checked_in, describe_check, map_blob
 from solvent.ml.workers.common.base_models import BaseModel
 from solvent.ml.workers.common.closed import find_keys, find_readers
 from solvent.ml.workers.common.hosted import HostedBlobs

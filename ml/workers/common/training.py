@@ -11,12 +11,12 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.training.checkpoint_writer import Saver
-from solvent.ml.training.loss_log import LossLog
+from solvent.ml.training.checkpoints.checkpoint_writer import Saver
+from solvent.ml.training.checkpoints.loss_log import LossLog
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, keep_unchanged, replay
-from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensors import Tensors, has_nan
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.materials import Materials
 from solvent.runtime.pallets.tasks import MAXIMUM_CURVE_STEPS, segment_job

@@ -16,7 +16,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.task import CapturedTask, capture_task
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import JobInputs
 from tests.ml.capture.training import job_of, start_state
 

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.data import Dataset, load_mnist
+from solvent.ml.training.datasets.data import Dataset, load_mnist
 from tests.ml.capture.test_vision import Residual
 from tests.ml.capture.training import job_of, load_example, train_both
 

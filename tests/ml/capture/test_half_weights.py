@@ -23,9 +23,9 @@ from solvent.ml.capture.trace.wrappers import Seen
 from solvent.ml.capture.validate import short_batches
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.data import DataMalformed, Dataset
-from solvent.ml.training.half_programs import NEARBY
+from solvent.ml.training.datasets.data import DataMalformed, Dataset
 from solvent.ml.training.local import outline, run_locally
+from solvent.ml.training.precision.half_programs import NEARBY
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.pallets.tasks.programs import check_bytes

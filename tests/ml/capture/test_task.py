@@ -15,7 +15,7 @@ from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from solvent.ml.capture.task import CapturedTask, capture_task
 from solvent.ml.capture.trace.source_lines import noting_birthplaces
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.data import Dataset, load_mnist
+from solvent.ml.training.datasets.data import Dataset, load_mnist
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Field, Job

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.task import STATE_DTYPES, CapturedTask, capture_task, scale_bytes
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job

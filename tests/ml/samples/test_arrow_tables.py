@@ -14,7 +14,7 @@ from pyarrow import dataset, parquet
 
 from solvent.ml.samples import arrow_tables
 from solvent.ml.samples.sources import load_data
-from solvent.ml.training.data import DataMalformed, Dataset
+from solvent.ml.training.datasets.data import DataMalformed, Dataset
 
 FRAME = pd.DataFrame({"a": np.arange(6) / 4, "year": [2023, 2024] * 3, "price": np.arange(6) + 100.5})
 INDEXES = {

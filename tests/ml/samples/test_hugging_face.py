@@ -17,7 +17,7 @@ from PIL import Image
 from torch.utils.data import DataLoader
 
 from solvent.ml.samples.sources import load_data
-from solvent.ml.training.data import DataMalformed, DataMissing
+from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 
 pytestmark = pytest.mark.extended
 PIXELS = np.random.default_rng(0).integers(0, 256, (4, 5, 6, 3), dtype=np.uint8)

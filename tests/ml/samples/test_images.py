@@ -10,7 +10,7 @@ import pytest
 from PIL import Image, ImageOps
 
 from solvent.ml.samples.sources import load_data
-from solvent.ml.training.data import DataMalformed
+from solvent.ml.training.datasets.data import DataMalformed
 
 
 def write(folder: Path, colours: list[int], size: tuple[int, int] = (5, 4)) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from solvent.ml.samples.json_lines import find_fault
 from solvent.ml.samples.sources import load_data
-from solvent.ml.training.data import DataMalformed
+from solvent.ml.training.datasets.data import DataMalformed
 
 ROWS = [{"a": row / 4, "b": row % 3, "price": 100.5 + row} for row in range(12)]
 LINES = [json.dumps(row) for row in ROWS]

@@ -18,7 +18,7 @@ from torch.utils.data import (
 )
 
 from solvent.ml.samples.sources import TaskFileError, load_data
-from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
+from solvent.ml.training.datasets.data import DataMalformed, DataMissing, Dataset
 
 X = np.arange(24).reshape(8, 3) / 8
 Y = np.arange(8) % 3

@@ -16,9 +16,9 @@ from pyarrow import parquet
 from solvent.ml.samples import arrow_tables, text_tables
 from solvent.ml.samples.sources import load_data
 from solvent.ml.samples.tables import build_dataset, find_layout, read_table
-from solvent.ml.training import data as data_module
 from solvent.ml.training import large_arrays
-from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
+from solvent.ml.training.datasets import data as data_module
+from solvent.ml.training.datasets.data import DataMalformed, DataMissing, Dataset
 
 CLEAN = """length,width,weight,count,species
 5.1,3.5,1200.25,12,setosa

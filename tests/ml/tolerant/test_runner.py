@@ -18,7 +18,7 @@ from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.exact.executor import Executor, ExecutorError
 from solvent.ml.tolerant.places import truncate
 from solvent.ml.tolerant.runner import TorchRunner, round_to_tf32
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.replay import Inputs, StepRunner
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operators import OPERATORS

@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 
 from solvent.ml.training import large_arrays
-from solvent.ml.training.data import data_tree_of
-from solvent.ml.training.mapped_blobs import map_blob
-from solvent.ml.training.partial_checkpoints import Elsewhere
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
+from solvent.ml.training.datasets.data import data_tree_of
 from solvent.ml.training.tensors import ArtifactError
+from solvent.ml.training.weights.mapped_blobs import map_blob
 from solvent.runtime.commitments import CHUNK_BYTES, tensor_root
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.job import Field

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.proof import (
     checkpoint_steps,
     fetch_manifest,

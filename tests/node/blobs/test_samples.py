@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.tensor_files import encode_tensors, map_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.node.blobs.samples import WrongSamples, check_samples

@@ -26,8 +26,8 @@ from solvent.formats.model_format import ModelFormat, with_format
 from solvent.ml.adversaries.strategies import HONEST
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.bundle import Bundle, BundleRecord, ModelTensor, save_bundle
-from solvent.ml.training.model_folder import write_model_folder
 from solvent.ml.training.proof import fetch_hashed
+from solvent.ml.training.saved_models.model_folder import write_model_folder
 from solvent.ml.training.tensors import Tensors
 from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode

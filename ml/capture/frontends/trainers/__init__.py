@@ -33,7 +33,7 @@ def find_loop(
     if given and _is_instance(given[0], "transformers.trainer", "Trainer"):
         if parse_version(version := get_loaded_version("transformers")) < (5,):
             raise UnsupportedTrainer(f"the Trainer of Transformers {version} is not supported: it needs version 5")
-        from solvent.ml.capture.frontends.trainers.hugging_face import TransformersLoop
+        from solvent.ml.capture.frontends.trainers.libraries.hugging_face import TransformersLoop
 
         trainer, *others = given
         is_checkpoint = len(others) == 1 and isinstance(others[0], str | os.PathLike | bool)
@@ -42,7 +42,7 @@ def find_loop(
         return TransformersLoop(trainer, name_arguments(trainer, "train", others, keywords or {}))
     for library in LIGHTNING if given else ():
         if is_bare_module(given, [library]) or _is_instance(given[0], library, "Trainer"):
-            from solvent.ml.capture.frontends.trainers.lightning import LightningLoop
+            from solvent.ml.capture.frontends.trainers.libraries.lightning import LightningLoop
 
             return LightningLoop.of(sys.modules[library], given, keywords or {}, steps, epochs)
     return None

@@ -31,14 +31,14 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.trainers.callers import EVALUATED_BATCH, TRAINED_BATCH, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
-from solvent.ml.capture.frontends.trainers.comparisons import refusing_unknown_comparisons
-from solvent.ml.capture.frontends.trainers.data_guard import find_other_field, list_data_roots
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer as UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.guard import Guard
+from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
+from solvent.ml.capture.frontends.trainers.guards.data_guard import find_other_field, list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.guard import Guard
+from solvent.ml.capture.frontends.trainers.guards.transcript import Settings
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
 from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
-from solvent.ml.capture.frontends.trainers.transcript import Settings
 from solvent.ml.capture.frontends.trainers.variables import keeping_generators
 from solvent.ml.capture.optim.updates import DEFINITIONS
 from solvent.ml.capture.trace.side_effects import AsTraced

@@ -15,7 +15,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.frontends.trainers.unknown_values import has_unknown
+from solvent.ml.capture.frontends.trainers.guards.unknown_values import has_unknown
 from solvent.ml.capture.trace.python_state import PythonState
 
 PLAIN = (bool, int, float, str, type(None))

@@ -14,7 +14,7 @@ from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.task_file import from_settings
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.training.data import DataMalformed
+from solvent.ml.training.datasets.data import DataMalformed
 from tests.ml.capture.batches.recorded import assert_same_training, given, train_in_pytorch, train_in_solvent
 
 X = torch.randn(23, 3, generator=torch.Generator().manual_seed(0))

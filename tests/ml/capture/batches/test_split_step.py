@@ -10,7 +10,7 @@ from solvent.ml.capture.batches.split_step import split_step
 from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.trace.eager_step import Loop
 from solvent.ml.capture.trace.step_arguments import find_parts
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.batches.recorded import given, train_in_solvent
 
 X = torch.randn(32, 3, generator=torch.Generator().manual_seed(0))

@@ -59,7 +59,7 @@ def written(folder: Path, samples: Path, batch: int, optimizer: str) -> Bundle:
 import torch
 from torch import nn, optim
 from pathlib import Path
-from solvent.ml.training.data import load_arrays
+from solvent.ml.training.datasets.data import load_arrays
 from tests.ml.capture.frontends.test_archives import network
 from solvent.ml.capture.frontends.archives import infer_draws
 DATA = lambda: load_arrays(Path({str(samples)!r}))

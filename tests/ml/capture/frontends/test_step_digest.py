@@ -10,7 +10,7 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.frontends.trainers.step_digest import StepDigester
+from solvent.ml.capture.frontends.trainers.guards.step_digest import StepDigester
 
 pytestmark = pytest.mark.extended
 SHAPES = (("x", np.dtype(np.float32), (4, 3)),)

@@ -20,7 +20,7 @@ from solvent.ml.capture.initial import Normal, Uniform
 from solvent.ml.capture.task import CapturedTask, capture_task
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.job import standalone_job
-from solvent.ml.training.start_weights import describe_weights
+from solvent.ml.training.weights.start_weights import describe_weights
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.job import Field
 

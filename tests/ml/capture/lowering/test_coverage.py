@@ -15,7 +15,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.double import Double, Optimize
 
 BOUND, STEPS = 2e-6, 3

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.ml.training.data import Dataset
+from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.test_coverage import (
     BOUND,

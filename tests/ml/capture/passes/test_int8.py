@@ -14,8 +14,8 @@ from solvent.ml.capture.passes.int8 import NO_GAIN, Int8Harms
 from solvent.ml.exact.executor import Executor
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.int8_programs import estimate_saving, uses_int8
 from solvent.ml.training.job import standalone_job
+from solvent.ml.training.precision.int8_programs import estimate_saving, uses_int8
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 pytestmark = pytest.mark.extended

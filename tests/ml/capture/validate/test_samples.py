@@ -13,7 +13,7 @@ from solvent.ml.capture.trace.eager import Training
 from solvent.ml.capture.trace.objective import find_objective
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.samples.sources import as_dataset
-from solvent.ml.training.data import DataMalformed
+from solvent.ml.training.datasets.data import DataMalformed
 
 SAMPLES = 5000
 

@@ -26,7 +26,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import find_task
 from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.training import model_folder
+from solvent.ml.training.saved_models import model_folder
 from solvent.ml.training.tensors import ArtifactError
 from tests.support.notebook import Notebook
 

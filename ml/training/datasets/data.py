@@ -17,11 +17,11 @@ from zipfile import BadZipFile
 
 import numpy as np
 
-from solvent.ml.training.data_errors import DataMalformed as DataMalformed
-from solvent.ml.training.data_errors import DataMissing as DataMissing
-from solvent.ml.training.dtypes import narrow, type_in_torch
+from solvent.ml.training.datasets.dtypes import narrow, type_in_torch
+from solvent.ml.training.datasets.errors import DataMalformed as DataMalformed
+from solvent.ml.training.datasets.errors import DataMissing as DataMissing
+from solvent.ml.training.datasets.npz import read_npz
 from solvent.ml.training.large_arrays import LARGE, read_in_pieces, room_for
-from solvent.ml.training.npz import read_npz
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import sample_roots
 from solvent.runtime.trees import Tree, root_of
@@ -29,7 +29,7 @@ from solvent.runtime.vm.job import DataSource, Field
 
 Array = np.ndarray
 _DTYPE_NAMES = {"uint8": "u8", "int32": "i32", "uint32": "u32", "float32": "f32"}
-DIGITS = Path(__file__).with_name("digits")
+DIGITS = Path(__file__).parents[1] / "digits"
 """5,000 digits of MNIST; the NOTICE there has their source and licence."""
 SHUFFLE_SEED = 20_240_229
 """Fixed: a sorted file becomes the same shuffled data set everywhere."""

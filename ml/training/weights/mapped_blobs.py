@@ -10,8 +10,8 @@ from weakref import WeakValueDictionary
 
 import numpy as np
 
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor
 from solvent.ml.training.large_arrays import page_out
-from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor
 
 REMEMBERED = 2**16
 """Files of which a process remembers that it has checked them."""

@@ -10,13 +10,13 @@ import numpy as np
 import pytest
 
 from solvent.connection.blobs import root_of_file
-from solvent.ml.training import checkpoint_writer as saving
 from solvent.ml.training.atomic_files import write_pieces
-from solvent.ml.training.checkpoint_writer import Saver
-from solvent.ml.training.checkpoints import CheckpointStore
-from solvent.ml.training.full_checkpoints import WholeFile
+from solvent.ml.training.checkpoints import checkpoint_writer as saving
+from solvent.ml.training.checkpoints.checkpoint_writer import Saver
+from solvent.ml.training.checkpoints.full_checkpoints import WholeFile
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, LeanStore
+from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
-from solvent.ml.training.partial_checkpoints import Elsewhere, LeanStore
 from solvent.ml.training.tensor_files import decode_state, parse_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
 

@@ -15,8 +15,8 @@ import numpy as np
 
 from solvent.downloads.remote import fetch_url, stream_url
 from solvent.downloads.url_policy import Reach
-from solvent.ml.training import base_files
 from solvent.ml.training.hashing import view_content
+from solvent.ml.training.weights import base_files
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 

@@ -20,9 +20,11 @@ from torch.utils._pytree import tree_leaves, tree_map
 
 from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
-from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_options, read_schedules
+from solvent.ml.capture.frontends.trainers.guards.unknown_values import BatchLoss, IncompleteLogs
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
-from solvent.ml.capture.frontends.trainers.logged_metrics import LoggedMetrics, log_as_unknown
+from solvent.ml.capture.frontends.trainers.libraries.logged_metrics import LoggedMetrics, log_as_unknown
 from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
@@ -33,8 +35,6 @@ from solvent.ml.capture.frontends.trainers.patching import (
     surrounding,
     without_scaling,
 )
-from solvent.ml.capture.frontends.trainers.transcript import Settings, read_options, read_schedules
-from solvent.ml.capture.frontends.trainers.unknown_values import BatchLoss, IncompleteLogs
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.runtime.errors import SolventError

@@ -12,9 +12,16 @@ import pytest
 
 from solvent.errors import BlobFailed
 from solvent.ml.privacy.packs import fetch_elsewhere
-from solvent.ml.training.checkpoints import Manifest, StoredState
+from solvent.ml.training.checkpoints.partial_checkpoints import (
+    LISTING,
+    Elsewhere,
+    Find,
+    pack_listing,
+    read_hashed,
+    read_state,
+)
+from solvent.ml.training.checkpoints.store import Manifest, StoredState
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
-from solvent.ml.training.partial_checkpoints import LISTING, Elsewhere, Find, pack_listing, read_hashed, read_state
 from solvent.ml.training.proof import fetch_hashed, fetch_state, upload_manifest
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of

@@ -1,8 +1,8 @@
 """The submitter's cache of uploaded weights: one file per tensor, named by its root, for all tasks on this machine.
 
-The start file of a submitted task is a partial one (`solvent.ml.training.partial_checkpoints`) that lists its large
-tensors. So a hundred adapters on one base model keep one copy of it. `solvent.ml.submitter.engine.cache_limit` prunes
-the cache.
+The start file of a submitted task is a partial one (`solvent.ml.training.checkpoints.partial_checkpoints`) that lists
+its large tensors. So a hundred adapters on one base model keep one copy of it.
+`solvent.ml.submitter.engine.cache_limit` prunes the cache.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from pathlib import Path
 
 from solvent.machine.directories import data_path
 from solvent.ml.training.atomic_files import PRIVATE, write_pieces
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, pack_listing, split_listing
 from solvent.ml.training.hashing import view_content
 from solvent.ml.training.large_arrays import page_out
-from solvent.ml.training.mapped_blobs import map_blob
-from solvent.ml.training.partial_checkpoints import Elsewhere, pack_listing, split_listing
 from solvent.ml.training.tensor_files import map_file, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
+from solvent.ml.training.weights.mapped_blobs import map_blob
 
 LEAST_SHARED = 64 * 1024
 """The size in bytes from which a tensor goes into the cache."""

@@ -13,9 +13,9 @@ from itertools import chain
 from pathlib import Path
 
 from solvent.ml.training.atomic_files import write_pieces
-from solvent.ml.training.checkpoints import Manifest, checkpoint_name
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, Find, is_lean, split_listing
+from solvent.ml.training.checkpoints.store import Manifest, checkpoint_name
 from solvent.ml.training.hashing import tensor_content
-from solvent.ml.training.partial_checkpoints import Elsewhere, Find, is_lean, split_listing
 from solvent.ml.training.proof import LEAN, Blobs
 from solvent.ml.training.tensor_files import FILE_ORDER, encode_header, parse_tensors
 from solvent.ml.training.tensors import Layout, Tensors, layout_of

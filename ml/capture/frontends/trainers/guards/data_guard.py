@@ -11,8 +11,8 @@ from torch.utils.data import DataLoader, IterableDataset
 
 from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.step_digest import Shapes
 from solvent.ml.capture.frontends.trainers.nesting import flatten
-from solvent.ml.capture.frontends.trainers.step_digest import Shapes
 from solvent.ml.capture.frontends.trainers.variables import Snapshot, keeping_variables
 from solvent.ml.samples.parts import Array
 from solvent.ml.samples.recording import seeded, split_fields

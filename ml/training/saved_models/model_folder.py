@@ -29,8 +29,13 @@ from solvent.formats.model_format import CONFIG_FILES, MODEL_CONFIG, ModelFormat
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import COMPANIONS, Bundle, hash_weights
-from solvent.ml.training.companions import download_companions, find_local_companions, read_companions, sha256_of
-from solvent.ml.training.folder_update import (
+from solvent.ml.training.saved_models.companions import (
+    download_companions,
+    find_local_companions,
+    read_companions,
+    sha256_of,
+)
+from solvent.ml.training.saved_models.folder_update import (
     WEIGHTS_FILES,
     EarlierResult,
     move_into_place,

@@ -23,7 +23,7 @@ import numpy as np
 
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.unknown_values import DEPENDS
+from solvent.ml.capture.frontends.trainers.guards.unknown_values import DEPENDS
 from solvent.ml.capture.trace.side_effects import is_unread
 
 ORDERINGS = (ast.Lt, ast.LtE, ast.Gt, ast.GtE)

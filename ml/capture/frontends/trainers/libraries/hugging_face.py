@@ -16,10 +16,20 @@ from torch import Tensor, nn
 from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, TrainerControl
 
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.frontends.trainers.arguments import LIBRARIES, validate_arguments
 from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
-from solvent.ml.capture.frontends.trainers.data_guard import list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_schedules
+from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
+    DEPENDS,
+    BatchLoss,
+    IncompleteLogs,
+    Unknown,
+    UnknownMetric,
+)
+from solvent.ml.capture.frontends.trainers.libraries.preference_losses import prepare_batch, weighing_rows
+from solvent.ml.capture.frontends.trainers.libraries.training_arguments import LIBRARIES, validate_arguments
+from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import validate_kind
 from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
@@ -28,16 +38,6 @@ from solvent.ml.capture.frontends.trainers.patching import (
     list_overridden,
     surrounding,
     without_scaling,
-)
-from solvent.ml.capture.frontends.trainers.preference_losses import prepare_batch, weighing_rows
-from solvent.ml.capture.frontends.trainers.trainer_kinds import validate_kind
-from solvent.ml.capture.frontends.trainers.transcript import Settings, read_schedules
-from solvent.ml.capture.frontends.trainers.unknown_values import (
-    DEPENDS,
-    BatchLoss,
-    IncompleteLogs,
-    Unknown,
-    UnknownMetric,
 )
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED

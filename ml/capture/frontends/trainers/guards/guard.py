@@ -19,14 +19,19 @@ from typing import Any
 from torch import nn
 from torch.optim import Optimizer
 
-from solvent.ml.capture.frontends.trainers.data_guard import DataGuard, describe_shapes, has_users_data, validate_batch
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.loss_guard import LossGuard
+from solvent.ml.capture.frontends.trainers.guards.data_guard import (
+    DataGuard,
+    describe_shapes,
+    has_users_data,
+    validate_batch,
+)
+from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
+from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes
+from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, Transcript, read_options
+from solvent.ml.capture.frontends.trainers.guards.weight_guard import DryRunWeightGuard, ReplayWeightGuard, WeightGuard
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.capture.frontends.trainers.step_digest import ComputeLoss, Shapes
-from solvent.ml.capture.frontends.trainers.transcript import Settings, Transcript, read_options
 from solvent.ml.capture.frontends.trainers.variables import Snapshot, dropping_unknown, keeping_variables
-from solvent.ml.capture.frontends.trainers.weight_guard import DryRunWeightGuard, ReplayWeightGuard, WeightGuard
 from solvent.ml.samples.recording import MicroBatch, Recording, seeded, split_fields
 
 

@@ -23,9 +23,9 @@ from torch.autograd.function import BackwardCFunction
 
 from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.placeholders import Dataflow, Operation, Placeholders
+from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.capture.frontends.trainers.placeholders import Dataflow, Operation, Placeholders
-from solvent.ml.capture.frontends.trainers.unknown_values import KeptTensors
 from solvent.ml.capture.trace.branches import without_branches
 from solvent.ml.capture.trace.coin_flips import flipping_coins
 from solvent.ml.capture.trace.composites import by_definition

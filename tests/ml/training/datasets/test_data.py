@@ -12,7 +12,7 @@ import pytest
 
 from solvent.ml.exact.executor import ExecutorError
 from solvent.ml.training import large_arrays
-from solvent.ml.training.data import (
+from solvent.ml.training.datasets.data import (
     DataMalformed,
     DataMissing,
     Dataset,

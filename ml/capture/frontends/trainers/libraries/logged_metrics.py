@@ -19,9 +19,14 @@ from torch import Tensor
 from torch.utils._pytree import tree_map_only
 
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
+    IncompleteLogs,
+    Unknown,
+    UnknownMetric,
+    has_unknown,
+)
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.capture.frontends.trainers.unknown_values import IncompleteLogs, Unknown, UnknownMetric, has_unknown
 from solvent.ml.capture.trace.side_effects import UNREAD_NAN, Unread, is_unread
 
 DEFAULT_NAME = "train_loss"

@@ -16,8 +16,8 @@ from typing import Self
 import numpy as np
 
 from solvent.ml.training.atomic_files import write_pieces
-from solvent.ml.training.checkpoints import CheckpointStore
-from solvent.ml.training.partial_checkpoints import Elsewhere, pack_listing
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, pack_listing
+from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.tensor_files import FILE_ORDER, PIECE_BYTES, encode_header
 from solvent.ml.training.tensors import DTYPES, Layout, Tensors, layout_of
 from solvent.runtime.commitments import (
@@ -36,7 +36,8 @@ from solvent.runtime.trees import root_of_joined
 class Picture:
     """The in-memory image of a state file, reused for each checkpoint. Mutable.
 
-    ``untouched`` tensors never change. Those ``left_out`` are only listed (`solvent.ml.training.partial_checkpoints`).
+    ``untouched`` tensors never change. Those ``left_out`` are only listed
+    (`solvent.ml.training.checkpoints.partial_checkpoints`).
     """
 
     def __init__(self, whole: Layout, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:

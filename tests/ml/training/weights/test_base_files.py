@@ -12,8 +12,8 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
-from solvent.ml.training.base_files import Search, Wanted, find_tensors, parse_index
 from solvent.ml.training.tensors import ArtifactError
+from solvent.ml.training.weights.base_files import Search, Wanted, find_tensors, parse_index
 from solvent.runtime.commitments import tensor_root
 
 FORMATS = {torch.float32: "f32", torch.bfloat16: "bf16", torch.float16: "f16"}

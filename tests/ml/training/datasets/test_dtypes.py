@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from solvent.ml.training.data_errors import DataMalformed
-from solvent.ml.training.dtypes import narrow
+from solvent.ml.training.datasets.dtypes import narrow
+from solvent.ml.training.datasets.errors import DataMalformed
 
 
 @pytest.mark.parametrize(

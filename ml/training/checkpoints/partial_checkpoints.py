@@ -2,7 +2,7 @@
 
 A partial (``lean`` in the code) file is safetensors like any other state file. In place of some tensors it has a
 *listing* with each one's root and blob, which the submitter stored with the task's start. The state root is unaffected,
-and so are proofs, demands and disputes. `solvent.ml.training.full_checkpoints` serves release 0.1.0.
+and so are proofs, demands and disputes. `solvent.ml.training.checkpoints.full_checkpoints` serves release 0.1.0.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 import numpy as np
 import safetensors
 
-from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import hash_tensors, note_root, require_root
 from solvent.ml.training.large_arrays import read_in_pieces
 from solvent.ml.training.tensor_files import HEADER_ALLOWANCE, parse_tensors

@@ -10,8 +10,8 @@ from typing import Any
 from torch import nn
 
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.placeholders import Operation
-from solvent.ml.capture.frontends.trainers.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
+from solvent.ml.capture.frontends.trainers.guards.placeholders import Operation
+from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
 from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
 
 MOST_NAMED = 3

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import room_for
 
 Array = np.ndarray

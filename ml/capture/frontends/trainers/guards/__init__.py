@@ -1,0 +1,1 @@
+"""The checks that a library's loop, as it really runs, does the training that the task does."""

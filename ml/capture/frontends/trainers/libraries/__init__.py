@@ -1,0 +1,1 @@
+"""What is specific to Transformers, TRL, Sentence Transformers and Lightning."""

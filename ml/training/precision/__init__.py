@@ -1,0 +1,1 @@
+"""Converting float32 programs to half-precision weights or int8 matmuls."""
