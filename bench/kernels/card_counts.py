@@ -18,7 +18,7 @@ from solvent.bench.training.architectures import LARGE, Architecture, Gpt, resne
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.task import capture_task
 from solvent.ml.exact.backend import Instruction, Placement
-from solvent.ml.exact.cuda import int8, products
+from solvent.ml.exact.cuda import int8, matmul
 from solvent.ml.exact.cuda.compiler import CudaCompilerError, version
 from solvent.ml.exact.cuda.driver import CudaDevice, declare_driver
 from solvent.ml.exact.cuda.machine import CudaBackend, Layout
@@ -86,7 +86,7 @@ def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = sil
 
 def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
     """Return the worst counts among the kernels of these steps, of ``kernels.cu``, and of both int8 matmuls."""
-    one, tiles = products.Product(1, 1, 1, 1), (products.LARGE, products.SMALL)
+    one, tiles = matmul.Product(1, 1, 1, 1), (matmul.LARGE, matmul.SMALL)
     units = [[int8.plan_matmul(one, tile, unit) for tile in tiles] for unit in ("FASTEST", "DP4A")]
     used = {launch.kernel: launch for some in chain(units, *(each.launches for each in layouts)) for launch in some}
     tiled = [launch for kernel, launch in used.items() if _is_tiled(kernel)]

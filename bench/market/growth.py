@@ -20,8 +20,8 @@ from solvent.bench.market.harness.tasks import TRAINING, TaskPlan
 from solvent.bench.report import Progress, Report, Table
 from solvent.ml.adversaries.cheats import Forger, stay
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.codec import replace

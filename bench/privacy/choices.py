@@ -23,8 +23,8 @@ from solvent.ml.capture.passes.features import keep_at_home
 from solvent.ml.capture.passes.local_layers import Rest
 from solvent.ml.capture.passes.secret_map import map_samples
 from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.privacy.encryption import HEADER_BYTES, seal, unseal
 from solvent.ml.privacy.keys import make_key
-from solvent.ml.privacy.sealing import HEADER_BYTES, seal, unseal
 from solvent.ml.training.datasets.data import Dataset
 
 PAIRS, EPOCHS, BATCH, HIDDEN = 20, 10, 100, 64

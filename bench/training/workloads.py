@@ -25,8 +25,8 @@ from solvent.ml.submitter.request import USUAL_AUDITS, thrifty_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs, run_locally, time_step
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workloads.course import ALONE, Course, Scheme, plan_course
-from solvent.ml.workloads.outlook import seconds_of_round, seconds_waited
+from solvent.ml.workloads.estimate import seconds_of_round, seconds_waited
+from solvent.ml.workloads.round_schedule import ALONE, Course, Scheme, plan_course
 from solvent.runtime.pallets.tasks import enough_audits
 from solvent.runtime.parameters import DEV, TESTNET
 

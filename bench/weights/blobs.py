@@ -19,7 +19,7 @@ from solvent.bench.weights.weighing import (
     give_held,
     schedule_alone,
 )
-from solvent.ml.privacy.demanded import seal_tensor, show_part
+from solvent.ml.privacy.demanded_states import seal_tensor, show_part
 from solvent.runtime.blob_parameters import LIVE_AVAILABILITY
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaf, tensor_root

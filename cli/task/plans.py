@@ -26,7 +26,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
-    from solvent.ml.workloads.course import Course
+    from solvent.ml.workloads.round_schedule import Course
 
 
 def _course_of(run: Run) -> Course | None:
@@ -69,7 +69,7 @@ def show_quote(run: Run) -> None:
 
 
 def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> None:
-    from solvent.ml.workloads.outlook import look_ahead
+    from solvent.ml.workloads.estimate import look_ahead
 
     scheme, record = course.scheme, course.whole.record
     if scheme.alone:

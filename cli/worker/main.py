@@ -442,12 +442,12 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.caching import CachingClient
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
+    from solvent.ml.workers.common.event_log import EventLog
     from solvent.ml.workers.common.jobs import ThreadedJobs
-    from solvent.ml.workers.common.journal import EventLog
     from solvent.ml.workers.common.limits import Limits, default_memory, hold_memory, usable_disk
     from solvent.ml.workers.common.monitor import Monitor
     from solvent.ml.workers.common.session import Session, claim_folder, run
-    from solvent.ml.workers.common.waking import Notifications, WakeTimer
+    from solvent.ml.workers.common.wakeups import Notifications, WakeTimer
     from solvent.runtime.crypto import to_ss58
 
     require_cluster_options(options)

@@ -17,8 +17,8 @@ from solvent.ml.tolerant.magnitudes import Ruler
 from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import State
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.opcodes import Registers

@@ -12,7 +12,7 @@ from typing import cast
 import numpy as np
 
 from solvent.ml.capture.batches.arrangement import BatchObjective
-from solvent.ml.capture.batches.arranging import describe_batches
+from solvent.ml.capture.batches.fixed_shape import describe_batches
 from solvent.ml.capture.batches.split_step import fits, split_step, unroll_roughly
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.companions import fix_companions
@@ -39,11 +39,11 @@ from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
 from solvent.ml.capture.trace.step_arguments import find_parts
 from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
-from solvent.ml.capture.validate.as_given import AsGiven
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.comparison import Compared, compare_training, comparing_once
 from solvent.ml.capture.validate.model_checks import describe_dropped, find_surprises, validate_built
-from solvent.ml.capture.validate.own_loop import compare_recording
+from solvent.ml.capture.validate.reference_loop import compare_recording
+from solvent.ml.capture.validate.reference_step import AsGiven
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.capture.validate.short_batches import describe_shorter, list_shorter
 from solvent.ml.progress import stage

@@ -26,7 +26,7 @@ from solvent.ml.capture.builder import Builder, Ref, Shape, UnsupportedOperator
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.init.initializers import UnsupportedInitialiser, find_beginning
 from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_accumulators
-from solvent.ml.capture.optim.carried import get_moment
+from solvent.ml.capture.optim.initial_state import get_moment
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
 from solvent.ml.capture.trace.functional_call import holding, with_tensors
 from solvent.ml.capture.trace.lazy_weights import (

@@ -12,8 +12,8 @@ from solvent.ml.submitter.errors import CaptureFailed, WrongRequest
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.precision.half_programs import Formats
-from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, plan_course
 from solvent.ml.workloads.merging import merge_program
+from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, Course, plan_course
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 

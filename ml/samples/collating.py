@@ -7,7 +7,7 @@ from typing import Any
 
 from torch.utils.data import Dataset as TorchDataset
 
-from solvent.ml.samples.parts import Array, parts_of
+from solvent.ml.samples.sample_fields import Array, parts_of
 from solvent.ml.training.datasets.errors import DataMalformed
 
 

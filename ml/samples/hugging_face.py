@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from solvent.ml.samples import arrow_tables, images, tables
-from solvent.ml.samples.parts import as_array, build_fields
+from solvent.ml.samples.sample_fields import as_array, build_fields
 from solvent.ml.samples.splits import NO_LABEL, TRAIN_NAMES, has_labels, rank_held_out, split_in
 from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 

@@ -16,8 +16,8 @@ from torch.utils.data import DataLoader, IterableDataset, default_collate
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples.hugging_face import is_stored, read_fields
-from solvent.ml.samples.parts import Array, parts_of
 from solvent.ml.samples.recording import Recorder, Recording, seeded
+from solvent.ml.samples.sample_fields import Array, parts_of
 from solvent.ml.samples.torch_data import has_fixed_samples, is_plain_shuffle
 from solvent.ml.training.datasets.errors import DataMalformed
 

@@ -16,7 +16,7 @@ import numpy as np
 import torch
 
 from solvent.ml.progress import stage
-from solvent.ml.samples.parts import Array, as_array
+from solvent.ml.samples.sample_fields import Array, as_array
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import GrowingArray
 

@@ -14,7 +14,7 @@ from torch.utils.data import DataLoader, RandomSampler, SequentialSampler, Subse
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples.collating import Collated
-from solvent.ml.samples.parts import Array, parts_of
+from solvent.ml.samples.sample_fields import Array, parts_of
 from solvent.ml.samples.torch_data import unwrap_loader
 
 

@@ -16,9 +16,9 @@ from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples import hugging_face, tables
 from solvent.ml.samples.hugging_face import is_hugging_face, is_stored
-from solvent.ml.samples.parts import as_array, build_fields, field_names
 from solvent.ml.samples.paths import load_pair, load_path
 from solvent.ml.samples.released_loaders import as_released
+from solvent.ml.samples.sample_fields import as_array, build_fields, field_names
 from solvent.ml.samples.torch_data import has_fixed_samples, read_samples
 from solvent.ml.training.datasets.data import DataMalformed, Dataset
 from solvent.runtime.errors import SolventError

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 
 from solvent.ml.samples import arrow_tables, images
-from solvent.ml.samples.table_form import NUMBER
+from solvent.ml.samples.table_format import NUMBER
 from solvent.ml.samples.text_tables import Columns, read_text
 from solvent.ml.training.datasets.data import DataMalformed, DataMissing, Dataset
 from solvent.ml.training.datasets.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow

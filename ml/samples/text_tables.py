@@ -11,8 +11,8 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.samples.pieces import gather
-from solvent.ml.samples.table_form import CURRENCY, Form, find_form, read_number
+from solvent.ml.samples.chunked_tables import gather
+from solvent.ml.samples.table_format import CURRENCY, Form, find_form, read_number
 from solvent.ml.training.datasets.data import DataMalformed
 from solvent.ml.training.large_arrays import LARGE
 from solvent.ml.training.tensor_files import PIECE_BYTES

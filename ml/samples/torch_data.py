@@ -23,8 +23,8 @@ from torch.utils.data import (
 
 from solvent.ml.samples.collating import Collated
 from solvent.ml.samples.hugging_face import is_stored, read_fields
-from solvent.ml.samples.parts import Array, as_array, field_names, parts_of
 from solvent.ml.samples.recording import seeded
+from solvent.ml.samples.sample_fields import Array, as_array, field_names, parts_of
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import room_for
 

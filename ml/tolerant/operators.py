@@ -14,8 +14,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 
-from solvent.ml.tolerant import places
-from solvent.ml.tolerant.places import NAN, Build, Function, known_places, number, same, seen, truncate
+from solvent.ml.tolerant import layout_ops
+from solvent.ml.tolerant.layout_ops import NAN, Build, Function, known_places, number, same, seen, truncate
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operator_base import Application
 from solvent.runtime.vm.operators_linear import FLAT_BLOCK
@@ -246,7 +246,7 @@ _PLAIN: dict[str, Function] = {
 """Operators without attributes."""
 
 OPERATORS: dict[str, Build] = {
-    **places.OPERATORS,
+    **layout_ops.OPERATORS,
     **PRODUCTS,
     **{name: same(function) for name, function in _PLAIN.items()},
     "map": _map,

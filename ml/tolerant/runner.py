@@ -20,8 +20,8 @@ from solvent.ml.exact.cuda.driver import CACHES, CudaContextLost, CudaOutOfMemor
 from solvent.ml.exact.devices import DeviceMissing, gpu_number
 from solvent.ml.exact.executor import ExecutorError
 from solvent.ml.tolerant.fused import fuse
+from solvent.ml.tolerant.layout_ops import Function, uniform
 from solvent.ml.tolerant.operators import OPERATORS, PRODUCTS
-from solvent.ml.tolerant.places import Function, uniform
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.replay import Inputs, State

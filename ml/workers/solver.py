@@ -27,23 +27,23 @@ from solvent.ml.training.checkpoints.store import Manifest
 from solvent.ml.training.proof import INTERIM, READS_PARTIAL, Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.audit.answering import answer_reports
-from solvent.ml.workers.audit.auditing import Auditor
-from solvent.ml.workers.audit.disputing import Player, play_disputes
-from solvent.ml.workers.audit.withheld import deliver
-from solvent.ml.workers.caution import CautiousLearner, TooCoarse, explain_risk
-from solvent.ml.workers.common.closed import blobs_of, find_readers, naming_of
+from solvent.ml.workers.audit.auditor import Auditor
+from solvent.ml.workers.audit.contest_report import answer_reports
+from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
+from solvent.ml.workers.audit.withheld_checkpoints import deliver
 from solvent.ml.workers.common.declining import prepare_or_decline
-from solvent.ml.workers.common.figures import TaskProgress
 from solvent.ml.workers.common.jobs import ThreadedJobs
+from solvent.ml.workers.common.lazy_upload import LazyUploader
 from solvent.ml.workers.common.limits import TaskRefused
-from solvent.ml.workers.common.materials import Materials, fetch_materials
+from solvent.ml.workers.common.metrics import TaskProgress
+from solvent.ml.workers.common.private_tasks import blobs_of, find_readers, naming_of
 from solvent.ml.workers.common.publishing import Heartbeats, Publisher
 from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.ml.workers.common.shelf import LazyUploader
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
+from solvent.ml.workers.common.task_inputs import Materials, fetch_materials
 from solvent.ml.workers.common.training import Trainer
 from solvent.ml.workers.registration import Offer, attend, pause
+from solvent.ml.workers.tolerant_training import CautiousLearner, TooCoarse, explain_risk
 from solvent.pacing import due_at
 from solvent.runtime.codec import replace as change
 from solvent.runtime.dispute.records import Game

@@ -1,9 +1,9 @@
 """The verifier: accepts audits with a committed secret, replays the drawn segments, and defends its verdict.
 
 ``drawn -> accept -> (beacon) -> replay -> verdict``; after a *fail* it opens the dispute and plays it to the end, after
-a *pass* it opens a witness, and at the end of the window the secret behind it (`witnessing`). Its secrets follow from
+a *pass* it opens a witness, and at the end of the window the secret behind it (`witnesses`). Its secrets follow from
 its key, the task and the attempt, so a restarted verifier knows them again and nobody else can. It also profiles
-tolerant tasks before they are trained (`vetting`).
+tolerant tasks before they are trained (`profile_duties`).
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from solvent.ml.workers.audit.auditing import Auditor
-from solvent.ml.workers.audit.challenging import commit_challenge, reveal_challenges
-from solvent.ml.workers.audit.vetting import continue_profile, profile_stage
-from solvent.ml.workers.audit.withheld import Demander, StateMissing, ask_for_all
-from solvent.ml.workers.audit.witnessing import ShareWitness, Witness, forcing_secret
+from solvent.ml.workers.audit.auditor import Auditor
+from solvent.ml.workers.audit.commit_reveal import commit_challenge, reveal_challenges
+from solvent.ml.workers.audit.profile_duties import continue_profile, profile_stage
+from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
+from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
 from solvent.ml.workers.common.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.session import Session, read_options

@@ -21,7 +21,7 @@ from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import NEVER, Rule, Score
 from solvent.ml.submitter.request import USUAL, Request
 from solvent.ml.submitter.run import Run, describe_plan, describe_request, read_plan
-from solvent.ml.workloads.course import MEAN, MOMENTUM, UNDIVIDED, Merging
+from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, UNDIVIDED, Merging
 from solvent.ml.workloads.shards import MERGED, Shards
 from solvent.runtime.pallets import tasks
 

@@ -28,8 +28,16 @@ from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import note_root
 from solvent.ml.training.proof import INTERIM
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, Merging, layout_of_state, make_scheme, plan_course
 from solvent.ml.workloads.merging import merge_program, trace_ends
+from solvent.ml.workloads.round_schedule import (
+    MEAN,
+    MOMENTUM,
+    Course,
+    Merging,
+    layout_of_state,
+    make_scheme,
+    plan_course,
+)
 from solvent.ml.workloads.storage import KeptEnds, make_room
 from solvent.moved import forward
 from solvent.runtime import codec

@@ -8,7 +8,7 @@ import pytest
 
 from solvent.bench.market.workloads import play_tales
 from solvent.bench.training.workloads import Timed, add_up, length_for, speeds_of, steps_for
-from solvent.ml.workloads.outlook import seconds_of_round
+from solvent.ml.workloads.estimate import seconds_of_round
 from solvent.runtime.parameters import TESTNET
 
 

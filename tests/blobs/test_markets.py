@@ -14,7 +14,7 @@ from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.rules import rules_of_block
 from solvent.ml.training.proof import read_manifest
-from solvent.ml.workers.common.affording import compute_answer_fee
+from solvent.ml.workers.common.demand_costs import compute_answer_fee
 from solvent.ml.workers.common.limits import Limits
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system, tasks

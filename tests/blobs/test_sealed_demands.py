@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from solvent.ml.privacy.demanded import seal_tensor, show_part
+from solvent.ml.privacy.demanded_states import seal_tensor, show_part
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import disputes, groups, workers

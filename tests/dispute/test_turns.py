@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any, cast
 
-from solvent.ml.workers.audit.disputing import MOST_AT_ONCE, play_disputes
+from solvent.ml.workers.audit.dispute_loop import MOST_AT_ONCE, play_disputes
 from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import Record

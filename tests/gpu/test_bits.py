@@ -11,7 +11,7 @@ import pytest
 from solvent.bench.kernels.card_cases import all_cases
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Backend, Instruction, Placement
-from solvent.ml.exact.cuda import plan, products
+from solvent.ml.exact.cuda import matmul, plan
 from solvent.ml.exact.cuda.launches import launches
 from solvent.ml.exact.cuda.machine import CudaBackend
 from solvent.ml.exact.kernels import CpuBackend
@@ -42,7 +42,7 @@ def assert_same_cases(backend: Backend, cases: Sequence[Instruction]) -> None:
             np.testing.assert_array_equal(found, wanted, err_msg=str(case))
 
 
-def matmul(rows: int, columns: int, inner: int, flags: tuple[int, int] = (0, 0)) -> Instruction:
+def matmul_instruction(rows: int, columns: int, inner: int, flags: tuple[int, int] = (0, 0)) -> Instruction:
     return Instruction("matmul", (rows, columns, inner), (0, 1), (2,), flags)
 
 
@@ -65,9 +65,9 @@ def test_every_case_of_the_benchmark_has_the_bits_of_the_cpu(backend: CudaBacken
 def test_large_tiles_sum_in_blocks(
     backend: CudaBackend, sizes: tuple[int, int, int], flags: tuple[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(products, "MULTIPROCESSORS", 1)
-    (rows, columns, inner), one = sizes, matmul(*sizes, flags)
-    assert [launch.threads for launch in launches(one, [0, 0, 0])] == [products.LARGE.threads]
+    monkeypatch.setattr(matmul, "MULTIPROCESSORS", 1)
+    (rows, columns, inner), one = sizes, matmul_instruction(*sizes, flags)
+    assert [launch.threads for launch in launches(one, [0, 0, 0])] == [matmul.LARGE.threads]
     assert_same(backend, one, [ordinary_floats(rows * inner, 1), ordinary_floats(inner * columns, 2)], rows * columns)
 
 
@@ -75,7 +75,7 @@ def test_large_tiles_sum_in_blocks(
 def test_split_sums_are_added_in_order(backend: CudaBackend, workspace: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plan, "WORKSPACE_BYTES", 4 * 300 * workspace)
     left, right, table = ordinary_floats(15 * 1100, 1), ordinary_floats(1100 * 20, 2), ordinary_floats(1100 * 300, 3)
-    assert_same(backend, matmul(15, 20, 1100), [left, right], 300)
+    assert_same(backend, matmul_instruction(15, 20, 1100), [left, right], 300)
     assert_same(backend, Instruction("col_sum", (1100, 300), (0,), (1,)), [table], 300)
 
 
@@ -84,10 +84,12 @@ def test_split_sums_are_added_in_order(backend: CudaBackend, workspace: int, mon
 def test_signed_zeros_and_special_values_survive_a_matmul(
     backend: CudaBackend, inner: int, multiprocessors: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(products, "MULTIPROCESSORS", multiprocessors)
+    monkeypatch.setattr(matmul, "MULTIPROCESSORS", multiprocessors)
     tiny = np.full(4 * inner, 1e-30, np.float32)
-    assert_same(backend, matmul(4, 4, inner), [tiny, -tiny], 16)
-    assert_same(backend, matmul(4, 4, inner), [wild_floats(4 * inner, 1), ordinary_floats(4 * inner, 2)], 16)
+    assert_same(backend, matmul_instruction(4, 4, inner), [tiny, -tiny], 16)
+    assert_same(
+        backend, matmul_instruction(4, 4, inner), [wild_floats(4 * inner, 1), ordinary_floats(4 * inner, 2)], 16
+    )
 
 
 @pytest.mark.parametrize("multiprocessors", [0, 108], ids=["whole", "split"])
@@ -95,7 +97,7 @@ def test_signed_zeros_and_special_values_survive_a_matmul(
 def test_convolutions_count_their_taps_with_carries(
     backend: CudaBackend, channels: int, spread: int, multiprocessors: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(products, "MULTIPROCESSORS", multiprocessors)
+    monkeypatch.setattr(matmul, "MULTIPROCESSORS", multiprocessors)
     for rows, columns in ((1, 1), (3, 1), (1, 3), (3, 5)):
         image, out = (2, 2 * 20, 6, 7), (2, channels, 4, 7)
         strides = image, (20, rows, columns, 2), (2, 1, spread, 2), (1, 2, spread, 1)
@@ -104,7 +106,7 @@ def test_convolutions_count_their_taps_with_carries(
 
 
 def test_a_small_convolution_has_half_tiles(backend: CudaBackend, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(products, "MULTIPROCESSORS", 12)
+    monkeypatch.setattr(matmul, "MULTIPROCESSORS", 12)
     image, out = (2, 31, 6, 7), (2, 70, 4, 7)
     one = Instruction("conv2d", out, (0, 1), (2,), strides=(image, (31, 3, 3, 1), (1, 0, 1, 1), (1, 1, 1, 1)))
     assert launches(one, [0, 0, 0])[0].kernel.name.startswith("solvent_conv2d_32x32")
@@ -116,7 +118,7 @@ def test_a_small_convolution_has_half_tiles(backend: CudaBackend, monkeypatch: p
 def test_the_zeros_of_a_triangle_are_skipped_unless_they_matter(
     gpu: StandIn, backend: CudaBackend, is_upper: bool, multiprocessors: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(products, "MULTIPROCESSORS", multiprocessors)
+    monkeypatch.setattr(matmul, "MULTIPROCESSORS", multiprocessors)
     size, strides = 516, ((0, 0, 1, 516) if is_upper else (0, 0, 516, 1), (0, 0, 4, 1))
     one = Instruction("batch_matmul", (1, 1, size, 4, size), (0, 1), (2,), (0,), strides, offsets=(0, 0))
     square, values = ordinary_floats(size * size, 1).reshape(size, size), ordinary_floats(size * 4, 2)

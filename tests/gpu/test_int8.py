@@ -10,7 +10,7 @@ import pytest
 
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Backend, Instruction
-from solvent.ml.exact.cuda import compiler, driver, int8, products
+from solvent.ml.exact.cuda import compiler, driver, int8, matmul
 from solvent.ml.exact.cuda.machine import CudaBackend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.kernels import CpuBackend
@@ -45,13 +45,13 @@ def test_ties_overflow_and_the_smallest_scales_are_quantized_as_defined(backend:
     assert_same(backend, "quantize_int8", (0,), [np.array(rows, np.float32)])
 
 
-@pytest.mark.parametrize("tile", [products.SMALL, products.LARGE], ids=["small", "large"])
+@pytest.mark.parametrize("tile", [matmul.SMALL, matmul.LARGE], ids=["small", "large"])
 @pytest.mark.parametrize("capability", UNITS)
 def test_the_matmul_is_right_for_any_bytes_and_scales(
-    gpu: StandIn, capability: int, tile: products.Tile, monkeypatch: pytest.MonkeyPatch
+    gpu: StandIn, capability: int, tile: matmul.Tile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gpu.controls.capability = capability
-    monkeypatch.setattr(products, "list_tiles", lambda sizes: (tile,))
+    monkeypatch.setattr(matmul, "list_tiles", lambda sizes: (tile,))
     backend = CudaBackend(driver.CudaDevice())
     launch = int8.plan_int8(Instruction("matmul_int8", (1, 1, 64), (), ()), ())
     assembly = compiler.compile_kernels(*backend.device.target, launch.kernel.source).decode()

@@ -14,7 +14,7 @@ from solvent.ml.exact.cuda.machine import BorrowingMachine, CudaBackend
 from solvent.ml.exact.definition import apply_once
 from solvent.ml.exact.kernels import CpuBackend
 from solvent.ml.tolerant import fused, runner
-from solvent.ml.tolerant.places import TORCH_DTYPES
+from solvent.ml.tolerant.layout_ops import TORCH_DTYPES
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.types import TensorType
 from tests.gpu.stand_in import StandIn

@@ -18,7 +18,7 @@ from solvent.ml.submitter.outputs.task_verify import Outcome
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import ArtifactError
-from solvent.ml.workers.audit import withheld
+from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
@@ -35,7 +35,9 @@ NO_JACKPOTS = {"forced_rarity": 2**31}
 @pytest.fixture(autouse=True)
 def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    monkeypatch.setattr(withheld, "GRACE_SECONDS", 0.0)  # seconds of the wall clock, and blobs take none here
+    monkeypatch.setattr(
+        withheld_checkpoints, "GRACE_SECONDS", 0.0
+    )  # seconds of the wall clock, and blobs take none here
 
 
 # --- the model

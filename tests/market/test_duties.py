@@ -13,7 +13,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules, build_call
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.pool import Pool, TooLowPriority
-from solvent.ml.workers.common.affording import compute_prepaid_fees, compute_worst_cost
+from solvent.ml.workers.common.demand_costs import compute_prepaid_fees, compute_worst_cost
 from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.errors import InvalidExtrinsic

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.ml.workers.income import read_records
+from solvent.ml.workers.expected_reward import read_records
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, tasks
 from solvent.runtime.pallets.disputes.storage import StateDelivered

@@ -31,7 +31,7 @@ from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.workers.audit import withheld
+from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
@@ -340,7 +340,7 @@ def test_a_solver_that_gives_holders_other_bytes_is_found_out_by_who_can_read_th
     def forge(secret: bytes, placement: bytes, item: int, content: bytes) -> bytes:
         return market.chain.blobs[market.chain.put_blob(content[::-1], b"")]
 
-    monkeypatch.setattr(withheld, "seal_tensor", forge)
+    monkeypatch.setattr(withheld_checkpoints, "seal_tensor", forge)
     market.run(lambda: market.task(name).status == "pooled")
     assert market.slashes(name).keys() == {account("//Mallory")}
     assert "state_rejected" in market.workers["//Verifier1"].session.journal.names()

@@ -31,9 +31,9 @@ from solvent.ml.training.proof import READS_PARTIAL, read_manifest
 from solvent.ml.training.tensor_files import decode_state, file_limit
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
-from solvent.ml.workers.audit.withheld import StateMissing, fetch_start
+from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
 from solvent.ml.workers.common.limits import BLOBS as DOWNLOADS
-from solvent.ml.workers.common.materials import Materials, fetch_materials
+from solvent.ml.workers.common.task_inputs import Materials, fetch_materials
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root

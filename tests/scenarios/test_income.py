@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from solvent.ml.workers.income import PRIOR_PROOFS, History, Record, Records, estimate_income, read_records
+from solvent.ml.workers.expected_reward import PRIOR_PROOFS, History, Record, Records, estimate_income, read_records
 from solvent.runtime.pallets.tasks import replayed_gas
 from solvent.runtime.state import Map
 from tests.market.market import Market as TaskMarket

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
-from solvent.ml.workers.audit.challenging import commit_challenge
-from solvent.ml.workers.audit.withheld import StateMissing
+from solvent.ml.workers.audit.commit_reveal import commit_challenge
+from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.proofs import Board, Proof

@@ -17,8 +17,8 @@ from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
-from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import CallFailed, Session
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root

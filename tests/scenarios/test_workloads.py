@@ -30,7 +30,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workloads import shards
-from solvent.ml.workloads.outlook import look_ahead
+from solvent.ml.workloads.estimate import look_ahead
 from solvent.rpc.views.origins import origins_of
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import proofs, tasks, workers

@@ -11,8 +11,8 @@ import torch
 
 from solvent.ml.submitter import request, run
 from solvent.ml.submitter.engine import submission
-from solvent.ml.workers import caution
-from solvent.ml.workers.audit import withheld
+from solvent.ml.workers import tolerant_training
+from solvent.ml.workers.audit import withheld_checkpoints
 
 
 def seed_generators(name: str) -> None:
@@ -29,5 +29,5 @@ def seed_secrets(name: str) -> None:
     secrets = SimpleNamespace(
         randbits=generator.getrandbits, randbelow=generator.randrange, token_bytes=generator.randbytes
     )
-    for module in (run, submission, request, caution, withheld):
+    for module in (run, submission, request, tolerant_training, withheld_checkpoints):
         module.secrets = secrets

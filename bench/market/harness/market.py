@@ -17,8 +17,8 @@ from solvent.ml.adversaries.silence import KeptSilent, with_silence
 from solvent.ml.adversaries.strategies import HONEST, SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import Jobs, Work
-from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits
 from solvent.ml.workers.common.session import Session, Worker
 from solvent.ml.workers.registration import Offer

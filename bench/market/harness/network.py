@@ -22,8 +22,8 @@ from solvent.bench.market.harness.node_line import NodeLine
 from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain.consensus import slots
 from solvent.chain.ledger import open_ledger
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
-from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Worker
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer, validator_genesis

@@ -27,9 +27,9 @@ from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.training.proof import fetch_hashed
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.audit.witnessing import Witness
+from solvent.ml.workers.audit.witnesses import Witness
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import Jobs
-from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import caps, proofs, proxy, system

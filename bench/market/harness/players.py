@@ -33,11 +33,11 @@ from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.workers.common.event_log import EventLog, Field
 from solvent.ml.workers.common.jobs import Work
-from solvent.ml.workers.common.journal import EventLog, Field
 from solvent.ml.workers.common.limits import BLOBS
-from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import HasLeft, Session, Worker
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.ml.workers.common.training import initial_state
 from solvent.outcomes import describe_failure
 from solvent.runtime.block import Header

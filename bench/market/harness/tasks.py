@@ -15,8 +15,8 @@ import numpy as np
 
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.rules import Rules
+from solvent.ml.privacy.encryption import seal
 from solvent.ml.privacy.keys import public_keys, seal_keys
-from solvent.ml.privacy.sealing import seal
 from solvent.ml.training.datasets.data import data_tree_of
 from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import Inputs

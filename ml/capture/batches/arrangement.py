@@ -16,8 +16,8 @@ from torch import Tensor
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.trace.objective import Argument, Objective
 from solvent.ml.progress import stage
-from solvent.ml.samples.parts import Array, build_fields
 from solvent.ml.samples.recording import Recording
+from solvent.ml.samples.sample_fields import Array, build_fields
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.large_arrays import room_for

@@ -12,7 +12,7 @@ from torch import nn
 from solvent.ml.capture.batches.arrangement import Fields, count_elements, count_rows, take_rows
 from solvent.ml.capture.batches.probe import Probe, agree
 from solvent.ml.capture.builder import Shape
-from solvent.ml.samples.parts import Array
+from solvent.ml.samples.sample_fields import Array
 
 IGNORED = -100
 """The label that PyTorch's and Hugging Face's losses ignore."""

@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from torch.utils.data import DataLoader
 
 from solvent.ml.capture.batches.arrangement import Arrangement, BatchObjective, Fields, count_rows
-from solvent.ml.capture.batches.arranging import arrange, arrange_unchecked
+from solvent.ml.capture.batches.fixed_shape import arrange, arrange_unchecked
 from solvent.ml.capture.batches.packing import without_cache
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, CustomStep, Given, Supervised, TrainingConfig, validate_sizes
 from solvent.ml.capture.trace.eager import Training, as_tensors
@@ -20,8 +20,8 @@ from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.samples.loaders import find_loader, record_loader
-from solvent.ml.samples.parts import build_fields
 from solvent.ml.samples.recording import Recording, seeded
+from solvent.ml.samples.sample_fields import build_fields
 from solvent.ml.samples.sources import TaskFileError, agreeing, as_dataset, split_source
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.large_arrays import GrowingArray

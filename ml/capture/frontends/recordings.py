@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 from solvent.ml.capture.batches.arrangement import BatchObjective
-from solvent.ml.capture.batches.arranging import arrange
+from solvent.ml.capture.batches.fixed_shape import arrange
 from solvent.ml.capture.batches.packing import without_cache
 from solvent.ml.capture.batches.probe import BatchLoss
 from solvent.ml.capture.config import Supervised, TrainingConfig

@@ -16,7 +16,7 @@ from torch import nn
 
 from solvent.ml.capture.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.sums import total
-from solvent.ml.capture.optim.carried import get_carried
+from solvent.ml.capture.optim.initial_state import get_carried
 from solvent.ml.capture.optim.updates import DEFINITIONS, MOMENTUM, Columns, Group, momentum_of, with_momentum
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operators_map import MAX_INPUTS

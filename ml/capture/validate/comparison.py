@@ -1,9 +1,9 @@
 """Comparison of the captured program with PyTorch.
 
 Both run a few steps from the same weights, with the same batches and random numbers. PyTorch's side is the user's
-model on the user's data (`as_given`), or for a recording the user's own loop (`own_loop`). To calibrate rounding noise,
-PyTorch trains again with gradients from weights perturbed by one rounding error. The program may differ by `MARGIN`
-times the resulting drift.
+model on the user's data (`reference_step`), or for a recording the user's own loop (`reference_loop`). To calibrate
+rounding noise, PyTorch trains again with gradients from weights perturbed by one rounding error. The program may differ
+by `MARGIN` times the resulting drift.
 
 ::
 
@@ -44,9 +44,9 @@ from solvent.ml.capture.trace.lazy_weights import (
     find_stored,
 )
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
-from solvent.ml.capture.validate.as_given import AsGiven
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.capture.validate.offloading import release_memory
+from solvent.ml.capture.validate.reference_step import AsGiven
 from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage

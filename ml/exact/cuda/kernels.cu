@@ -1,4 +1,4 @@
-/* The GPU kernels that serve every shape. Maps (maps.py) and matmuls (products.py, int8.py) are instantiated on demand. */
+/* The GPU kernels that serve every shape. Maps (maps.py) and matmuls (matmul.py, int8.py) are instantiated on demand. */
 #include "functions.cuh"
 #include "window.h"
 #include "elements.h"

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from math import prod
 
 from solvent.ml.exact.backend import Instruction
-from solvent.ml.exact.cuda import int8, maps, products
+from solvent.ml.exact.cuda import int8, maps, matmul
 from solvent.ml.exact.cuda.plan import THREADS, Kernel, Launch, ceil_div, split_sums
 from solvent.ml.exact.instructions import ELEMENT_OPERATORS
 from solvent.runtime.vm.operators_map import MAX_OUTPUTS
@@ -27,8 +27,8 @@ def launches(instruction: Instruction, offsets: Sequence[int]) -> tuple[Launch, 
     starts = [offsets[buffer] + start for buffer, start in instruction.list_places()]
     if op in maps.OPERATORS:
         return (maps.plan_map(instruction, starts),)
-    if op in products.OPERATORS:
-        return products.plan_product(instruction, starts)
+    if op in matmul.OPERATORS:
+        return matmul.plan_product(instruction, starts)
     if op in int8.OPERATORS:
         return (int8.plan_int8(instruction, starts),)
     if op == "col_sum":
@@ -54,7 +54,7 @@ def kernels() -> list[str]:
 
 def operators() -> set[str]:
     """Every operator that has a kernel."""
-    on_demand = (*maps.OPERATORS, *products.OPERATORS, *int8.OPERATORS)
+    on_demand = (*maps.OPERATORS, *matmul.OPERATORS, *int8.OPERATORS)
     return {*on_demand, *_THREADS, *_ROWS, *ELEMENT_OPERATORS, "col_sum", "scatter_rows"}
 
 

@@ -3,7 +3,7 @@
  *
  * A thread block computes a tile of ROWS x COLUMNS outputs, each thread 8 x 8 or 4 x 8. Operands pass through shared memory in *pieces* of
  * DEEP values of k. A *side* `fetch`es its next piece into registers while the current one is multiplied, and then `stash`es it
- * in the other of two buffers. products.py chooses the tile and the sides, and instantiates the kernel. */
+ * in the other of two buffers. matmul.py chooses the tile and the sides, and instantiates the kernel. */
 #include "common.cuh"
 #include "window.h"
 

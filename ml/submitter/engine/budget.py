@@ -132,7 +132,7 @@ def price_demand(client: Client, name: bytes) -> int:
 
 def _price_answer(client: Client, call: disputes.DemandState | blobs.ChallengeChunk) -> int:
     """Return the most that a call pays in advance for the fees of its answer."""
-    from solvent.ml.workers.common.affording import compute_prepaid_fees  # the workers are slow to import
+    from solvent.ml.workers.common.demand_costs import compute_prepaid_fees  # the workers are slow to import
 
     fees = compute_prepaid_fees(client, call)
     return fees + fees // RISE
@@ -144,7 +144,7 @@ def estimate_fees(
 ) -> int:  # fmt: skip
     """Return the maximum transaction and holder fees for submitting a bundle with an ``init`` program, on the samples
     of one of ``shards`` shards. ``more`` has the bytes and weight of the task's other calls."""
-    from solvent.ml.privacy.sealing import sealed_size
+    from solvent.ml.privacy.encryption import sealed_size
 
     network = client.read(system.PARAMETERS)
     chosen = find_chosen(client, request.readers)

@@ -69,7 +69,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     task is encrypted for its allowlist, ``chosen``. If somebody else has taken its id, it gets another salt, and
     ``record`` is called first. Raises `TooPoor`, before anything is uploaded, or `ChainRefused`.
     """
-    from solvent.ml.privacy.sealing import sealed_size
+    from solvent.ml.privacy.encryption import sealed_size
 
     require_kept_private(client, spec, chosen)
     line, is_placed = line or client, client.read(system.PARAMETERS).blobs.receipts > 0

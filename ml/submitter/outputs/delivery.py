@@ -2,7 +2,8 @@
 
 After settlement nobody has to serve the state, so it is kept on this machine (`results.kept_folder`). The demand, an
 appeal to the validators and the rejection of a wrong ciphertext are those of a worker
-(`solvent.ml.workers.audit.withheld`). Before training, a base model that a worker cannot get from its hub is uploaded.
+(`solvent.ml.workers.audit.withheld_checkpoints`). Before training, a base model that a worker cannot get from its hub
+is uploaded.
 """
 
 from __future__ import annotations
@@ -31,9 +32,9 @@ from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import End, fetch_end, keep_end, kept_folder, read_layout
 from solvent.ml.training.hashing import get_root, tensor_content
 from solvent.ml.training.tensors import Layout
-from solvent.ml.workers.audit import withheld
+from solvent.ml.workers.audit import withheld_checkpoints
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import CallFailed, Session, read_options
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
@@ -78,7 +79,7 @@ class Delivery:
         journal = EventLog("submitter", stream=io.StringIO())
         self._client, self._fetch = client, fetch or partial(fetch_end, client)
         self._session = _Session(client, seed, kept_folder(), journal, ThreadedJobs(1, journal), line=line or client)
-        self._demander = withheld.Demander(self._session, withheld.GRACE_SECONDS)
+        self._demander = withheld_checkpoints.Demander(self._session, withheld_checkpoints.GRACE_SECONDS)
         self._here: set[tuple[bytes, int]] = set()
         self._missing: dict[bytes, Proof] = {}
         self._tries = Counter[bytes]()
@@ -104,7 +105,7 @@ class Delivery:
         self._tries[name] += 1
         try:
             self._download(name, task, proof, board)
-        except withheld.StateMissing as missing:
+        except withheld_checkpoints.StateMissing as missing:
             self._missing[name] = proof
             yield from self._say(name, f"The state of {_label(name)} cannot be fetched ({missing.reason}).", "missing")
             yield from self._demand(name, task, board, missing)
@@ -155,15 +156,17 @@ class Delivery:
         can_open = bool(self._session.seed) or self._client.read(groups.READERS, name) is None
         try:
             with limit_downloads(self._spare_seconds(task, board)):
-                if can_open and (state := withheld.fetch_placed(self._session, name, proof, segment, layout)):
+                if can_open and (
+                    state := withheld_checkpoints.fetch_placed(self._session, name, proof, segment, layout)
+                ):
                     keep_end(name, end.root, state)
                 self._fetch_with_keys(name, end)
-        except withheld.StateMissing:
+        except withheld_checkpoints.StateMissing:
             raise
         except SolventError as error:
             if is_transient(error) and not isinstance(error, BlobFailed):  # others can keep a node too busy to fetch
                 raise
-            missing = withheld.StateMissing(segment, str(error), size=withheld.size_of(layout))
+            missing = withheld_checkpoints.StateMissing(segment, str(error), size=withheld_checkpoints.size_of(layout))
             missing.waited = time.monotonic() - began
             raise missing from None
 
@@ -195,7 +198,9 @@ class Delivery:
             return "that needs the submitter's secret. Run `solvent task watch` with --suri before the window ends"
         return ""
 
-    def _demand(self, name: bytes, task: Task, board: Board, missing: withheld.StateMissing) -> Iterator[Waiting]:
+    def _demand(
+        self, name: bytes, task: Task, board: Board, missing: withheld_checkpoints.StateMissing
+    ) -> Iterator[Waiting]:
         """Send what is due about a missing state, or say why that is impossible."""
         is_open, obstacle = board.phase in (SEARCHING, AUDITS_RUN, WINDOW), self._find_obstacle(task)
         deadline = board.window if board.phase == WINDOW else 0

@@ -282,7 +282,7 @@ class _KeptBlobs:
     keeps: bool
 
     def get_blob(self, root: bytes, max_bytes: int = 2**40) -> bytes:
-        from solvent.ml.workers.common.starts import fetch_cached
+        from solvent.ml.workers.common.start_state import fetch_cached
 
         folder = kept_folder() / self.task.hex()
         if self.keeps or (folder / root.hex()).exists():

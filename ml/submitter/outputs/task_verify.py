@@ -27,11 +27,11 @@ from solvent.ml.submitter.outputs.results import keep_end
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import replay
-from solvent.ml.workers.audit.challenging import commit_challenge, has_challenges, require_bond
-from solvent.ml.workers.audit.withheld import StateMissing
-from solvent.ml.workers.common.closed import find_readers
+from solvent.ml.workers.audit.commit_reveal import commit_challenge, has_challenges, require_bond
+from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
+from solvent.ml.workers.common.event_log import EventLog, Field
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import EventLog, Field
+from solvent.ml.workers.common.private_tasks import find_readers
 from solvent.ml.workers.common.session import CallFailed, Session, claim_folder
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.commitments import EMPTY_STATE_ROOT

@@ -18,7 +18,7 @@ from torch.optim.lr_scheduler import LRScheduler
 from solvent.client import Client
 from solvent.keys import account_of
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.optim.carried import Carried, carrying
+from solvent.ml.capture.optim.initial_state import Carried, carrying
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.samples.recording import seeded

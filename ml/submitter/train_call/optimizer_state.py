@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 
-from solvent.ml.capture.optim.carried import Carried
+from solvent.ml.capture.optim.initial_state import Carried
 from solvent.ml.capture.optim.schedules import Interval
 from solvent.ml.capture.trace.eager import KEPT, place_in_schedule
 from solvent.ml.capture.trace.operation_digest import bytes_of

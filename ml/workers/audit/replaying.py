@@ -10,10 +10,10 @@ from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.workers.audit.withheld import fetch_start
-from solvent.ml.workers.common.materials import Materials, fetch_materials
-from solvent.ml.workers.common.notebook import ResultCache
+from solvent.ml.workers.audit.withheld_checkpoints import fetch_start
+from solvent.ml.workers.common.result_cache import ResultCache
 from solvent.ml.workers.common.session import Session, read_options
+from solvent.ml.workers.common.task_inputs import Materials, fetch_materials
 from solvent.moved import forward
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import proofs, system, tasks

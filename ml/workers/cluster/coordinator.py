@@ -29,9 +29,9 @@ from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.segments import SegmentRunner
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.gpus import measure_reservation
-from solvent.ml.workers.common.journal import EventLog
-from solvent.ml.workers.common.learner import Learner
+from solvent.ml.workers.common.tolerant_runner import Learner
 from solvent.runtime.errors import SolventError
 
 T = TypeVar("T")

@@ -19,9 +19,9 @@ from solvent.ml.training.large_arrays import MAPPED_PAGES_COUNT
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import Compute
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.gpus import Gpus, open_compute
-from solvent.ml.workers.common.journal import EventLog
-from solvent.ml.workers.common.learner import Learner
+from solvent.ml.workers.common.tolerant_runner import Learner
 from solvent.runtime.errors import SolventError
 
 MEMORY = "solvent-memory"

@@ -3,7 +3,7 @@
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
 terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
-declines at once what it could not afford (`affording`).
+declines at once what it could not afford (`demand_costs`).
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from contextlib import AbstractContextManager
 from solvent.amounts import format_amount
 from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
-from solvent.ml.workers.common.affording import Unaffordable, require_affordable
 from solvent.ml.workers.common.compute import NoGpuMemory
+from solvent.ml.workers.common.demand_costs import Unaffordable, require_affordable
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.runtime.errors import SolventError

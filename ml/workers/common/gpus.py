@@ -18,7 +18,7 @@ from solvent.ml.exact.cuda.driver import CudaContextLost, CudaError, CudaOutOfMe
 from solvent.ml.exact.cuda.machine import CudaBackend, required_bytes
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.types import TensorType
 

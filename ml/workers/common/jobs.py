@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from solvent.client import NodeUnreachable
-from solvent.ml.workers.common.journal import EventLog
-from solvent.ml.workers.common.waking import WakeTimer
+from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.common.wakeups import WakeTimer
 from solvent.runtime.errors import SolventError
 
 EXPECTED = (SolventError, OSError, MemoryError)

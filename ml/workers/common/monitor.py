@@ -21,9 +21,9 @@ from solvent.client import ClientError, RateLimited, RpcFailed
 from solvent.connection.endpoint import logger
 from solvent.connection.failover import NO_PEERS, STALLED, SYNCING, UNREACHABLE, Health, check_health
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.fines import UNKNOWN, Fine, read_fines
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.status_file import STATUS_FILE, WRITE_SECONDS, Obstacle, read_status
 

@@ -8,7 +8,7 @@ from queue import SimpleQueue
 from threading import Condition, Thread
 
 from solvent.ml.training.proof import Blobs, Name, name_plainly
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.runtime.errors import SolventError
 
 

@@ -25,12 +25,12 @@ from solvent.errors import WouldFail
 from solvent.extrinsics.sending import send
 from solvent.keys import account_of
 from solvent.ml.workers.common.compute import Compute
-from solvent.ml.workers.common.figures import Metrics, PendingCall
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.gpus import open_compute
 from solvent.ml.workers.common.jobs import Jobs, ThreadedJobs
-from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Reservations
-from solvent.ml.workers.common.waking import Notifications, WakeTimer
+from solvent.ml.workers.common.metrics import Metrics, PendingCall
+from solvent.ml.workers.common.wakeups import Notifications, WakeTimer
 from solvent.moved import forward
 from solvent.outcomes import describe_failure
 from solvent.runtime.block import Header

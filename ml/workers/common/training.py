@@ -17,8 +17,8 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, keep_unchanged, replay
 from solvent.ml.training.tensors import Tensors, has_nan
 from solvent.ml.training.weights.start_weights import find_untouched
-from solvent.ml.workers.common.journal import EventLog
-from solvent.ml.workers.common.materials import Materials
+from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.runtime.pallets.tasks import MAXIMUM_CURVE_STEPS, segment_job
 
 HEARTBEAT_SECONDS = (0.2, 30.0)

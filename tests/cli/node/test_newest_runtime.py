@@ -20,7 +20,7 @@ from solvent.cli.families import solvent
 from solvent.cli.node.outdated import warn_of_outdated_runtime
 from solvent.client import Client
 from solvent.connection import outdated_runtime
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.session import Session, run
 from solvent.node import networks
 from solvent.node.networks import LATEST

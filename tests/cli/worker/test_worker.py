@@ -16,9 +16,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from solvent.cli.worker import main as worker
 from solvent.cli.worker.earnings import collect_earnings, print_earnings
 from solvent.cli.worker.metrics import MetricsPortTaken, serve_metrics
-from solvent.ml.workers.common.figures import TaskProgress
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.limits import Limits, Need
+from solvent.ml.workers.common.metrics import TaskProgress
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, blobs, disputes, timestamp

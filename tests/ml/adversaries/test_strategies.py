@@ -17,7 +17,7 @@ from solvent.ml.adversaries.solvers import DeviantSolver
 from solvent.ml.adversaries.strategies import HONEST, SOLVER
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.adversaries.whistleblowers import ShamWhistleblower, whistleblower_strategy
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver

@@ -16,7 +16,7 @@ from solvent.ml.capture.task import capture_task
 from solvent.ml.exact.cuda import driver
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.exact.executor import Executor, ExecutorError
-from solvent.ml.tolerant.places import truncate
+from solvent.ml.tolerant.layout_ops import truncate
 from solvent.ml.tolerant.runner import TorchRunner, round_to_tf32
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.replay import Inputs, StepRunner

@@ -22,8 +22,8 @@ from solvent.cli.worker.status import print_status, status_document
 from solvent.cli.worker.troubles import read_processes
 from solvent.client import Client, NodeUnreachable
 from solvent.ml.workers.common import monitor as monitors
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import EventLog
 from solvent.ml.workers.common.monitor import Monitor
 from solvent.ml.workers.common.publishing import Heartbeats
 from solvent.ml.workers.common.session import Session

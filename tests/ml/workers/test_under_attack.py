@@ -15,7 +15,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan, key_of
 from solvent.connection import blobs as downloads
 from solvent.ml.privacy.keys import public_keys, seal_keys
-from solvent.ml.workers.audit import withheld
+from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.common.declining import SPARE_BLOCKS, downloading_before
 from solvent.runtime.pallets import balances, blobs, disputes, groups, jackpot, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
@@ -152,14 +152,14 @@ def test_a_misstated_magnitude_is_refuted_after_its_solver_has_stopped_serving_t
 
 def test_a_download_ends_in_time_for_a_demand_or_a_decline(monkeypatch: pytest.MonkeyPatch) -> None:
     limits: list[float] = []
-    monkeypatch.setattr(withheld, "_fetch_served", lambda *_: limits.append(downloads.seconds_left()))
+    monkeypatch.setattr(withheld_checkpoints, "_fetch_served", lambda *_: limits.append(downloads.seconds_left()))
     with playing() as market:
         market.submit(SUBMITTER, TaskPlan())
         market.run(lambda: bool(limits))
         session = market.workers[VERIFIER].session
         with downloading_before(session, session.clock() + 1_000):
             assert downloads.seconds_left() == pytest.approx(2 * (1_000 - SPARE_BLOCKS), abs=30)
-    assert limits[0] < withheld.GRACE_SECONDS + 1, "a tiny state has no more, however far the deadline is"
+    assert limits[0] < withheld_checkpoints.GRACE_SECONDS + 1, "a tiny state has no more, however far the deadline is"
     assert downloads.seconds_left() == math.inf
 
 

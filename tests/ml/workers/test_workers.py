@@ -15,9 +15,9 @@ from solvent.errors import TooPoor
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common import training
-from solvent.ml.workers.common.journal import EventLog
-from solvent.ml.workers.common.materials import fetch_inputs
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.session import CallFailed, FolderInUse, Session, claim_folder, run
+from solvent.ml.workers.common.task_inputs import fetch_inputs
 from solvent.ml.workers.registration import BondNotPossible, Offer, OfferNotPossible, ensure_registered
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.codec import Record, replace

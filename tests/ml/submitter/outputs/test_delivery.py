@@ -26,9 +26,9 @@ from solvent.ml.submitter.outputs.task_verify import Outcome, Verification, Veri
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.audit import withheld
-from solvent.ml.workers.common.materials import Materials
+from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.ml.workers.common.training import initial_state
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
@@ -56,7 +56,9 @@ ACQUITS = verifier_strategy("acquit")
 @pytest.fixture(autouse=True)
 def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    monkeypatch.setattr(withheld, "GRACE_SECONDS", 0.0)  # seconds of the wall clock, and blobs take none here
+    monkeypatch.setattr(
+        withheld_checkpoints, "GRACE_SECONDS", 0.0
+    )  # seconds of the wall clock, and blobs take none here
 
 
 class Buyer:
@@ -142,8 +144,8 @@ def test_a_model_that_is_served_costs_nothing_and_is_kept(readers: str) -> None:
 
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_solver_that_delivers_a_wrong_ciphertext_is_slashed(preset: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    seal = withheld.seal_tensor
-    monkeypatch.setattr(withheld, "seal_tensor", lambda *given: seal(*given[:-1], bytes(len(given[-1]))))
+    seal = withheld_checkpoints.seal_tensor
+    monkeypatch.setattr(withheld_checkpoints, "seal_tensor", lambda *given: seal(*given[:-1], bytes(len(given[-1]))))
     with withholding(preset, "private") as (market, task):
         said = watch(market, task)
         market.run(lambda: phase(market, task) == "void")

@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_c
 
 import solvent
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.optim.carried import carrying
+from solvent.ml.capture.optim.initial_state import carrying
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.errors import NothingTrained, WrongRequest
 from solvent.ml.submitter.inputs.task_files import tasks_folder

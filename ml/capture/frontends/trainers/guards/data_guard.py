@@ -14,8 +14,8 @@ from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.step_digest import Shapes
 from solvent.ml.capture.frontends.trainers.nesting import flatten
 from solvent.ml.capture.frontends.trainers.variables import Snapshot, keeping_variables
-from solvent.ml.samples.parts import Array
 from solvent.ml.samples.recording import seeded, split_fields
+from solvent.ml.samples.sample_fields import Array
 
 IN_ADVANCE = "The batches are recorded before training: change the data before the call, or between two calls"
 ROWS_AT_ONCE = 8

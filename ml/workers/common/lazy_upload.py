@@ -3,8 +3,8 @@
 A proof lists the states of a training. Verifiers replay from only a few, and the submitter needs the last, so only the
 last is uploaded unasked. The solver's node records requests for the others, by its users or peers, and notifies the
 solver, which uploads them. A solver that is offline then gets a demand on chain, and must answer in time or pay
-(`solvent.ml.workers.audit.withheld`). A private task's states are named by their encrypted blobs, and are encrypted
-again for upload.
+(`solvent.ml.workers.audit.withheld_checkpoints`). A private task's states are named by their encrypted blobs, and are
+encrypted again for upload.
 
 The task's data and start state are uploaded on request too. The submitter gave them to one node, which may be gone, and
 then the solver has the only copy that a verifier can get.
@@ -24,10 +24,10 @@ from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.checkpoints.store import StoredState, checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps, find_lean, read_manifest
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.workers.common.closed import blobs_of, find_readers
 from solvent.ml.workers.common.limits import BLOBS
-from solvent.ml.workers.common.materials import Materials
+from solvent.ml.workers.common.private_tasks import blobs_of, find_readers
 from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, system, tasks

@@ -1,6 +1,6 @@
 """Demanded states of private tasks: encrypted for holders, and decrypted by readers.
 
-The format of `solvent.ml.privacy.sealing` is for parties that trust each other. This one lets a reader prove to the
+The format of `solvent.ml.privacy.encryption` is for parties that trust each other. This one lets a reader prove to the
 chain that a blob holds the wrong content (`solvent.runtime.sealed_tensors`). It costs 0.5 ms per 4 KiB, and few states
 need it.
 """

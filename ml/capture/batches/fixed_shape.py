@@ -13,7 +13,6 @@ from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from solvent.ml.capture.batches.arrangement import Arrangement, Fields, Step, count_elements, count_rows, store
-from solvent.ml.capture.batches.filling import Filling, borrow_rows, choose_filling
 from solvent.ml.capture.batches.packing import (
     MASK,
     TOKENS,
@@ -24,6 +23,7 @@ from solvent.ml.capture.batches.packing import (
     plan_packing,
 )
 from solvent.ml.capture.batches.padding import Padding, choose_padding, find_shapes, observe_padding
+from solvent.ml.capture.batches.partial_batches import Filling, borrow_rows, choose_filling
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
 from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, without_bounds
 from solvent.ml.capture.builder import Shape

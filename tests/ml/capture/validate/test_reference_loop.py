@@ -16,7 +16,7 @@ from solvent.ml.capture import compiler
 from solvent.ml.capture.batches import arrangement
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.trace import objective
-from solvent.ml.capture.validate import comparison, offloading, own_loop
+from solvent.ml.capture.validate import comparison, offloading, reference_loop
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples import loaders, sources
 from tests.ml.capture.by_hand import compiled
@@ -132,12 +132,12 @@ def test_a_loader_that_never_repeats_is_compared_on_what_it_yielded(tmp_path: Pa
 @pytest.fixture
 def long_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Treat the model as a large one. Has the perturbation of each run of the loop."""
-    runs, run = list[int](), own_loop._run_loop
-    for module in (comparison, own_loop):
+    runs, run = list[int](), reference_loop._run_loop
+    for module in (comparison, reference_loop):
         monkeypatch.setattr(module, "LONG_STEP", 0)
     monkeypatch.setattr(offloading, "MOST_KEPT", 0)
     monkeypatch.setattr(offloading, "LEAST_MOVED", 8)
-    monkeypatch.setattr(own_loop, "_run_loop", lambda *given: runs.append(given[-2]) or run(*given))  # type: ignore[func-returns-value]
+    monkeypatch.setattr(reference_loop, "_run_loop", lambda *given: runs.append(given[-2]) or run(*given))  # type: ignore[func-returns-value]
     return runs
 
 
@@ -173,7 +173,7 @@ def test_a_large_models_wrong_rate_is_refused(
         compiled(tmp_path, Reader(), in_order(), learning_rates=lambda step: 0.1 if step else 0.0)
 
 
-@pytest.mark.parametrize("limit", ["own_loop.LARGEST_VALUE", "offloading.LARGEST_ACTIVATION"])
+@pytest.mark.parametrize("limit", ["reference_loop.LARGEST_VALUE", "offloading.LARGEST_ACTIVATION"])
 def test_it_is_said_if_the_loop_is_too_large_to_run(
     limit: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

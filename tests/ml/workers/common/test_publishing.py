@@ -7,7 +7,7 @@ from pathlib import Path
 from threading import Event
 
 from solvent.client import BlobFailed
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.publishing import Publisher
 from solvent.runtime.commitments import tensor_root
 from tests.scenarios.market import BlobsInMemory

@@ -21,7 +21,7 @@ from solvent.connection.blobs import limit_downloads
 from solvent.errors import FetchFailed
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
-from solvent.ml.privacy.demanded import OtherTensor, open_tensor, seal_tensor, show_part
+from solvent.ml.privacy.demanded_states import OtherTensor, open_tensor, seal_tensor, show_part
 from solvent.ml.privacy.keys import holders_seed, seed_behind
 from solvent.ml.training.checkpoints.partial_checkpoints import read_state
 from solvent.ml.training.checkpoints.store import CheckpointStore, StoredState, checkpoint_name
@@ -29,9 +29,9 @@ from solvent.ml.training.hashing import compute_state_root, list_roots, tensor_c
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
-from solvent.ml.workers.common.closed import blobs_of, find_keys
-from solvent.ml.workers.common.materials import Materials
+from solvent.ml.workers.common.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.common.session import CallFailed, Session
+from solvent.ml.workers.common.task_inputs import Materials
 from solvent.runtime.commitments import chunk_count, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError

@@ -10,10 +10,10 @@ import pytest
 
 from solvent.client import BlobFailed
 from solvent.ml.workers.common import session as sessions
-from solvent.ml.workers.common import waking
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common import wakeups
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.session import Session, run
-from solvent.ml.workers.common.waking import Notifications, watched_prefixes
+from solvent.ml.workers.common.wakeups import Notifications, watched_prefixes
 from solvent.rpc.methods.subscriptions import MAX_KEYS
 from solvent.runtime.pallets import system, tasks
 from tests.scenarios.market import AtOnce, DirectChain
@@ -69,7 +69,7 @@ def turns_of(
     monkeypatch: pytest.MonkeyPatch, news: Notifications | None, *acts: str, rings: tuple[float, ...] = ()
 ) -> list[float]:
     clock = Clock(*rings)
-    for module in (sessions, waking):
+    for module in (sessions, wakeups):
         monkeypatch.setattr(module.time, "monotonic", lambda: clock.now)
     sleeper = Sleeper(clock, news, *acts, "")
     run(sleeper)

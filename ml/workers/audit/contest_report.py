@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.ml.workers.audit.auditing import Auditor
+from solvent.ml.workers.audit.auditor import Auditor
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import ACCUSING

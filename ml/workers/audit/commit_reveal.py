@@ -11,8 +11,8 @@ from itertools import product
 
 from solvent.errors import TooPoor
 from solvent.extrinsics.balance_checks import require_means
-from solvent.ml.workers.audit.surveying import Misstated
-from solvent.ml.workers.common.notebook import ResultCache
+from solvent.ml.workers.audit.magnitude_checks import Misstated
+from solvent.ml.workers.common.result_cache import ResultCache
 from solvent.ml.workers.common.session import CallFailed, Session
 from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system, tasks
 from solvent.runtime.pallets.disputes import Commitment

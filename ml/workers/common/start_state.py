@@ -13,8 +13,8 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.client import BlobFailed
+from solvent.ml.privacy.encryption import sealed_size, unseal
 from solvent.ml.privacy.packs import open_blob
-from solvent.ml.privacy.sealing import sealed_size, unseal
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor, split_listing
 from solvent.ml.training.hashing import check_state
@@ -23,9 +23,9 @@ from solvent.ml.training.tensor_files import file_limit, parse_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, require_layout
 from solvent.ml.training.weights.mapped_blobs import checked_in, describe_check, map_blob
 from solvent.ml.workers.common.base_models import BaseModel
-from solvent.ml.workers.common.closed import find_keys, find_readers
-from solvent.ml.workers.common.hosted import HostedBlobs
+from solvent.ml.workers.common.hosted_data import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS
+from solvent.ml.workers.common.private_tasks import find_keys, find_readers
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_root

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from solvent.ml.privacy.encryption import HEADER_BYTES, PIECE_BYTES, TAG_BYTES, is_sealed, seal, sealed_size, unseal
 from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
-from solvent.ml.privacy.sealing import HEADER_BYTES, PIECE_BYTES, TAG_BYTES, is_sealed, seal, sealed_size, unseal
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import NotForThisKey, public_key

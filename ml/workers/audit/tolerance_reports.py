@@ -15,8 +15,8 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
+from solvent.ml.workers.audit.magnitude_checks import Surveyor
 from solvent.ml.workers.audit.replaying import Replayer
-from solvent.ml.workers.audit.surveying import Surveyor
 from solvent.ml.workers.common.session import CallFailed
 from solvent.runtime.codec import Hash, Record, decode, encode
 from solvent.runtime.pallets import proofs, reports

@@ -19,8 +19,8 @@ from solvent.ml.training.job import standalone_job
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import parse_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
-from solvent.ml.workloads.course import Course, Scheme, plan_course, suited_merging
 from solvent.ml.workloads.merging import Base, Mix, trace_ends
+from solvent.ml.workloads.round_schedule import Course, Scheme, plan_course, suited_merging
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.trees import verify_path

@@ -6,12 +6,12 @@ from functools import partial
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.workers.audit.challenging import contest_passes
-from solvent.ml.workers.audit.disputing import play_disputes
-from solvent.ml.workers.audit.profiling import Profiler
+from solvent.ml.workers.audit.commit_reveal import contest_passes
+from solvent.ml.workers.audit.dispute_loop import play_disputes
+from solvent.ml.workers.audit.magnitude_checks import Surveyor
+from solvent.ml.workers.audit.noise_profiles import Profiler
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
-from solvent.ml.workers.audit.reporting import Reporter
-from solvent.ml.workers.audit.surveying import Surveyor
+from solvent.ml.workers.audit.tolerance_reports import Reporter
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.records import Game

@@ -14,7 +14,7 @@ import pytest
 from solvent.client import BlobFailed
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import file_limit
-from solvent.ml.workers.common.journal import EventLog
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.limits import (
     Limits,
     Need,
@@ -24,8 +24,8 @@ from solvent.ml.workers.common.limits import (
     data_layout,
     usable_disk,
 )
-from solvent.ml.workers.common.materials import fetch_materials
 from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.task_inputs import fetch_materials
 from solvent.ml.workers.registration import Offer, attend
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import system, workers

@@ -17,7 +17,7 @@ from solvent.runtime.trees import hash_tagged
 if TYPE_CHECKING:
     from solvent.client import Client
     from solvent.ml.submitter.request import Offer
-    from solvent.ml.workloads.course import Course, Scheme
+    from solvent.ml.workloads.round_schedule import Course, Scheme
 
 LATENCY_BLOCKS = 5
 """A solver is drawn, accepts and registers, and the submitter sees it: on top of what the beacon waits for."""

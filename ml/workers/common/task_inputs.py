@@ -1,9 +1,9 @@
 """A task's programs and data in a worker, fetched once and checked against the spec's roots.
 
 Programs come from the chain, samples and step scalars from the blob store, or from where somebody hosts them
-(`solvent.ml.workers.common.hosted`); so does the state that a task starts from (`solvent.ml.workers.common.starts`).
-Downloads are kept in the worker's folder under their blob root, bounded by what the spec says they hold before the
-first byte is read; `solvent.ml.workers.common.limits` counts what they take.
+(`solvent.ml.workers.common.hosted_data`); so does the state that a task starts from
+(`solvent.ml.workers.common.start_state`). Downloads are kept in the worker's folder under their blob root, bounded by
+what the spec says they hold before the first byte is read; `solvent.ml.workers.common.limits` counts what they take.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.ml.training.weights.start_weights import find_sources, find_untouched
 from solvent.ml.workers.common.activations import choose_schedule
-from solvent.ml.workers.common.closed import blobs_of
 from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.hosted import HostedBlobs
-from solvent.ml.workers.common.learner import Learner
+from solvent.ml.workers.common.hosted_data import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
+from solvent.ml.workers.common.private_tasks import blobs_of
 from solvent.ml.workers.common.session import Session, read_options
-from solvent.ml.workers.common.starts import StartState, fetch_cached
+from solvent.ml.workers.common.start_state import StartState, fetch_cached
+from solvent.ml.workers.common.tolerant_runner import Learner
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import system, tasks, workers

@@ -39,10 +39,10 @@ from solvent.ml.capture.validate.comparison import (
     run_program,
     validate_static,
 )
+from solvent.ml.capture.validate.constant_rng import SameDraws, with_same_draws
 from solvent.ml.capture.validate.diagnosis import find_cause
 from solvent.ml.capture.validate.offloading import Offloader, TooLarge
 from solvent.ml.capture.validate.plain_call import Fields, PlainCall, name_fields
-from solvent.ml.capture.validate.same_draws import SameDraws, with_same_draws
 from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import repeatable

@@ -9,8 +9,8 @@ import pytest
 
 from solvent.client import NodeUnreachable
 from solvent.ml.workers.common import jobs
+from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.journal import EventLog
 from solvent.runtime.errors import SolventError
 
 A, B, C = (bytes([number]) * 32 for number in range(3))
