@@ -11,7 +11,7 @@ def main() -> None:
     """Run the command line."""
     try:
         with interrupted_at_once():
-            from solvent.cli.families import run
+            from solvent.cli.root import run
         run()
     except KeyboardInterrupt:
         sys.stderr.write("\nStopped.\n")

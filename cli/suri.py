@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from solvent.cli.asking import ask_unseen
 from solvent.cli.paths import default_keystore
+from solvent.cli.prompts import ask_unseen
 from solvent.machine.directories import expand_home
 from solvent.node.keystore import PASSWORD_VARIABLE, open_key
 from solvent.runtime.crypto import KeyFormatError, derive_seed

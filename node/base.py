@@ -31,9 +31,9 @@ from solvent.node.faucet import Faucet, require_test_network
 from solvent.node.session_keys import RotationRefused
 from solvent.node.signals import get_stop_signals
 from solvent.node.upgrades import warn_of_late_dates, warn_of_upgrades
-from solvent.rpc.bell import Bell
 from solvent.rpc.index.follower import Indexes, follow
 from solvent.rpc.node_view import FoundBlob, PeerView
+from solvent.rpc.notifier import Bell
 from solvent.rpc.transport.server import PortUnavailable, Server, bind_socket, serve_metrics, serve_rpc
 from solvent.runtime.block import Block, extrinsic_hash
 from solvent.runtime.errors import SolventError

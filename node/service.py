@@ -21,7 +21,7 @@ from solvent.chain.storage.views import Layer
 from solvent.node.base import BaseNode, log_defect, run_node, slice_is_over
 from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.config import NodeConfig
-from solvent.node.hurrying import can_hurry
+from solvent.node.fast_forward import can_hurry
 from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles.storage import REPORTED

@@ -7,7 +7,7 @@ Comments in ``p2p/`` cite the library's bugs by these numbers, in brackets:
 
 1. An exception in a stream handler cancels everything: `GuardedHost._swarm_stream_handler`, `GuardedYamux.start`.
 2. Non-text names, bad gossip frames and bad keys crash the node: as 1, and `GuardedPubsub` reads frames itself.
-3. Inbound connection slots leak: `GuardedSwarm._handle_inbound_connection`, `solvent.p2p.places`.
+3. Inbound connection slots leak: `GuardedSwarm._handle_inbound_connection`, `solvent.p2p.connection_slots`.
 4. Listening silently fails or shares a port: `solvent.p2p.engine.reserve`.
 5. A cancelled write corrupts the encrypted session: `GuardedYamux._write_whole` writes whole frames, within 20 s.
 6. Windows and stream counts are not enforced: `_Inspector` checks each frame before the multiplexer.
@@ -15,7 +15,7 @@ Comments in ``p2p/`` cite the library's bugs by these numbers, in brackets:
 8. Gossip validators deliver a message twice: messages are validated outside the library.
 9. Gossip validators may raise, and cannot ignore a message: as 8.
 10. A failed dial blocks the next for a minute: `SocketHost.dial`.
-11. Idle sockets lock out new peers: `solvent.p2p.places` evicts the oldest handshake.
+11. Idle sockets lock out new peers: `solvent.p2p.connection_slots` evicts the oldest handshake.
 12. Slow readers cut off the sender, and dead peers linger: credits (`solvent.p2p.requests`) and our own pings.
 13. Unclosed streams block new ones: `open_pipe` wraps every stream.
 14. IPv6 connections have no remote address: `_note_remote_address`.
@@ -63,9 +63,9 @@ from libp2p.transport.upgrader import TransportUpgrader
 from multiaddr import Multiaddr
 
 from solvent.p2p.addresses import unmapped
+from solvent.p2p.connection_slots import Places
 from solvent.p2p.failures import FailureLog
 from solvent.p2p.interface import Limits, PeerId
-from solvent.p2p.places import Places
 from solvent.p2p.wire import QuickLock, Wire
 
 _log = logging.getLogger(__name__)

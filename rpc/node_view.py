@@ -10,8 +10,8 @@ from solvent.chain.ledger import Ledger
 from solvent.chain.pool import Pool
 from solvent.chain.sync.block_sync import SyncState
 from solvent.rpc.answers.node import RoundStateJson
-from solvent.rpc.bell import Bell
 from solvent.rpc.index.follower import Indexes
+from solvent.rpc.notifier import Bell
 
 
 class UploadView(Protocol):

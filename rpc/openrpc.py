@@ -6,7 +6,7 @@ import inspect
 import textwrap
 from typing import Any, get_args, get_origin, is_typeddict
 
-from solvent.rpc.kinds import Kind
+from solvent.rpc.param_types import Kind
 from solvent.rpc.schemas import Components, describe_type, fields_of, is_required
 from solvent.rpc.table import Method, MethodTable
 

@@ -9,7 +9,7 @@ import inspect
 import types
 from typing import Any, Literal, NotRequired, TypeVar, Union, get_args, get_origin, get_type_hints, is_typeddict
 
-from solvent.rpc.answers.words import Form, Rendered, Word
+from solvent.rpc.answers.basic_types import Form, Rendered, Word
 from solvent.runtime.codec import Record
 
 Schema = dict[str, Any]

@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from typing import Any, Protocol, TypeVar, get_args, get_type_hints
 
 from solvent.rpc.errors import METHOD_NOT_FOUND, UNAVAILABLE, InvalidParameter, InvalidRequest, MethodNotFound, RpcError
-from solvent.rpc.kinds import SUBSCRIPTION, Kind, WrongKind
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import SUBSCRIPTION, Kind, WrongKind
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -35,7 +35,7 @@ class Method:
     """Whether it ends a subscription."""
     rationed: bool = False
     """Whether untrusted callers are rate-limited in the time that they spend in it
-    (`solvent.rpc.transport.rations`)."""
+    (`solvent.rpc.transport.rate_limit`)."""
     sees_caller: bool = False
     """Whether the handler takes the caller's IP address, as the keyword ``caller``."""
 

@@ -250,7 +250,7 @@ def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() 
 PRINTING_LAYER = {
     "solvent/terminal.py",
     "cli/output.py",
-    "cli/asking.py",
+    "cli/prompts.py",
     "cli/service.py",
     "ml/progress.py",
     "ml/submitter/events.py",

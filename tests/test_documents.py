@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import pytest
 
-from solvent.cli.families import solvent
+from solvent.cli.root import solvent
 from solvent.node import VERSION
 from solvent.runtime import registry
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import cast
 
 from solvent.bench.report import Progress
-from solvent.cli.demo.stage import SOLVER, VERIFIER, WHISTLEBLOWER, Stage, StoryFailed
-from solvent.cli.demo.story import cheated_act, findings, make_terms, submit
+from solvent.cli.demo.default_scenario import cheated_act, findings, make_terms, submit
+from solvent.cli.demo.environment import SOLVER, VERIFIER, WHISTLEBLOWER, Stage, StoryFailed
 from solvent.cli.output import Printer
 from solvent.cli.processes import NODE, Family
 from solvent.client import Client

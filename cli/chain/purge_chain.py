@@ -10,9 +10,9 @@ import click
 
 from solvent.chain.consensus.signing_memory import signing_memory
 from solvent.chain.storage.db import Batch, Database, DatabaseError, DatabaseLocked
-from solvent.cli.asking import confirm
 from solvent.cli.chains import PINNED, chain_options, data_of, miss_chain
 from solvent.cli.output import fail, say
+from solvent.cli.prompts import confirm
 
 GOES = ("db", "index", "blobs")
 GOES_WITH_NETWORK = (PINNED, "network/peers.json")

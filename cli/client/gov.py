@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from solvent.cli.client.deciding import propose, show_bound
-from solvent.cli.client.governing import Clock, tell_after, tell_proposal, tell_referendum, tell_voter
-from solvent.cli.client.seats import COMMANDS as OF_COUNCIL
-from solvent.cli.client.spending import COMMANDS as OF_TREASURY
+from solvent.cli.client.gov_council import COMMANDS as OF_COUNCIL
+from solvent.cli.client.gov_output import Clock, tell_after, tell_proposal, tell_referendum, tell_voter
+from solvent.cli.client.gov_propose import propose, show_bound
+from solvent.cli.client.gov_treasury import COMMANDS as OF_TREASURY
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say

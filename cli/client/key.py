@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from solvent.cli.asking import NAME_PASSWORD_FILE, ask_unseen
 from solvent.cli.output import print_json, say
 from solvent.cli.paths import UserPath, default_keystore
+from solvent.cli.prompts import NAME_PASSWORD_FILE, ask_unseen
 from solvent.cli.suri import ask_secret
 from solvent.keys import DEFAULT_WORDS, WORD_COUNTS, generate_mnemonic, seed_from_mnemonic
 from solvent.node.keystore import Keystore, read_password

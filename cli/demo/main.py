@@ -26,9 +26,9 @@ from solvent.runtime.dispute.records import Reason
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
-    from solvent.cli.demo.stage import Stage
-    from solvent.cli.demo.story import Act
-    from solvent.cli.demo.tales import Actor
+    from solvent.cli.demo.default_scenario import Act
+    from solvent.cli.demo.environment import Stage
+    from solvent.cli.demo.misbehaviour_scenarios import Actor
 
 EXAMPLE = ROOT / "solvent" / "examples" / "mnist.py"
 BATCH_SIZE = 128
@@ -142,7 +142,7 @@ def tell(
     printer: Printer, folder: Path, output: Path, story: str, steps: int, stay: bool, kept: bool
 ) -> dict[str, Any]:
     """Run a scenario and return its JSON document. Raises `SolventError` if a step fails."""
-    from solvent.cli.demo.stage import Stage
+    from solvent.cli.demo.environment import Stage
 
     with Family(folder / "logs") as family:
         stage = Stage(folder, output, printer, family)
@@ -203,8 +203,8 @@ def wait_for_visitor(printer: Printer, url: str, place: str) -> None:
 
 def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
     """Run the default scenario. Returns the JSON document's members and the explorer page to open."""
-    from solvent.cli.demo.story import cheated_act, honest_act, make_terms, submit
-    from solvent.cli.demo.tales import HONEST_SOLVER, HONEST_VERIFIER, WATCHER
+    from solvent.cli.demo.default_scenario import cheated_act, honest_act, make_terms, submit
+    from solvent.cli.demo.misbehaviour_scenarios import HONEST_SOLVER, HONEST_VERIFIER, WATCHER
 
     client, bundle = prepare(stage, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
     stage.printer.narrate("A solver, a verifier and a whistleblower are running.")
@@ -228,7 +228,7 @@ def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
 
 def tell_tale(stage: Stage, story: str, steps: int) -> tuple[dict[str, Any], str]:
     """Run a single-task scenario. Returns the JSON document's members and the explorer page to open."""
-    from solvent.cli.demo.tales import TALES, node_options, play
+    from solvent.cli.demo.misbehaviour_scenarios import TALES, node_options, play
 
     tale = TALES[story]
     client, bundle = prepare(stage, steps, tale.cast, node_options(stage.folder, tale))
@@ -244,7 +244,7 @@ def tell_tale(stage: Stage, story: str, steps: int) -> tuple[dict[str, Any], str
 
 def tell_votes(stage: Stage) -> tuple[dict[str, Any], str]:
     """Run the governance scenario. Returns the JSON document's members and the explorer page to open."""
-    from solvent.cli.demo.votes import play
+    from solvent.cli.demo.governance_scenario import play
 
     told = play(stage)
     with Client(stage.url) as client:
@@ -283,8 +283,8 @@ def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[s
 
 def show_act(stage: Stage, act: Act) -> None:
     """Print how a task ended."""
-    from solvent.cli.demo.stage import NAMES
-    from solvent.cli.demo.story import findings
+    from solvent.cli.demo.default_scenario import findings
+    from solvent.cli.demo.environment import NAMES
 
     for audit in act.board.audits:
         what = f"segments {list(audit.segments)} of {NAMES[act.task.solver]}'s proof"
@@ -305,7 +305,7 @@ def show_act(stage: Stage, act: Act) -> None:
 
 def show_dispute(stage: Stage, record: DisputeRecord) -> None:
     """Print a dispute's moves and the scalar operation that decided it."""
-    from solvent.cli.demo.stage import NAMES
+    from solvent.cli.demo.environment import NAMES
 
     assert record.verdict is not None
     defender, challenger = NAMES[record.dispute.defender], NAMES[record.dispute.challenger]
@@ -335,8 +335,8 @@ def read_chain(client: Client) -> dict[str, Any]:
 
 def build_document(stage: Stage, client: Client, acts: tuple[Act, ...], record: DisputeRecord | None) -> dict[str, Any]:
     """Return the JSON members that every scenario has. ``dispute`` is null if nothing was disputed."""
-    from solvent.cli.demo.stage import NAMES
-    from solvent.cli.demo.story import findings
+    from solvent.cli.demo.default_scenario import findings
+    from solvent.cli.demo.environment import NAMES
 
     slashes = [slash for act in acts for slash in act.task.slashes]
     return {

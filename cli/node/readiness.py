@@ -14,8 +14,8 @@ from solvent.cli.checks import Check, find_disk, refused, size_of
 from solvent.cli.node.joining import Joining
 from solvent.client import Client, ClientError
 from solvent.node.config import BLOB_CAPACITY, local_url
+from solvent.node.network_probe import Heard, visit
 from solvent.node.networks import compute_genesis_hash, load_peers, read_bootnodes
-from solvent.node.visit import Heard, visit
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.host import Contacts
 from solvent.rpc.transport.server import PortUnavailable, bind_socket

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from solvent.cli.asking import NAME_PASSWORD_FILE, ask_unseen
 from solvent.cli.options import combine, gather
 from solvent.cli.paths import UserPath
+from solvent.cli.prompts import NAME_PASSWORD_FILE, ask_unseen
 from solvent.node.keystore import PASSWORD_VARIABLE
 from solvent.node.networks import KNOWN_VALIDATORS, QUIET_SLOTS, development_node_key, development_session
 from solvent.node.session_keys import SessionKeys, open_session_keys

@@ -15,9 +15,9 @@ import click
 from click import option
 from click.core import ParameterSource
 
-from solvent.cli.asking import confirm
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import AMOUNT, fail, format_amount, say, show_amount
+from solvent.cli.prompts import confirm
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import COUNT, JSON, OUTPUT_FILE, in_options, name_options, take, take_request

@@ -390,8 +390,8 @@ def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None
     Also shows its net earnings, its open tasks, why it was not drawn for recent tasks, its recent fines, and when
     unbonded SOLV can be withdrawn. On the worker's machine it shows what keeps it from its duties, even without a node.
     """
+    from solvent.cli.worker.obstacles import print_processes, read_processes
     from solvent.cli.worker.status import print_status, status_document
-    from solvent.cli.worker.troubles import print_processes, read_processes
     from solvent.client import Client, ClientError
 
     processes = read_processes(work_dir or default_work_dir(), account)
@@ -419,7 +419,7 @@ def leave(suri: str, password_file: Path | None, url: str) -> None:
 
     Does what is possible now, and prints what remains and when to run it again.
     """
-    from solvent.cli.worker.leaving import leave as take_out
+    from solvent.cli.worker.leave import leave as take_out
     from solvent.client import Client
 
     seed = read_secret(suri, password_file)

@@ -8,11 +8,11 @@ from datetime import datetime
 from typing import Any
 
 from solvent.cli.output import format_amount, print_table, say, show_amount
-from solvent.cli.worker.troubles import list_fines, print_fines, print_processes
+from solvent.cli.worker.obstacles import list_fines, print_fines, print_processes
 from solvent.client import Client
 from solvent.errors import RpcFailed, TooPoor
 from solvent.extrinsics.balance_checks import require_means
-from solvent.rpc.views.standing import Standing
+from solvent.rpc.views.eligibility import Standing
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
 from solvent.runtime.pallets.workers.storage import Chunk, Worker

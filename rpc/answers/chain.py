@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from solvent.rpc.answers.words import AccountJson, AmountJson, BytesJson, HashJson, HeightJson, ObjectJson, TimeJson
+from solvent.rpc.answers.basic_types import (
+    AccountJson,
+    AmountJson,
+    BytesJson,
+    HashJson,
+    HeightJson,
+    ObjectJson,
+    TimeJson,
+)
 
 
 class DigestJson(TypedDict):

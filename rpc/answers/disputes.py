@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal, TypedDict
 
-from solvent.rpc.answers.chain import MomentJson
-from solvent.rpc.answers.words import (
+from solvent.rpc.answers.basic_types import (
     AccountJson,
     AmountJson,
     BitsJson,
@@ -16,6 +15,7 @@ from solvent.rpc.answers.words import (
     TimeJson,
     Word,
 )
+from solvent.rpc.answers.chain import MomentJson
 from solvent.runtime.dispute.moves import Level, Party, Phase
 from solvent.runtime.dispute.records import Operation, Reason
 from solvent.runtime.pallets.disputes import ClaimKind, DisputeStatus

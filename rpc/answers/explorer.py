@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypedDict
 
+from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson, HeightJson, TimeJson, Word
 from solvent.rpc.answers.chain import EventJson
 from solvent.rpc.answers.node import RoundStateJson
-from solvent.rpc.answers.words import AccountJson, AmountJson, HashJson, HeightJson, TimeJson, Word
 from solvent.runtime.pallets.tasks import PaymentRole
 from solvent.runtime.pallets.workers import Role
 

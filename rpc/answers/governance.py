@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypedDict
 
-from solvent.rpc.answers.words import AccountJson, AmountJson, HeightJson, Word
+from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HeightJson, Word
 from solvent.runtime.pallets.democracy import ReferendumStatus
 
 ThresholdJson = Literal["approve", "majority", "object"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, TypedDict
 
-from solvent.rpc.answers.words import AccountJson, AmountJson, HashJson
+from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson
 
 
 class JackpotTermsJson(TypedDict):

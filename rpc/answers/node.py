@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Literal, NotRequired, TypedDict
 
+from solvent.rpc.answers.basic_types import AccountJson, AmountJson, BytesJson, HashJson, HeightJson, ObjectJson
 from solvent.rpc.answers.chain import EmittedJson, ErrorJson
-from solvent.rpc.answers.words import AccountJson, AmountJson, BytesJson, HashJson, HeightJson, ObjectJson
 
 TypeName = Literal[
     "AccountId", "Bool", "Bytes", "Either", "Hash", "I64", "List", "None", "Record", "Signature", "Text", "Tuple", "U8",

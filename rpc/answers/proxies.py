@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from solvent.rpc.answers.words import AccountJson, AmountJson
+from solvent.rpc.answers.basic_types import AccountJson, AmountJson
 
 
 class ProxyJson(TypedDict):

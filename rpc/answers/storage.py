@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson, Word
 from solvent.rpc.answers.chain import EventJson, MomentJson
-from solvent.rpc.answers.words import AccountJson, AmountJson, HashJson, Word
 from solvent.runtime.pallets.blobs import PlacementStatus
 
 

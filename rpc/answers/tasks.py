@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, NotRequired, TypedDict
 
-from solvent.rpc.answers.chain import EventJson, MomentJson
-from solvent.rpc.answers.disputes import DisputeSummaryJson
-from solvent.rpc.answers.words import (
+from solvent.rpc.answers.basic_types import (
     AccountJson,
     AmountJson,
     HashJson,
@@ -17,6 +15,8 @@ from solvent.rpc.answers.words import (
     TimeJson,
     Word,
 )
+from solvent.rpc.answers.chain import EventJson, MomentJson
+from solvent.rpc.answers.disputes import DisputeSummaryJson
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.profiles import ProfileStatus
 from solvent.runtime.pallets.proofs import AuditStatus, BoardPhase, Footing, Shortage

@@ -17,6 +17,7 @@ import trio
 from solvent.chain.ledger import Ledger
 from solvent.chain.storage.db import Batch, Database, DatabaseCorrupt
 from solvent.chain.storage.store import Changed, pack_changes, unpack_changes
+from solvent.rpc.index.daily_earnings import DAY, FIRST, NOTHING, Takings, takings_key
 from solvent.rpc.index.income import EMPTY, Purse
 from solvent.rpc.index.rows import (
     Mention,
@@ -29,7 +30,6 @@ from solvent.rpc.index.rows import (
     place_of,
     purse_key,
 )
-from solvent.rpc.index.takings import DAY, FIRST, NOTHING, Takings, takings_key
 from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode
 from solvent.runtime.errors import CodecError
 

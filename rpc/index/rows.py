@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 from solvent.chain.storage.store import Outcome
 from solvent.rpc.causes import find_cause, unwrap
+from solvent.rpc.index.daily_earnings import FIRST, NOTHING, Takings, takings_key
 from solvent.rpc.index.earnings import STORAGE, Earning, earnings_of
 from solvent.rpc.index.income import EMPTY, Purse, count
-from solvent.rpc.index.takings import FIRST, NOTHING, Takings, takings_key
 from solvent.runtime import registry
 from solvent.runtime.block import Block, Call, Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode, replace

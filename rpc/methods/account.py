@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from solvent.chain.runtime_upgrades.schedule import newest_rules
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.chain import ListedExtrinsicJson
 from solvent.rpc.answers.explorer import (
     AccountDetailJson,
@@ -17,11 +18,10 @@ from solvent.rpc.answers.explorer import (
     ValidatorJson,
     ValidatorsJson,
 )
-from solvent.rpc.answers.words import PageJson
 from solvent.rpc.index.follower import mention_of
 from solvent.rpc.index.rows import place_of
-from solvent.rpc.kinds import ACCOUNT
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.pages import CURSOR, LIMIT, require_index, rows_page

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from solvent.chain.pool import AlreadyImported, Banned, PoolError, PoolFull, TooLowPriority
 from solvent.chain.rules import rules_of_block
+from solvent.rpc.answers.basic_types import BytesJson, HashJson
 from solvent.rpc.answers.node import FeeJson, RotatedJson
-from solvent.rpc.answers.words import BytesJson, HashJson
 from solvent.rpc.errors import (
     ALREADY_IMPORTED,
     IMMEDIATELY_DROPPED,
@@ -15,9 +15,9 @@ from solvent.rpc.errors import (
     UNAVAILABLE,
     RpcError,
 )
-from solvent.rpc.kinds import ACCOUNT, HASH, HEX, list_of, optional
 from solvent.rpc.methods.state import state_at
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT, HASH, HEX, list_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.errors import InvalidExtrinsic, SolventError

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from solvent.rpc.answers.basic_types import HashJson, PageJson
 from solvent.rpc.answers.storage import (
     HolderJson,
     HolderReceiptJson,
@@ -9,10 +10,9 @@ from solvent.rpc.answers.storage import (
     PlacementJson,
     StorageTermsJson,
 )
-from solvent.rpc.answers.words import HashJson, PageJson
 from solvent.rpc.index.rows import place_of
-from solvent.rpc.kinds import ACCOUNT, HASH, MAX_PAGE, list_of
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT, HASH, MAX_PAGE, list_of
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.blocks import moment
 from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index, require_whole_index, rows_page

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from solvent.rpc.answers.basic_types import HashJson, ObjectJson
 from solvent.rpc.answers.chain import BlockBodyJson, BlockEventsJson, HeaderJson, SignedBlockJson
-from solvent.rpc.answers.words import HashJson, ObjectJson
 from solvent.rpc.encoding import encoded
 from solvent.rpc.errors import UnknownBlock
-from solvent.rpc.kinds import HASH, MAX_PAGE, NUMBER, one_or_many, optional
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import HASH, MAX_PAGE, NUMBER, one_or_many, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of, render_call, render_header, render_outcome
 from solvent.runtime.block import Block

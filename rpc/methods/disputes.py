@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.disputes import DisputeDetailJson, DisputeSummaryJson
 from solvent.rpc.answers.storage import DemandJson
-from solvent.rpc.answers.words import PageJson
 from solvent.rpc.errors import Forgotten
-from solvent.rpc.kinds import HASH, NUMBER, one_of, optional
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import HASH, NUMBER, one_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.disputes import descent
 from solvent.rpc.views.disputes.recall import find_dispute

@@ -9,6 +9,7 @@ from heapq import merge
 from itertools import islice
 from typing import Any, Literal
 
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.chain import (
     BlockDetailJson,
     BlockSummaryJson,
@@ -18,12 +19,11 @@ from solvent.rpc.answers.chain import (
     PendingJson,
 )
 from solvent.rpc.answers.explorer import CountedJson, MatchJson, StatisticsJson
-from solvent.rpc.answers.words import PageJson
 from solvent.rpc.errors import InvalidParameter
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import kind_prefix, name_prefix, place_of
-from solvent.rpc.kinds import HASH, NUMBER_OR_HASH, TEXT, optional
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import HASH, NUMBER_OR_HASH, TEXT, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.addresses import LENGTH, accounts_from

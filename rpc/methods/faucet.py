@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from solvent.rpc.answers.basic_types import HashJson
 from solvent.rpc.answers.node import FaucetJson, FaucetStatusJson
-from solvent.rpc.answers.words import HashJson
 from solvent.rpc.errors import FAUCET_REFUSED, UNAVAILABLE, RpcError
-from solvent.rpc.kinds import ACCOUNT
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58

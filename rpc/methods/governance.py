@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.governance import (
     BoundJson,
     CouncilJson,
@@ -14,10 +15,9 @@ from solvent.rpc.answers.governance import (
     TreasuryJson,
     VoterJson,
 )
-from solvent.rpc.answers.words import PageJson
 from solvent.rpc.errors import InvalidParameter
-from solvent.rpc.kinds import ACCOUNT, HEX, NUMBER
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT, HEX, NUMBER
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.decisions import render_bound, render_decision
 from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index

@@ -6,8 +6,8 @@ from solvent.chain.network.messages import WarpRequest
 from solvent.chain.network.serve import answer_warp
 from solvent.rpc.answers.node import FinalityProofJson, RoundStateJson, StepsJson
 from solvent.rpc.errors import UNAVAILABLE, RpcError
-from solvent.rpc.kinds import NUMBER
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import NUMBER
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.codec import encode

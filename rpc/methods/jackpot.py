@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import merge
 
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.jackpot import JackpotTermsJson, OpenWitnessJson
-from solvent.rpc.answers.words import PageJson
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import status_prefix
 from solvent.rpc.node_view import NodeView

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from solvent.rpc.answers.proxies import ProxyJson
-from solvent.rpc.kinds import ACCOUNT
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT
 from solvent.rpc.table import MethodTable
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import caps

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from solvent.rpc.answers.basic_types import ObjectJson
 from solvent.rpc.answers.node import MethodJson, MethodsJson
-from solvent.rpc.answers.words import ObjectJson
 from solvent.rpc.methods import (
     account,
     author,

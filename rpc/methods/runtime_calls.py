@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from solvent.chain.rules import Executive, rules_in_force, rules_of_block
+from solvent.rpc.answers.basic_types import BytesJson
 from solvent.rpc.answers.node import DryRunJson
-from solvent.rpc.answers.words import BytesJson
 from solvent.rpc.errors import UNAVAILABLE, InvalidParameter, RpcError
-from solvent.rpc.kinds import HASH, HEX, TEXT, optional
 from solvent.rpc.methods.author import invalid
 from solvent.rpc.methods.state import state_at
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import HASH, HEX, TEXT, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.metadata import runtime_version
 from solvent.rpc.views.render import hex_of, render_error, render_event

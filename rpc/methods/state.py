@@ -6,11 +6,11 @@ from itertools import islice
 
 from solvent.chain import ledger as chain_ledger
 from solvent.chain.storage.views import BlockState
+from solvent.rpc.answers.basic_types import BytesJson
 from solvent.rpc.answers.node import ChangeSetJson, MetadataJson, ReadProofJson, RuntimeVersionJson
-from solvent.rpc.answers.words import BytesJson
 from solvent.rpc.errors import InvalidParameter, UnknownBlock
-from solvent.rpc.kinds import COUNT, HASH, HEX, MAX_PAGE, list_of, optional
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import COUNT, HASH, HEX, MAX_PAGE, list_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.metadata import build_metadata, runtime_version
 from solvent.rpc.views.render import hex_of

@@ -11,15 +11,15 @@ from functools import lru_cache
 from typing import Any, Generic, Protocol, TypeVar
 
 from solvent.chain.ledger import Ledger
+from solvent.rpc.answers.basic_types import HashJson
 from solvent.rpc.answers.chain import BlockNewsJson, HeaderJson
 from solvent.rpc.answers.disputes import DisputeSummaryJson
 from solvent.rpc.answers.node import ChangeSetJson, WatchJson
 from solvent.rpc.answers.tasks import TimelineNewsJson
-from solvent.rpc.answers.words import HashJson
 from solvent.rpc.index.rows import place_key
-from solvent.rpc.kinds import HASH, HEX, NUMBER, list_of
 from solvent.rpc.methods.author import submit_extrinsic
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import HASH, HEX, NUMBER, list_of
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views import tasks as task_views

@@ -6,8 +6,8 @@ from typing import Literal
 
 from solvent.chain.runtime_upgrades.schedule import Upgrade, readiness, upgrades_to_come
 from solvent.rpc.answers.node import HealthJson, PeerJson, PropertiesJson, RulesJson, SyncStateJson, UpgradeJson
-from solvent.rpc.kinds import ACCOUNT
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import SS58_PREFIX

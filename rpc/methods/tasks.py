@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from solvent.amounts import mark_padded_amounts
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.tasks import (
     EstimateJson,
     OriginJson,
@@ -16,13 +17,12 @@ from solvent.rpc.answers.tasks import (
     TaskSummaryJson,
     TimelineEntryJson,
 )
-from solvent.rpc.answers.words import PageJson
 from solvent.rpc.errors import Forgotten, InvalidParameter
 from solvent.rpc.index.rows import Heartbeat, status_prefix
-from solvent.rpc.kinds import ACCOUNT, HASH, HEX, list_of, one_of, optional
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT, HASH, HEX, list_of, one_of, optional
 from solvent.rpc.table import MethodTable
-from solvent.rpc.views import past
+from solvent.rpc.views import pruned_tasks
 from solvent.rpc.views import tasks as task_views
 from solvent.rpc.views.assurance import render_assurance
 from solvent.rpc.views.disputes.descent import disputes_of_task
@@ -122,7 +122,7 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
     state = node.ledger.state()
     found = tasks.TASKS.get(state, task)
     if found is None:
-        past.require_remembered(node, task)
+        pruned_tasks.require_remembered(node, task)
         return None
     return {
         **task_views.detail(node, state, task, found),
@@ -144,7 +144,7 @@ def get_proof(node: NodeView, task: bytes) -> ProofJson | None:
     pruned."""
     state = node.ledger.state()
     found = tasks.TASKS.get(state, task)
-    if past.is_forgotten(state, task):
+    if pruned_tasks.is_forgotten(state, task):
         raise Forgotten(f"the proof of task {hex_of(task)}", "`tasks_get` returns the model's manifest")
     return None if found is None else task_views.proof_of(node, state, task, found)
 

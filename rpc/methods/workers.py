@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.explorer import (
     EarningJson,
     TakingsJson,
@@ -10,12 +11,11 @@ from solvent.rpc.answers.explorer import (
     WorkerRolesJson,
     WorkerStandingJson,
 )
-from solvent.rpc.answers.words import PageJson
+from solvent.rpc.index.daily_earnings import Takings
 from solvent.rpc.index.earnings import earnings_of
 from solvent.rpc.index.rows import place_of
-from solvent.rpc.index.takings import Takings
-from solvent.rpc.kinds import ACCOUNT, one_of, optional
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import ACCOUNT, one_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index, rows_page

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from solvent.amounts import restate_amounts
-from solvent.rpc.answers.words import ObjectJson
+from solvent.rpc.answers.basic_types import ObjectJson
 from solvent.rpc.views.render import render_record
 from solvent.runtime.pallets import tasks
 

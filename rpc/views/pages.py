@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from solvent.rpc.answers.words import HeightJson, PageJson
+from solvent.rpc.answers.basic_types import HeightJson, PageJson
 from solvent.rpc.errors import UNAVAILABLE, RpcError, UnknownBlock
 from solvent.rpc.index.follower import Indexes
-from solvent.rpc.kinds import Kind, WrongKind, describe, optional
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.param_types import Kind, WrongKind, describe, optional
 from solvent.rpc.views.blocks import NoSuchBlock
 
 T = TypeVar("T")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from struct import pack, unpack
 
+from solvent.rpc.answers.basic_types import LossJson
 from solvent.rpc.answers.tasks import TensorJson
-from solvent.rpc.answers.words import LossJson
 from solvent.runtime.vm.types import BITS_OF_KIND, KIND_OF_DTYPE, Kind, signed
 
 

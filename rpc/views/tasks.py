@@ -6,6 +6,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import cast
 
+from solvent.rpc.answers.basic_types import HashJson, ObjectJson
 from solvent.rpc.answers.tasks import (
     AncestorJson,
     AuditJson,
@@ -23,10 +24,9 @@ from solvent.rpc.answers.tasks import (
     StoredTaskJson,
     TaskSummaryJson,
 )
-from solvent.rpc.answers.words import HashJson, ObjectJson
 from solvent.rpc.index.rows import TaskRow
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.views import blocks, past
+from solvent.rpc.views import blocks, pruned_tasks
 from solvent.rpc.views.assurance import render_assurance
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number, shape_of
@@ -55,8 +55,8 @@ def row_of(node: NodeView, name: bytes) -> TaskRow | None:
 
 def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSummaryJson:
     """Render a task's summary."""
-    row, progress = row_of(node, name), past.progress_of(node, state, name)
-    cost = past.cost_of(node, state, name, task)
+    row, progress = row_of(node, name), pruned_tasks.progress_of(node, state, name)
+    cost = pruned_tasks.cost_of(node, state, name, task)
     return {
         "task": hex_of(name),
         "name": tasks.NAMES.get(state, name),
@@ -83,7 +83,7 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
     drawn = proofs.POOLS.get(state, name)
     promised = tasks.assurance_of(task.spec, task.estimate, market, options)
     assurance = render_assurance(promised, drawn.pool if drawn else None)
-    payments, slashes = past.money_of(node, state, name, task)
+    payments, slashes = pruned_tasks.money_of(node, state, name, task)
     return {
         **summarize(node, state, name, task),
         "lineage": lineage,
@@ -91,7 +91,7 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
         "spec": render_record(task.spec),
         "estimate": render_record(task.estimate) | {"assurance": assurance, "audit": None},
         "assurance": assurance,
-        "requirements": None if past.is_forgotten(state, name) else _requirements(state, name),
+        "requirements": None if pruned_tasks.is_forgotten(state, name) else _requirements(state, name),
         "pool": cast(DrawnPoolJson, render_record(drawn)) if drawn else None,
         "shortage": _shortage(state, name, task),
         "price": str(task.price),
@@ -104,7 +104,7 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
         "program": _program_figures(state, task.spec.program),
         "profile": profile_of(state, name, task),
         "proof": proof_of(node, state, name, task),
-        "result": past.result_of(state, name, task),
+        "result": pruned_tasks.result_of(state, name, task),
         "readers": readers_of(state, name),
         "losses": hex_of(curve) if (curve := tasks.CURVES.get(state, name)) else None,
     }

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.tasks import TimelineEntryJson
-from solvent.rpc.answers.words import PageJson
 from solvent.rpc.causes import unwrap
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import place_key, place_of

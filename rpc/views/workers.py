@@ -7,9 +7,9 @@ from itertools import islice
 
 from solvent.rpc.answers.explorer import WorkerJson
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.views.eligibility import LATEST_TASKS, Standing
 from solvent.rpc.views.pages import require_index
 from solvent.rpc.views.render import hex_of
-from solvent.rpc.views.standing import LATEST_TASKS, Standing
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, workers
 from solvent.runtime.pallets.workers import Worker

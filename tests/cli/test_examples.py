@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from solvent.cli.examples import EXAMPLES
-from solvent.cli.families import solvent
+from solvent.cli.root import solvent
 
 ROOT = Path(__file__).resolve().parents[2]
 

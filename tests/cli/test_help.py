@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import click
 from click.testing import CliRunner
 
-from solvent.cli.families import FAMILIES, solvent
+from solvent.cli.root import FAMILIES, solvent
 
 DIALECT = re.compile(
     r"\b(graphics cards?|processors?|whole numbers?|quarrels?|strangers?|in office|by lot|anew|at home|foresee|"

@@ -18,7 +18,7 @@ from click.testing import CliRunner, Result
 from msgspec import inspect
 
 from solvent.cli.client import query
-from solvent.cli.families import solvent
+from solvent.cli.root import solvent
 from solvent.client import Client, Outcome, SubmissionRefused
 from solvent.node.config import development_genesis
 from solvent.runtime import registry

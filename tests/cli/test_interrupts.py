@@ -39,7 +39,7 @@ def interrupted(module: str, *arguments: str, handler: str = "default_int_handle
 
 @pytest.mark.extended(
     except_cases=[
-        "solvent.cli.families-arguments0",
+        "solvent.cli.root-arguments0",
         "click-arguments1",
         "solvent.cli.node.dev-arguments4",
         "plyvel-arguments5",
@@ -48,7 +48,7 @@ def interrupted(module: str, *arguments: str, handler: str = "default_int_handle
 @pytest.mark.parametrize(
     ("module", "arguments"),
     [
-        ("solvent.cli.families", ("key", "generate")),
+        ("solvent.cli.root", ("key", "generate")),
         ("click", ("key", "generate")),
         ("solvent.runtime.errors", ("--help",)),
         ("rich", ("query", "block")),

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.chains import load_chain
-from solvent.cli.families import solvent
 from solvent.cli.options import Mebibytes, SizeType
 from solvent.cli.paths import UserPath, default_keystore
+from solvent.cli.root import solvent
 from solvent.cli.suri import UnreadableSecret, read_secret
 from solvent.cli.worker.config import read_config
 from solvent.keys import DEVELOPMENT_PHRASE, seed_of

@@ -56,7 +56,7 @@ def test_help_needs_no_pytorch(family: str) -> None:
 
 @pytest.mark.extended
 def test_the_demo_about_votes_needs_no_pytorch() -> None:
-    command = [sys.executable, "-c", HIDE + "import solvent.cli.demo.votes"]
+    command = [sys.executable, "-c", HIDE + "import solvent.cli.demo.governance_scenario"]
     assert subprocess.run(command, cwd=ROOT, timeout=60, check=False).returncode == 0
 
 

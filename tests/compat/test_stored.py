@@ -23,7 +23,7 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
-from solvent.cli import families
+from solvent.cli import root
 from solvent.cli.worker.main import command as worker
 from solvent.node.keystore import Keystore, read_password
 from solvent.runtime import merkle
@@ -53,7 +53,7 @@ def expected(file: Path) -> dict[str, Any]:
 
 def solvent(*words: object) -> str:
     """What a command prints, which must succeed."""
-    done = CliRunner().invoke(families.solvent, [str(word) for word in words])
+    done = CliRunner().invoke(root.solvent, [str(word) for word in words])
     assert done.exit_code == 0, f"solvent {' '.join(map(str, words))}: {done.output}"
     return done.stdout
 

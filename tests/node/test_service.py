@@ -18,7 +18,7 @@ from solvent.chain.storage.db import Database, DatabaseLocked
 from solvent.client import Client
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, NodeConfig, development_genesis
-from solvent.node.hurrying import can_hurry
+from solvent.node.fast_forward import can_hurry
 from solvent.node.network_service import NetworkNode
 from solvent.node.networks import NetworkConfig
 from solvent.node.service import Node

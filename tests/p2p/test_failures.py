@@ -185,7 +185,7 @@ async def test_a_bug_is_a_warning_once_an_hour_and_hides_no_other(log: Records, 
     assert len(log.warnings) == 1
 
     failures.report("a connection", raised(TypeError()))
-    failures.report("a connection", raised(KeyError(), "solvent.p2p.places"))
+    failures.report("a connection", raised(KeyError(), "solvent.p2p.connection_slots"))
     assert len(log.warnings) == 3
 
     mock_clock.jump(REPEAT_SECONDS)

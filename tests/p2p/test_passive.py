@@ -17,9 +17,9 @@ from solvent.p2p.addresses import (
     parse_address,
     reach_of,
 )
+from solvent.p2p.connection_slots import Places
 from solvent.p2p.inbox import Inbox
 from solvent.p2p.interface import AddressInvalid, Incoming, Limits, Peer, PeerConnected, PeerDisconnected
-from solvent.p2p.places import Places
 from solvent.p2p.scoring import BAN_SCORE, BAN_TIME, HALF_LIFE, IDS_PER_ADDRESS, MAX_PEERS, MAX_SCORE, Scores
 
 # Scores.

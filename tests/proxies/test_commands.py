@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from solvent.cli.client.proxy import command as proxy
 from solvent.cli.client.tx import command as tx
-from solvent.cli.families import solvent
+from solvent.cli.root import solvent
 from solvent.cli.suri import read_secret
 from solvent.cli.task.main import command as task
 from solvent.errors import BadArgument

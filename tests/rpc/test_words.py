@@ -18,7 +18,7 @@ import pytest
 
 from solvent import runtime
 from solvent.rpc import answers
-from solvent.rpc.answers.words import Word
+from solvent.rpc.answers.basic_types import Word
 from solvent.rpc.index.earnings import WORKER_ROLES
 from solvent.rpc.index.rows import STATUS_AFTER, named_fields
 from solvent.rpc.transport.page import FOLDER

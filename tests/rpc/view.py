@@ -10,9 +10,9 @@ import trio
 
 from solvent.chain.sync.block_sync import SyncState
 from solvent.node.blobs.store import BlobStore
-from solvent.rpc.bell import Bell
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.methods.registry import TABLE
+from solvent.rpc.notifier import Bell
 from solvent.rpc.table import MethodTable
 from solvent.rpc.transport.protocol import answer
 from tests.rpc.schemas import require_answer

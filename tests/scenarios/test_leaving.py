@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from solvent.cli.worker.leaving import leave
+from solvent.cli.worker.leave import leave
 from solvent.client import Client
 from solvent.ml.workers.common.session import HasLeft, run
 from solvent.ml.workers.registration import Offer

@@ -10,7 +10,7 @@ import torch._dynamo  # noqa: F401 (what tracing imports, two seconds' work)
 
 import solvent.ml.capture.file  # noqa: F401
 import tests.support.seeds  # noqa: F401
-from solvent.cli.families import FAMILIES, module_of
+from solvent.cli.root import FAMILIES, module_of
 
 for _family in FAMILIES:
     importlib.import_module(module_of(_family))

@@ -16,7 +16,7 @@ from solvent.chain.rules import announced_version, executive_of, rules_for, rule
 from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
 from solvent.chain.storage.maintenance import check_block
 from solvent.chain.storage.store import DRAFT, Store
-from solvent.cli import families
+from solvent.cli import root
 from solvent.cli.node.testnet import write_network
 from solvent.node.config import development_genesis
 from solvent.node.networks import local_genesis
@@ -207,5 +207,5 @@ def test_only_the_same_draft_continues_a_drafts_chain_and_only_on_request(
 def test_the_option_requests_the_draft(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(DRAFT_VARIABLE, "0")
     for options, requested in (((), False), (("--draft-runtime",), True)):
-        assert CliRunner().invoke(families.solvent, [*options, "build-spec", "--chain", "dev"]).exit_code == 0
+        assert CliRunner().invoke(root.solvent, [*options, "build-spec", "--chain", "dev"]).exit_code == 0
         assert versions.is_draft_requested() == requested

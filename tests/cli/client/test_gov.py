@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from solvent.cli.client.governing import Clock, tell_motion, tell_voter
+from solvent.cli.client.gov_output import Clock, tell_motion, tell_voter
 from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.governance_parameters import WATCHED

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from solvent.cli.families import solvent
 from solvent.cli.processes import ANY_RPC_PORT
+from solvent.cli.root import solvent
 from solvent.cli.suri import read_secret
 from solvent.node.config import FAUCET_AMOUNT, FaucetConfig, development_genesis
 from solvent.node.keystore import development_signer

@@ -11,8 +11,8 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.demo import main as demo
-from solvent.cli.demo.stage import WHISTLEBLOWER, account
-from solvent.cli.demo.tales import TALES, tell_field
+from solvent.cli.demo.environment import WHISTLEBLOWER, account
+from solvent.cli.demo.misbehaviour_scenarios import TALES, tell_field
 from solvent.cli.output import Printer
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.dispute.records import Reason

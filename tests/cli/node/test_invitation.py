@@ -14,11 +14,11 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.chains import pin_genesis
-from solvent.cli.families import solvent
 from solvent.cli.node import invitation
 from solvent.cli.node.invitation import Invitation, JoinFailed, load_invited, parse_invitation
 from solvent.cli.node.testnet import arguments_of, read_network
 from solvent.cli.node.workers import worker_arguments
+from solvent.cli.root import solvent
 from solvent.cli.suri import read_secret
 from solvent.errors import NodeUnreachable, RpcFailed
 from solvent.node.config import NodeConfig, development_genesis

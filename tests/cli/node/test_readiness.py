@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from solvent.cli.node.main import command
 from solvent.cli.node.readiness import judge
-from solvent.node.visit import Heard
+from solvent.node.network_probe import Heard
 
 
 def look(*arguments: str) -> tuple[int, dict[str, str]]:

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent import Run, Shards, Sweep
-from solvent.cli.families import solvent
+from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.engine.snapshots import find_tasks
 from solvent.ml.submitter.errors import WrongRequest

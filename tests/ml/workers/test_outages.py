@@ -18,8 +18,8 @@ import pytest
 from solvent import caching, pacing
 from solvent.caching import CachingClient
 from solvent.cli.worker.metrics import WorkerCollector
+from solvent.cli.worker.obstacles import read_processes
 from solvent.cli.worker.status import print_status, status_document
-from solvent.cli.worker.troubles import read_processes
 from solvent.client import Client, NodeUnreachable
 from solvent.ml.workers.common import monitor as monitors
 from solvent.ml.workers.common.event_log import EventLog

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from solvent.rpc.errors import INTERNAL_ERROR
-from solvent.rpc.kinds import NUMBER, optional
 from solvent.rpc.methods.registry import TABLE
+from solvent.rpc.param_types import NUMBER, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.transport.protocol import MAX_BATCH
 from tests.rpc.view import SILENT, View, ask, ask_bytes

@@ -13,8 +13,8 @@ from solvent.errors import RpcFailed, SubmissionRefused
 from solvent.extrinsics.sending import describe_refusal, send, send_all, send_and_wait
 from solvent.outcomes import foresee_failure
 from solvent.rpc.errors import RpcError
-from solvent.rpc.transport import rations
-from solvent.rpc.transport.rations import Rations, Share, Validations
+from solvent.rpc.transport import rate_limit
+from solvent.rpc.transport.rate_limit import Rations, Share, Validations
 from solvent.rpc.transport.settings import RpcSettings
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, groups, system, tasks
@@ -109,7 +109,7 @@ def test_only_fee_queries_and_refused_extrinsics_use_up_an_address_s_time_for_va
 
 
 def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rations, "ONE", Share(1e-9, 0.0))
+    monkeypatch.setattr(rate_limit, "ONE", Share(1e-9, 0.0))
     assert client.foresee(ALICE, "tasks", tasks.Cancel(bytes(32))) is not None
     signed = client._sign(ALICE, "system", system.Remark(b""), 0)
     with pytest.raises(RpcFailed, match="Rate limit"):

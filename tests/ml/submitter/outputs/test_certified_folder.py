@@ -19,7 +19,7 @@ from torch import nn
 import solvent
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.statement import CARD_FILE
-from solvent.cli.families import solvent as command_line
+from solvent.cli.root import solvent as command_line
 from solvent.cli.task import market
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.engine.journal import list_runs

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from solvent.cli.families import solvent
+from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.inputs.task_files import capture

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.demo.stage import Stage
-from solvent.cli.demo.votes import COURSE, draw_bar, play
+from solvent.cli.demo.environment import Stage
+from solvent.cli.demo.governance_scenario import COURSE, draw_bar, play
 from solvent.cli.output import Printer
 from solvent.cli.processes import Family
 from solvent.runtime.pallets import payments

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.client.governing import Clock, decide, events_of
+from solvent.cli.client.gov_output import Clock, decide, events_of
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import combine, gather
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, say, show_amount

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from solvent.cli.demo.stage import CHEAT, SOLVER, SUBMITTER, Stage, StoryFailed, account, worker_record
+from solvent.cli.demo.environment import CHEAT, SOLVER, SUBMITTER, Stage, StoryFailed, account, worker_record
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
 from solvent.client import Client
 from solvent.ml.submitter.engine.snapshots import Snapshot, follow, take_snapshot

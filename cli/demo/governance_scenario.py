@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from solvent.cli.demo.stage import CHEAT, PARTNER, SUBMITTER, Stage, StoryFailed, account
+from solvent.cli.demo.environment import CHEAT, PARTNER, SUBMITTER, Stage, StoryFailed, account
 from solvent.cli.output import describe_failure, show_amount
 from solvent.client import Client, Outcome
 from solvent.node.config import development_genesis

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from solvent.cli.client.deciding import payment_of
-from solvent.cli.client.governing import Clock, decide, events_of
+from solvent.cli.client.gov_output import Clock, decide, events_of
+from solvent.cli.client.gov_propose import payment_of
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, format_amount, print_json, print_table, say, show_amount

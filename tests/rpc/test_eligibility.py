@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.rpc.views.standing import BY_LOT, LATE
+from solvent.rpc.views.eligibility import BY_LOT, LATE
 from solvent.rpc.views.workers import standings_of
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import proofs, tasks, workers

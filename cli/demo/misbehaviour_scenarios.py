@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from solvent.cli.demo.stage import (
+from solvent.cli.demo.default_scenario import Act, finish, make_terms, submit, watch
+from solvent.cli.demo.environment import (
     CHEAT,
     NAMES,
     PARTNER,
@@ -24,7 +25,6 @@ from solvent.cli.demo.stage import (
     StoryFailed,
     account,
 )
-from solvent.cli.demo.story import Act, finish, make_terms, submit, watch
 from solvent.cli.output import Styled, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.engine.snapshots import Snapshot

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from solvent.cli.client.governing import Clock, decide, tell_after, tell_motion
+from solvent.cli.client.gov_output import Clock, decide, tell_after, tell_motion
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount

@@ -8,14 +8,14 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from solvent.cli import asking
+from solvent.cli import prompts
 from solvent.cli.client.key import command as key
 from solvent.cli.node.validating import ask_password
 
 
 @click.command()
 def deciding() -> None:
-    click.echo(f"agreed: {asking.confirm('Go on?', '--yes does not ask')}")
+    click.echo(f"agreed: {prompts.confirm('Go on?', '--yes does not ask')}")
 
 
 @pytest.mark.parametrize(
@@ -27,11 +27,11 @@ def test_an_answer_counts_wherever_it_comes_from(typed: str, said: str) -> None:
 
 def test_a_question_without_an_answer_names_the_option_that_spares_it(tmp_path: Path) -> None:
     asked = CliRunner().invoke(deciding, input="")
-    assert isinstance(asked.exception, asking.Unanswered)
+    assert isinstance(asked.exception, prompts.Unanswered)
     assert str(asked.exception).endswith(": --yes does not ask")
     for arguments, instead in (([], "@FILE"), (["--suri", "//Alice"], "--password-file")):
         secret = CliRunner().invoke(key, ["insert", "--keystore", str(tmp_path), *arguments], input="")
-        assert isinstance(secret.exception, asking.Unanswered)
+        assert isinstance(secret.exception, prompts.Unanswered)
         assert instead in str(secret.exception)
     assert list(tmp_path.iterdir()) == []
 
