@@ -292,7 +292,7 @@ def protocol(quick: bool, as_json: bool, pictures: Path | None) -> None:
 @PICTURES
 def economics(quick: bool, as_json: bool, pictures: Path | None) -> None:
     """Simulate strategic agents to measure whether honesty pays, and by what margin."""
-    measure("market.economics", quick, as_json, pictures=pictures)
+    measure("market.economics.safety_margins", quick, as_json, pictures=pictures)
 
 
 @command.command()
@@ -335,12 +335,12 @@ def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | Non
 
     Ctrl-C or SIGTERM ends the search early, with its report.
     """
-    from solvent.bench.market.profit_strategies import BadStrategy
+    from solvent.bench.market.profit.strategies import BadStrategy
 
     options = {"rules": int(rules), "costs": costs, "games": games or 0, **more}
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        report = measure("market.profit", quick, as_json, is_long=not costs, strategy=replay, **options)
+        report = measure("market.profit.search", quick, as_json, is_long=not costs, strategy=replay, **options)
     except BadStrategy as error:
         raise click.BadParameter(str(error), param_hint="--replay") from None
     finally:
@@ -383,7 +383,7 @@ def validators(quick: bool, as_json: bool, task_fee: int, count: int | None, sta
 
     Counts task fees only.
     """
-    measure("market.validator_pay", quick, as_json, task_fee=task_fee, validators=count or 0, stake=stake)
+    measure("market.economics.validator_pay", quick, as_json, task_fee=task_fee, validators=count or 0, stake=stake)
 
 
 @command.command()

@@ -69,7 +69,7 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
         latencies = [measure_latency(Path(folder) / f"every{seconds}", seconds) for seconds in BLOCK_TIMES]
     figures = summarise(steps, baselines, market, dispute, latencies) | {"modes": compare_modes(modes)}
     if pictures is not None:
-        from solvent.bench.comparison.protocol_pictures import draw
+        from solvent.bench.comparison.protocol_plots import draw
 
         draw(figures, pictures)
     return Report("protocol", figures, tables(figures), remarks(figures))

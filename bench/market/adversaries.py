@@ -1,4 +1,5 @@
-"""``solvent bench adversaries``: run every adversary (`solvent.bench.market.stories`) and tabulate the outcomes."""
+"""``solvent bench adversaries``: run every adversary (`solvent.bench.market.adversary_scenarios`) and tabulate the
+outcomes."""
 
 from __future__ import annotations
 
@@ -7,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from solvent.bench.market.characters import CASES, COARSE, FAMILY, HONEST_PEOPLE, Case, Setting
-from solvent.bench.market.stories import Outcome, Stage, play, prepare
+from solvent.bench.market.adversary_cases import CASES, COARSE, FAMILY, HONEST_PEOPLE, Case, Setting
+from solvent.bench.market.adversary_scenarios import Outcome, Stage, play, prepare
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.runtime.parameters import TOKEN

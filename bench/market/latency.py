@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from solvent.bench.market.characters import EXACT, FAMILY, HONEST_PEOPLE, PEOPLE
+from solvent.bench.market.adversary_cases import EXACT, FAMILY, HONEST_PEOPLE, PEOPLE
+from solvent.bench.market.adversary_scenarios import small_bundle, submit
 from solvent.bench.market.harness.network import NetworkMarket, first_morning
-from solvent.bench.market.stories import small_bundle, submit
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import disputes

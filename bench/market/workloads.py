@@ -1,7 +1,7 @@
 """``solvent bench workloads``: the speed-up of data-parallel training, and its recovery from faulty solvers.
 
-`solvent.bench.training.workloads` measures the first. `solvent.bench.market.shards` plays the faults on a simulated
-network.
+`solvent.bench.training.workloads` measures the first. `solvent.bench.market.shard_faults` plays the faults on a
+simulated network.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from solvent.bench.market.harness.accounts import seed
 from solvent.bench.market.harness.market import BOND
 from solvent.bench.market.harness.network import NetworkMarket, first_morning
 from solvent.bench.market.harness.node_line import NodeLine
-from solvent.bench.market.shards import HONEST, MALLORY, SOURCE, SUBMITTER, TALES, VERIFIERS, Play, make_workload
+from solvent.bench.market.shard_faults import HONEST, MALLORY, SOURCE, SUBMITTER, TALES, VERIFIERS, Play, make_workload
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads
 from solvent.ml.adversaries.solvers import SolverStrategy

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.bench.network.transfers import Chain, build_chain
-from solvent.bench.processor import seconds_of
+from solvent.bench.process_usage import seconds_of
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key

@@ -16,8 +16,8 @@ import numpy as np
 import torch
 from torch import nn
 
-from solvent.bench.privacy.people import Kind, open_kinds
-from solvent.bench.privacy.readers import Guesses, Seen, read_features, read_mapped, recovered
+from solvent.bench.privacy.attacks import Guesses, Seen, read_features, read_mapped, recovered
+from solvent.bench.privacy.sample_sets import Kind, open_kinds
 from solvent.bench.report import Progress, Report, Table
 from solvent.ml.capture.passes.features import keep_at_home
 from solvent.ml.capture.passes.local_layers import Rest
@@ -137,7 +137,7 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
         figures[kind.name] = found = summarise(scores, guesses)
         rows += [describe(kind, name, one) for name, one in found.items()]
         if pictures is not None:
-            from solvent.bench.privacy.picture import draw
+            from solvent.bench.privacy.plot import draw
 
             draw(guesses, pictures / f"privacy-{kind.name}.svg")
     title = "Accuracy compared with plain training, and how much of unknown samples an attacker recovers"

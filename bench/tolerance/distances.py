@@ -19,7 +19,7 @@ import numpy as np
 import torch
 
 from solvent.bench.report import Progress, Report, Table
-from solvent.bench.tolerance.picture import draw
+from solvent.bench.tolerance.plot import draw
 from solvent.bench.tolerance.subject import HONEST, NOISY, REPLAYS, Claim, Measured, Subject
 from solvent.runtime.vm.tolerance import PARTS, PRECISIONS, judge_figures
 

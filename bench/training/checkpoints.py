@@ -10,7 +10,7 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.bench.processor import Spent, timing
+from solvent.bench.process_usage import Spent, timing
 from solvent.bench.report import Table
 from solvent.ml.training.checkpoints.checkpoint_writer import Picture
 from solvent.ml.training.proof import Blobs

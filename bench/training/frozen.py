@@ -12,7 +12,7 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.bench.processor import Spent, timing
+from solvent.bench.process_usage import Spent, timing
 from solvent.client import Client
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.keys import make_key

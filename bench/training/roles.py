@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any, NamedTuple
 
-from solvent.bench.processor import list_children, peak_bytes_of, seconds_of
+from solvent.bench.process_usage import list_children, peak_bytes_of, seconds_of
 from solvent.bench.report import Progress
 from solvent.cli.node.workers import WORKERS
 from solvent.cli.ports import reserve_port

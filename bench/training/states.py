@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from solvent.bench.processor import Spent, timing
+from solvent.bench.process_usage import Spent, timing
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.checkpoints import gpt2_layout, measure_parts, tabulate
 from solvent.bench.training.frozen import measure_frozen

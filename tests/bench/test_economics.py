@@ -7,11 +7,11 @@ import json
 
 import pytest
 
-import solvent.bench.market.economics
-from solvent.bench.market.economics import judge, settle
-from solvent.bench.market.economics_modes import lasting_jackpots, silence_needed
-from solvent.bench.market.incentives import Beliefs, Job, cheating_gain, count_chances, meeting_chance
-from solvent.bench.market.incentives_play import drawn_share
+import solvent.bench.market.economics.safety_margins
+from solvent.bench.market.economics.best_response import drawn_share
+from solvent.bench.market.economics.incentives import Beliefs, Job, cheating_gain, count_chances, meeting_chance
+from solvent.bench.market.economics.modes import lasting_jackpots, silence_needed
+from solvent.bench.market.economics.safety_margins import judge, settle
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import LIVE_MARKET, PARTS
 from solvent.runtime.pallets.proofs.draw import draw_segments
@@ -71,8 +71,8 @@ def test_posing_as_several_wins_no_more_draws() -> None:
 
 @pytest.mark.extended
 def test_the_report_survives_json(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(solvent.bench.market.economics, "FACTORS", (0.1, 1.0))
-    report = solvent.bench.market.economics.run(quick=True, rounds=400)
+    monkeypatch.setattr(solvent.bench.market.economics.safety_margins, "FACTORS", (0.1, 1.0))
+    report = solvent.bench.market.economics.safety_margins.run(quick=True, rounds=400)
     figures = json.loads(json.dumps(report.to_document()))["figures"]
     assert set(figures["promises"]) >= {"cheating loses", "the pot keeps its level"}
     assert all({len(row) for row in table.rows} == {len(table.columns)} for table in report.tables)

@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from solvent.bench.privacy import people
+from solvent.bench.privacy import sample_sets
 from solvent.bench.privacy.choices import run
-from solvent.bench.privacy.people import Kind
+from solvent.bench.privacy.sample_sets import Kind
 from solvent.bench.report import silent
 from solvent.cli.bench import privacy
 from solvent.ml.training.datasets.data import DataMissing
@@ -33,7 +33,7 @@ def absent() -> Kind:
 @pytest.mark.extended
 def test_each_choice_has_its_cost_and_what_strangers_recover(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    monkeypatch.setattr(people, "KINDS", {"made up": made_up, "others": absent})
+    monkeypatch.setattr(sample_sets, "KINDS", {"made up": made_up, "others": absent})
     report = run(quick=True, progress=silent, pictures=tmp_path)
     found = report.figures["made up"]
     assert max(found.pop("chosen workers")["recovered"].values()) < 0.2

@@ -15,12 +15,11 @@ from click.testing import CliRunner
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.rules import VERSIONS, Rules
-from solvent.bench.market.profit import Search, replay_command, run, search
-from solvent.bench.market.profit_calls import Generator, Sender
-from solvent.bench.market.profit_coalition import CONDUCTS, calls_of
-from solvent.bench.market.profit_draws import Draw, evidence, warranted_chance
-from solvent.bench.market.profit_evidence import confirm, suspect
-from solvent.bench.market.profit_findings import (
+from solvent.bench.market.profit.calls import Generator, Sender
+from solvent.bench.market.profit.coalition import CONDUCTS, calls_of
+from solvent.bench.market.profit.draws import Draw, evidence, warranted_chance
+from solvent.bench.market.profit.evidence import confirm, suspect
+from solvent.bench.market.profit.findings import (
     CRASH,
     DRAWN,
     ESCAPED,
@@ -31,9 +30,10 @@ from solvent.bench.market.profit_findings import (
     Fault,
     Outcome,
 )
-from solvent.bench.market.profit_game import Game
-from solvent.bench.market.profit_skipping import SETTING, play_skipping
-from solvent.bench.market.profit_strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
+from solvent.bench.market.profit.game import Game
+from solvent.bench.market.profit.search import Search, replay_command, run, search
+from solvent.bench.market.profit.skipped_replays import SETTING, play_skipping
+from solvent.bench.market.profit.strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
 from solvent.bench.report import silent
 from solvent.cli.bench import command
 from solvent.ml.workers.verifier import Verifier

@@ -12,7 +12,7 @@ import solvent.bench.comparison.protocol
 from solvent.bench.comparison.ethereum import STRAIGHT, on_ethereum
 from solvent.bench.comparison.protocol import Baselines, compare_modes, remarks, summarise, tables
 from solvent.bench.comparison.protocol_market import ROLES, DisputeRun, MarketRun
-from solvent.bench.comparison.protocol_pictures import draw
+from solvent.bench.comparison.protocol_plots import draw
 from solvent.bench.market.latency import Latency, measure_latency
 from solvent.runtime.market_parameters import LIVE_MARKET
 from solvent.runtime.pallets.tasks import estimate

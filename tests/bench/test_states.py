@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from typing import cast
 
-from solvent.bench.processor import Spent
+from solvent.bench.process_usage import Spent
 from solvent.bench.training.frozen import measure_frozen
 from solvent.bench.training.states import DRAWN, SEGMENTS, compare, compare_frozen
 from solvent.client import Client

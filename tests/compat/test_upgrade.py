@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from solvent.bench.market.characters import EXACT, HONEST_PEOPLE, PEOPLE
+from solvent.bench.market.adversary_cases import EXACT, HONEST_PEOPLE, PEOPLE
+from solvent.bench.market.adversary_scenarios import small_bundle, submit
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.network import START, VALIDATORS, Morning, NetworkMarket, build_genesis
 from solvent.bench.market.latency import begin_dispute
-from solvent.bench.market.stories import small_bundle, submit
 from solvent.chain.consensus import slots
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import Ledger, open_ledger

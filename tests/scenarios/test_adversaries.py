@@ -1,7 +1,7 @@
 """Every adversary on a network of validators, beside honest workers: who finds it out, and what it costs whom.
 
 `solvent.bench.market.harness.network` checks every pallet's invariants and the total issuance after every block;
-`solvent.bench.market.stories` ends only when the task is settled and nothing about it is open.
+`solvent.bench.market.adversary_scenarios` ends only when the task is settled and nothing about it is open.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from solvent.bench.market.adversaries import QUICK, expected, honest_gains
-from solvent.bench.market.characters import (
+from solvent.bench.market.adversary_cases import (
     CASES,
     FAMILY,
     HOLDERS,
@@ -23,7 +23,7 @@ from solvent.bench.market.characters import (
     Case,
     Setting,
 )
-from solvent.bench.market.stories import Outcome, Stage, play, prepare
+from solvent.bench.market.adversary_scenarios import Outcome, Stage, play, prepare
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SOLVER, STAGES, VERIFIER, WHISTLEBLOWER
 from solvent.runtime.parameters import TOKEN
 

@@ -15,7 +15,7 @@ from huggingface_hub import constants
 from safetensors.torch import save
 from torch import nn
 
-from solvent.bench.market.shards import REQUEST, InTurns
+from solvent.bench.market.shard_faults import REQUEST, InTurns
 from solvent.certificates.verifying import verify_folder
 from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task

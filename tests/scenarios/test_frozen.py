@@ -11,7 +11,7 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from solvent.bench.market.shards import HONEST, REQUEST, TALES, make_workload
+from solvent.bench.market.shard_faults import HONEST, REQUEST, TALES, make_workload
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs

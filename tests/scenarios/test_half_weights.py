@@ -16,7 +16,7 @@ from safetensors.torch import load_file
 
 import solvent
 from solvent.bench.market.harness.ledger import LedgerConnection
-from solvent.bench.market.shards import REQUEST, InTurns
+from solvent.bench.market.shard_faults import REQUEST, InTurns
 from solvent.cli.cache import command as cache
 from solvent.client import Client
 from solvent.machine.directories import data_path

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from solvent.bench.market.harness import market as harness
-from solvent.bench.market.shards import REQUEST
+from solvent.bench.market.shard_faults import REQUEST
 from solvent.cli.dispute_report import print_leaf
 from solvent.cli.output import Printer
 from solvent.ml.adversaries.cheats import solver_strategy

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from solvent.bench.market.characters import FAMILY, PEOPLE
+from solvent.bench.market.adversary_cases import FAMILY, PEOPLE
+from solvent.bench.market.adversary_scenarios import small_bundle
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.network import NetworkMarket, first_morning
 from solvent.bench.market.latency import begin_dispute
-from solvent.bench.market.stories import small_bundle
 from solvent.ml.adversaries.strategies import SOLVER
 from solvent.node.simulation.machine import Machine
 from solvent.runtime.block import header_hash

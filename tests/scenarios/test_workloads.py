@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from solvent import Run, Shards
-from solvent.bench.market.shards import (
+from solvent.bench.market.shard_faults import (
     HONEST,
     MALLORY,
     REQUEST,

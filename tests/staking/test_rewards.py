@@ -12,7 +12,7 @@ from unittest.mock import MagicMock
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.market import validator_pay
+from solvent.bench.market.economics import validator_pay
 from solvent.cli.client import validator
 from solvent.rpc.index import income
 from solvent.runtime.block import slot_of

@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from solvent.bench.market.harness.in_process import SUBMITTER
-from solvent.bench.market.shards import InTurns
+from solvent.bench.market.shard_faults import InTurns
 from solvent.client import Client
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.engine import retry

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.amounts import show_amount
-from solvent.bench.market.shards import HONEST, REQUEST, SOURCE, VERIFIERS, InTurns
+from solvent.bench.market.shard_faults import HONEST, REQUEST, SOURCE, VERIFIERS, InTurns
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.market.shards import InTurns
+from solvent.bench.market.shard_faults import InTurns
 from solvent.cli.task.main import command
 from solvent.cli.task.options import in_options
 from solvent.cli.task.report import describe_part

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from solvent.bench.market.shards import InTurns
+from solvent.bench.market.shard_faults import InTurns
 from solvent.cli.task.main import command
 from solvent.cli.task.train import explaining_resume
 from solvent.client import Client

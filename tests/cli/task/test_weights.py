@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.market.shards import InTurns
+from solvent.bench.market.shard_faults import InTurns
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.downloads.url_policy import Reach

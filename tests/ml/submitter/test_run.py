@@ -18,7 +18,7 @@ import torch
 
 import solvent
 from solvent import Parts, Rule, Run, Shards, Single, Sweep
-from solvent.bench.market.shards import REQUEST, SOURCE, InTurns
+from solvent.bench.market.shard_faults import REQUEST, SOURCE, InTurns
 from solvent.client import Outcome
 from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
 from solvent.machine.directories import data_path

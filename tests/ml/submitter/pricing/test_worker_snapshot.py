@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from solvent import Run
-from solvent.bench.market.shards import REQUEST, SOURCE, InTurns
+from solvent.bench.market.shard_faults import REQUEST, SOURCE, InTurns
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter import run as runs

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from solvent.bench.market.incentives import Job
+from solvent.bench.market.economics.incentives import Job
 from solvent.bench.report import Table
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.proofs.rewards import jackpot_share, spoils_share
 
 if TYPE_CHECKING:
-    from solvent.bench.market.incentives_play import Outcome
+    from solvent.bench.market.economics.best_response import Outcome
 
 LABELS = {
     "audit_fee": "audit fee / training fee",

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.bench.pictures import open_picture, save_picture, style
-from solvent.bench.privacy.readers import Guesses
+from solvent.bench.plot_style import open_picture, save_picture, style
+from solvent.bench.privacy.attacks import Guesses
 
 SHOWN, GAP = 8, 0.08
 """How many samples, and what is between two, as a part of one."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, field
 
-from solvent.bench.market.incentives import (
+from solvent.bench.market.economics.incentives import (
     Beliefs,
     Job,
     cheating_gain,

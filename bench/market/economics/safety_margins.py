@@ -1,8 +1,9 @@
 """``solvent bench economics``: strategic agents under the runtime's rules, and the safety margins of its parameters.
 
-`solvent.bench.market.incentives` computes payoffs, and `solvent.bench.market.incentives_play` finds the equilibrium.
-This module checks it: cheating must lose at any fraction, Sybil accounts must gain nothing, whistleblowers must earn
-more than they spend, and the pot that pays them must keep its balance. A sweep then changes one parameter at a time.
+`solvent.bench.market.economics.incentives` computes payoffs, and `solvent.bench.market.economics.best_response` finds
+the equilibrium. This module checks it: cheating must lose at any fraction, Sybil accounts must gain nothing,
+whistleblowers must earn more than they spend, and the pot that pays them must keep its balance. A sweep then changes
+one parameter at a time.
 """
 
 from __future__ import annotations
@@ -12,9 +13,16 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from solvent.bench.market.economics_modes import compare, extra_tables, lasting_jackpots
-from solvent.bench.market.incentives import Beliefs, Job, cheating_gain, checking_income, collusion_needed, pot_needed
-from solvent.bench.market.incentives_play import Market, Outcome, drawn_share
+from solvent.bench.market.economics.best_response import Market, Outcome, drawn_share
+from solvent.bench.market.economics.incentives import (
+    Beliefs,
+    Job,
+    cheating_gain,
+    checking_income,
+    collusion_needed,
+    pot_needed,
+)
+from solvent.bench.market.economics.modes import compare, extra_tables, lasting_jackpots
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import LIVE_MARKET, MarketParameters, parts_of
@@ -145,7 +153,7 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
     tolerant = settle(Job(MARKET, tolerant=True), SEED, rounds)
     figures["modes"] = modes = {mode: compare(one) for mode, one in (("exact", outcome), ("tolerant", tolerant))}
     if pictures is not None:
-        from solvent.bench.market.economics_picture import draw
+        from solvent.bench.market.economics.plots import draw
 
         draw(outcome, swept, pictures / "economics.svg")
     tables = (*_tables(outcome, judged, split, swept, collusion), *extra_tables(modes, lasting_jackpots(job)))

@@ -11,12 +11,12 @@ from typing import Any
 
 from solvent.bench.market.harness.chain import Act, Sent
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.profit_coalition import NOISE, Coalition, name_of
-from solvent.bench.market.profit_findings import CRASH, DEFECT, ENDLESS, Fault, Outcome
-from solvent.bench.market.profit_judge import Judge
-from solvent.bench.market.profit_models import NEEDLESS, demand_models
-from solvent.bench.market.profit_strategies import Strategy, Trigger
-from solvent.bench.market.profit_world import LEADER, SUBMITTER, World
+from solvent.bench.market.profit.coalition import NOISE, Coalition, name_of
+from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, Outcome
+from solvent.bench.market.profit.judge import Judge
+from solvent.bench.market.profit.model_demands import NEEDLESS, demand_models
+from solvent.bench.market.profit.strategies import Strategy, Trigger
+from solvent.bench.market.profit.world import LEADER, SUBMITTER, World
 from solvent.bench.report import Progress, silent
 from solvent.errors import BlobFailed
 from solvent.ml.submitter.errors import NoResult

@@ -21,7 +21,7 @@ from solvent.bench.market.harness.client import order_as_client
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import Order, TaskPlan, build_task, price_successor
-from solvent.bench.market.profit_strategies import LARGE_BOND, Setting
+from solvent.bench.market.profit.strategies import LARGE_BOND, Setting
 from solvent.ml.adversaries.strategies import HONEST
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.workers.common.session import Session, Worker

@@ -17,10 +17,10 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Act, MemoryChain, Sent
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan
-from solvent.bench.market.profit_calls import Generator, Sender
-from solvent.bench.market.profit_draws import DRAWS, drawn_by
-from solvent.bench.market.profit_strategies import CHEATS, HIDDEN_SEGMENT, LAST_SEGMENT, Duty, Strategy, Tactic
-from solvent.bench.market.profit_world import LEADER, World
+from solvent.bench.market.profit.calls import Generator, Sender
+from solvent.bench.market.profit.draws import DRAWS, drawn_by
+from solvent.bench.market.profit.strategies import CHEATS, HIDDEN_SEGMENT, LAST_SEGMENT, Duty, Strategy, Tactic
+from solvent.bench.market.profit.world import LEADER, World
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
 from solvent.runtime.codec import Record
@@ -36,7 +36,7 @@ CONDUCTS: dict[str, dict[str, Any]] = {
     "no states": {"trains": False, "shares": False, "delivers": False},
     "states only on demand": {"shares": False},
     "no model": {"shares_model": False, "delivers": False},
-    "needless demands": {},  # `profit_models`
+    "needless demands": {},  # `model_demands`
     "no replay": {"verifier": VerifierStrategy(replays=False, invents_profiles=True)},
     "half of the replays": {"verifier": VerifierStrategy(skips=True)},
     "half of the replays, leaves if sampled": {"verifier": VerifierStrategy(skips=True, leaves=True)},

@@ -11,9 +11,9 @@ from math import sqrt
 from random import Random
 from statistics import fmean, stdev
 
-from solvent.bench.market.profit_draws import Draw, evidence
-from solvent.bench.market.profit_findings import BY_CHANCE, RICHER, SLACK, Fault, Outcome
-from solvent.bench.market.profit_strategies import Strategy
+from solvent.bench.market.profit.draws import Draw, evidence
+from solvent.bench.market.profit.findings import BY_CHANCE, RICHER, SLACK, Fault, Outcome
+from solvent.bench.market.profit.strategies import Strategy
 
 Play = Callable[[Strategy], Outcome]
 

@@ -1,4 +1,4 @@
-"""The accounts and cases of the adversary scenarios (`solvent.bench.market.stories`)."""
+"""The accounts and cases of the adversary scenarios (`solvent.bench.market.adversary_scenarios`)."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from solvent.bench.market.characters import (
+from solvent.bench.market.adversary_cases import (
     EXACT,
     FAMILY,
     HOLDERS,

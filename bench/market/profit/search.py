@@ -1,8 +1,8 @@
 """The exploit search: can a coalition gain by cheating, harm an honest party, or be drawn more than its stake warrants?
 
 Every duty that a game shows is omitted once; other strategies are drawn at random, or mutated from those that showed
-something new (`profit_sampling`). Each is played on the market harness (`profit_game`) and judged (`profit_judge`,
-`profit_promises`); what may be luck is tested on fresh seeds (`profit_evidence`). A loss is reduced to the tactics that
+something new (`sampling`). Each is played on the market harness (`game`) and judged (`judge`,
+`promises`); what may be luck is tested on fresh seeds (`evidence`). A loss is reduced to the tactics that
 it needs. The same seed plays the same games.
 """
 
@@ -17,12 +17,12 @@ from traceback import format_exc
 from typing import Any, NamedTuple
 
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.profit_coalition import calls_of
-from solvent.bench.market.profit_costs import compare
-from solvent.bench.market.profit_evidence import confirm, suspect
-from solvent.bench.market.profit_findings import BY_CHANCE, CRASH, DRAWN, NARROW, POORER, RICHER, Fault, Outcome
-from solvent.bench.market.profit_game import Game, describe_crash
-from solvent.bench.market.profit_sampling import (
+from solvent.bench.market.profit.coalition import calls_of
+from solvent.bench.market.profit.costs import compare
+from solvent.bench.market.profit.evidence import confirm, suspect
+from solvent.bench.market.profit.findings import BY_CHANCE, CRASH, DRAWN, NARROW, POORER, RICHER, Fault, Outcome
+from solvent.bench.market.profit.game import Game, describe_crash
+from solvent.bench.market.profit.sampling import (
     TACTIC_WEIGHTS,
     Vocabulary,
     add_strain,
@@ -35,8 +35,8 @@ from solvent.bench.market.profit_sampling import (
     simplify,
     vary_conditions,
 )
-from solvent.bench.market.profit_skipping import play_skipping, skipping_table
-from solvent.bench.market.profit_strategies import Strategy, parse_strategy
+from solvent.bench.market.profit.skipped_replays import play_skipping, skipping_table
+from solvent.bench.market.profit.strategies import Strategy, parse_strategy
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.parameters import PRESETS, TOKEN

@@ -6,12 +6,12 @@ from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
-from solvent.bench.market.incentives import Beliefs, Job, cheating_gain, pot_needed
-from solvent.bench.pictures import BLUE, GREEN, GREY, ORANGE, RED, open_picture, save_picture, style
+from solvent.bench.market.economics.incentives import Beliefs, Job, cheating_gain, pot_needed
+from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_picture, save_picture, style
 from solvent.runtime.market_parameters import parts_of
 
 if TYPE_CHECKING:
-    from solvent.bench.market.incentives_play import Outcome
+    from solvent.bench.market.economics.best_response import Outcome
 
 WINDOW = 100
 """Rounds averaged into one point of a curve."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from solvent.bench.privacy.people import Kind
+from solvent.bench.privacy.sample_sets import Kind
 
 DIRECTIONS = 150
 """How many principal directions of the samples are matched."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.bench.comparison.protocol_market import ROLES
-from solvent.bench.pictures import BLUE, GREEN, GREY, ORANGE, RED, open_picture, save_picture, style
+from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_picture, save_picture, style
 
 COLOURS = {"solver": BLUE, "verifier": GREEN, "whistleblower": ORANGE, "node": RED}
 LABELS = {"verifier": "audit", "whistleblower": "whistleblower", "node": "chain", "solver": "solver"}

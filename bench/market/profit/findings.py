@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from solvent.bench.market.profit_draws import Draw
+from solvent.bench.market.profit.draws import Draw
 from solvent.runtime.parameters import TOKEN
 
 SLACK = TOKEN // 10

@@ -2,16 +2,16 @@
 
 An estimate says that a false segment is caught with some probability, and that its solver then loses its stake. A
 cheat that is not caught in one game proves nothing, so the two statements are tested apart: the loss in every game,
-and the probability over many (`profit_draws`). If both hold, tampering pays no more than the estimate said.
+and the probability over many (`draws`). If both hold, tampering pays no more than the estimate said.
 """
 
 from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from solvent.bench.market.profit_draws import Draw
-from solvent.bench.market.profit_findings import ESCAPED, KEEPS_STAKE, NARROW, SLACK, UNRECORDED, Fault
-from solvent.bench.market.profit_world import POOLS_SINCE, Promise, World
+from solvent.bench.market.profit.draws import Draw
+from solvent.bench.market.profit.findings import ESCAPED, KEEPS_STAKE, NARROW, SLACK, UNRECORDED, Fault
+from solvent.bench.market.profit.world import POOLS_SINCE, Promise, World
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import proofs, tasks, workers
 from solvent.runtime.pallets.tasks.pricing import coverage_of

@@ -14,7 +14,7 @@ from math import ceil
 from random import Random
 from typing import Any
 
-from solvent.bench.market.profit_strategies import (
+from solvent.bench.market.profit.strategies import (
     CHEATS,
     DEFAULT_BOND,
     KINDS,

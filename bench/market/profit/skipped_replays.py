@@ -9,8 +9,8 @@ from statistics import fmean
 from typing import NamedTuple
 
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.profit_game import Game
-from solvent.bench.market.profit_strategies import SKIPPING, Setting, Strategy, Tactic
+from solvent.bench.market.profit.game import Game
+from solvent.bench.market.profit.strategies import SKIPPING, Setting, Strategy, Tactic
 from solvent.bench.report import Table
 from solvent.runtime.parameters import TOKEN
 

@@ -8,9 +8,9 @@ from typing import Any, NamedTuple
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
-from solvent.bench.market.profit_coalition import Coalition
-from solvent.bench.market.profit_draws import DRAWS, Draw, drawn_by, warranted_chance
-from solvent.bench.market.profit_findings import (
+from solvent.bench.market.profit.coalition import Coalition
+from solvent.bench.market.profit.draws import DRAWS, Draw, drawn_by, warranted_chance
+from solvent.bench.market.profit.findings import (
     DEFECT,
     DEMAND_FEES,
     DRAWN,
@@ -22,9 +22,9 @@ from solvent.bench.market.profit_findings import (
     Fault,
     Outcome,
 )
-from solvent.bench.market.profit_promises import PromiseCheck
-from solvent.bench.market.profit_strategies import NO_TRAINING, SKIPPING, TAMPERING
-from solvent.bench.market.profit_world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
+from solvent.bench.market.profit.promises import PromiseCheck
+from solvent.bench.market.profit.strategies import NO_TRAINING, SKIPPING, TAMPERING
+from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.pallets.tasks import reservation_of

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from solvent.bench.market.harness.chain import Act
-from solvent.bench.market.profit_world import LEADER, SUBMITTER, World
+from solvent.bench.market.profit.world import LEADER, SUBMITTER, World
 from solvent.errors import BlobFailed
 from solvent.ml.submitter.errors import NoResult
 from solvent.runtime.pallets.disputes.demands import DEMANDING_RULES

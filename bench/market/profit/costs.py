@@ -9,7 +9,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import VERSIONS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
-from solvent.bench.market.profit_world import BANK, HONEST_BOND, POT, SUBMITTER, numbered
+from solvent.bench.market.profit.world import BANK, HONEST_BOND, POT, SUBMITTER, numbered
 from solvent.bench.report import Progress, Report, Table
 from solvent.runtime.parameters import TOKEN
 
