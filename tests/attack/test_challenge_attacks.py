@@ -8,8 +8,8 @@ from solvent.ml.dispute.reference import WrongOperand
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, disputes, proofs, treasury
 from solvent.runtime.pallets.proofs.rewards import spoils_share
-from tests.dispute.test_pallet import ALICE, BOB, HONEST, SALT, Court
-from tests.market.market import VERIFIERS
+from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, SALT, Court
+from tests.runtime.market.market import VERIFIERS
 from tests.support.chain import account
 
 OTHER_FAULT = WrongOperand(1, 0, 1, 0, 1 << 25)

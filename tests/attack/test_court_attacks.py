@@ -9,8 +9,8 @@ import pytest
 from solvent.runtime.pallets import disputes
 from solvent.runtime.pallets.disputes import lines
 from solvent.runtime.state import Map, MemoryBackend, State
-from tests.dispute.test_pallet import ALICE, HONEST, SALT, Court
-from tests.market.market import SOLVERS, VERIFIERS
+from tests.runtime.dispute.test_pallet import ALICE, HONEST, SALT, Court
+from tests.runtime.market.market import SOLVERS, VERIFIERS
 from tests.support.chain import account
 
 

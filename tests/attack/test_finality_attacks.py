@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from solvent.runtime.pallets import disputes
-from tests.dispute.test_pallet import ALICE, Court
+from tests.runtime.dispute.test_pallet import ALICE, Court
 from tests.support.finality import finalized_by
 
 

@@ -15,7 +15,7 @@ from solvent.runtime.dispute.moves import Move, Party, Phase, PostGroup, TraceRo
 from solvent.runtime.dispute.records import Game, Verdict
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.opcodes import Registers
-from tests.dispute.toy import Toy, long_sums, play
+from tests.runtime.dispute.toy import Toy, long_sums, play
 
 PRODUCT, ELEMENT = 2, 1
 """The matrix product of `long_sums`, whose elements take ten groups."""

@@ -6,7 +6,7 @@ import pytest
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, tasks, treasury
-from tests.market.market import SPEC, SUBMITTER, Market, submission, with_salt
+from tests.runtime.market.market import SPEC, SUBMITTER, Market, submission, with_salt
 
 CROWD = 12
 

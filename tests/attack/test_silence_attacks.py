@@ -9,9 +9,9 @@ import pytest
 
 from solvent.ml.dispute.defender import Defender
 from solvent.runtime.pallets import proofs
-from tests.dispute.test_pallet import ALICE, CHEAT, HONEST, Court, run
-from tests.market import referee
-from tests.market.market import WHISTLEBLOWERS, Market
+from tests.runtime.dispute.test_pallet import ALICE, CHEAT, HONEST, Court, run
+from tests.runtime.market import referee
+from tests.runtime.market.market import WHISTLEBLOWERS, Market
 from tests.support.chain import account
 
 

@@ -18,8 +18,8 @@ from solvent.runtime.parameters import DEV
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Named, Node, Program
-from tests.dispute.toy import long_sums
-from tests.market.market import DATA, SPEC, SUBMITTER, Market, submission
+from tests.runtime.dispute.toy import long_sums
+from tests.runtime.market.market import DATA, SPEC, SUBMITTER, Market, submission
 
 GIBIBYTE = 1 << 30
 PATIENT = replace(DEV_MARKET, maximum_training_blocks=2**40)

@@ -15,8 +15,8 @@ from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Named, Node, Program
 from solvent.runtime.vm.types import TensorType
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
-from tests.dispute.test_pallet import ALICE, BOB, HONEST, REAL, Court
-from tests.market.market import VERIFIERS, Market, init_program, secret_of, training_program
+from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, REAL, Court
+from tests.runtime.market.market import VERIFIERS, Market, init_program, secret_of, training_program
 
 
 def test_a_verdict_of_more_segments_than_were_drawn_is_refused_before_it_is_looked_through() -> None:
@@ -91,8 +91,8 @@ def test_a_dispute_weighs_the_distinct_nodes_of_its_program_not_all(monkeypatch:
     plain = training_program()
     turns = tuple(Node("neg", (), (5 + number,)) for number in range(200))  # which leave the result as it is
     deep = replace(plain, nodes=plain.nodes + turns, state=(Named("w", 205),))
-    monkeypatch.setattr("tests.dispute.test_pallet.REAL", replace(REAL, program=check_program(deep).root))
-    monkeypatch.setattr("tests.market.market.training_program", lambda: deep)
+    monkeypatch.setattr("tests.runtime.dispute.test_pallet.REAL", replace(REAL, program=check_program(deep).root))
+    monkeypatch.setattr("tests.runtime.market.market.training_program", lambda: deep)
     court, check = Court(HONEST), tasks.check_weight(len(encode(deep)), len(plain.nodes) + 1)
     court.submit(ALICE, court.commitment())
     court.to_hearing()

@@ -17,7 +17,18 @@ from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.runtime.pallets import balances, disputes, proofs, tasks, workers
 from solvent.runtime.parameters import TOKEN
-from tests.blobs.test_markets import FEES, PEOPLE, SOLVER, STRANGER, SUBMITTER, VERIFIER, gain, phase, playing, upgraded
+from tests.runtime.pallets.blobs.test_markets import (
+    FEES,
+    PEOPLE,
+    SOLVER,
+    STRANGER,
+    SUBMITTER,
+    VERIFIER,
+    gain,
+    phase,
+    playing,
+    upgraded,
+)
 
 pytestmark = pytest.mark.extended
 PLAN = TaskPlan(segments=2, audits=2)

@@ -187,7 +187,7 @@ def thin(value: Any) -> Any:
 
 if __name__ == "__main__":
     from solvent.client import Client
-    from tests.governance.assembly import Assembly
+    from tests.runtime.pallets.governance.assembly import Assembly
 
     with tempfile.TemporaryDirectory() as folder:
         found = thin({**record(Client(sys.argv[1]).call), **record_votes(Assembly(Path(folder)).result)})

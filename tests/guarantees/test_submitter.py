@@ -23,8 +23,17 @@ from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.parameters import TOKEN
-from tests.blobs.test_markets import HOLDERS, SOLVER, STRANGER, SUBMITTER, VERIFIER, gain, phase, playing
 from tests.ml.submitter.outputs.test_delivery import ACQUITS, Check, watch
+from tests.runtime.pallets.blobs.test_markets import (
+    HOLDERS,
+    SOLVER,
+    STRANGER,
+    SUBMITTER,
+    VERIFIER,
+    gain,
+    phase,
+    playing,
+)
 
 pytestmark = pytest.mark.extended
 CHEAT = HOLDERS[0]
@@ -182,7 +191,7 @@ def measure_penalty(plan: TaskPlan, false_segments: Collection[int]) -> tuple[in
 
 @pytest.mark.parametrize("value", [0, 1_000 * TOKEN])
 def test_tampering_worth_the_stated_value_loses_although_a_fifth_colludes_and_a_friend_challenges(value: int) -> None:
-    """tests/market/test_assurance.py compares the stated chance with the chain's draws."""
+    """tests/runtime/pallets/tasks/test_assurance.py compares the stated chance with the chain's draws."""
     plan = TaskPlan(fee=1_000 * TOKEN, deterred=value)
     penalty, assurance = measure_penalty(plan, [7])
     chance = assurance.detection / PARTS * 4 / 5

@@ -11,7 +11,7 @@ from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.tasks import TaskPlan, build_task
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.pallets import proofs, tasks
-from tests.blobs.test_markets import SOLVER, SUBMITTER, VERIFIER, playing
+from tests.runtime.pallets.blobs.test_markets import SOLVER, SUBMITTER, VERIFIER, playing
 
 pytestmark = pytest.mark.extended
 

@@ -6,7 +6,7 @@ from solvent.rpc.views.eligibility import BY_LOT, LATE
 from solvent.rpc.views.workers import standings_of
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import proofs, tasks, workers
-from tests.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
+from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
 from tests.support.chain import account
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from solvent.runtime.pallets import system
 from solvent.runtime.parameters import PARTS
-from tests.staking.network import Network
+from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import TestChain
 
 ROOM = system.parameters(TestChain().state).block.normal_share

@@ -19,7 +19,7 @@ from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import caps, disputes, proofs, proxy, system, transaction_payment, utility
 from solvent.runtime.parameters import DEV, TOKEN
 from solvent.runtime.state import Map
-from tests.market.market import SOLVERS, Market
+from tests.runtime.market.market import SOLVERS, Market
 from tests.support import probe
 from tests.support.chain import TestChain, account, build_call, seed
 from tests.support.ledger import DevChain

@@ -9,8 +9,8 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallets import staking, system, workers
 from solvent.runtime.pallets.balances import MAX_ISSUANCE
 from solvent.runtime.parameters import TOKEN
-from tests.market.market import Market
-from tests.staking.network import Network
+from tests.runtime.market.market import Market
+from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import account
 
 

@@ -22,7 +22,7 @@ from solvent.runtime.pallets.tasks import calls
 from solvent.runtime.releases import DIGESTS, DRAFT_VARIABLE, archives
 from solvent.runtime.releases.archives import DamagedRuntime, import_sealed, load_bytecode, read_archive
 from solvent.runtime.releases.versions import as_of, draft_version, newest_sealed, next_version, release_of
-from tests.market.market import Market, submission
+from tests.runtime.market.market import Market, submission
 from tests.support.sealed import COMMITS, ROOT, sealing, unpack_release
 
 GENESIS_FILES = (ROOT / "genesis.json", *sorted((ROOT / "tests/compat/data").glob("*/genesis-*.json")))

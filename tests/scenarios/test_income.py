@@ -10,7 +10,7 @@ import pytest
 from solvent.ml.workers.expected_reward import PRIOR_PROOFS, History, Record, Records, estimate_income, read_records
 from solvent.runtime.pallets.tasks import replayed_gas
 from solvent.runtime.state import Map
-from tests.market.market import Market as TaskMarket
+from tests.runtime.market.market import Market as TaskMarket
 from tests.scenarios.market import DirectChain, Market
 from tests.scenarios.tiny import tiny_task, tolerant_task
 

@@ -17,7 +17,7 @@ from solvent.ml.training.replay import StepRunner
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.curves import UNKNOWN_LOSS
-from tests.market import market as pallets
+from tests.runtime.market import market as pallets
 from tests.scenarios.market import Market
 from tests.scenarios.tiny import INTERVAL, STEPS, tiny_task
 

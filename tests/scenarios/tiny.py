@@ -19,7 +19,7 @@ from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.program import Input, Named, Node, Program
-from tests.dispute.toy import Builder, bits
+from tests.runtime.dispute.toy import Builder, bits
 
 BATCH, PIXELS, HIDDEN, CLASSES = 80, 12, 6, 3
 SAMPLES, STEPS, INTERVAL = 160, 12, 4

@@ -19,8 +19,8 @@ from solvent.runtime.dispute.records import Game, Reason
 from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.job import Claim
-from tests.dispute.toy import Toy, play
 from tests.ml.exact.long_rows import Captured, capture
+from tests.runtime.dispute.toy import Toy, play
 
 pytestmark = pytest.mark.extended
 

@@ -23,10 +23,10 @@ from solvent.ml.training.replay import Inputs, StepRunner
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.tolerance import PRECISIONS
-from tests.dispute.toy import menagerie
 from tests.ml.capture.test_transformers import gpt, sentences, small_gpt
 from tests.ml.capture.test_vision import CLASSES, Residual, pictures
 from tests.ml.capture.training import job_of, start_state
+from tests.runtime.dispute.toy import menagerie
 
 NOTHING = Inputs({}, np.zeros((0, 0), np.float32))
 

@@ -19,7 +19,7 @@ from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.common.declining import SPARE_BLOCKS, downloading_before
 from solvent.runtime.pallets import balances, blobs, disputes, groups, jackpot, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
-from tests.blobs.test_markets import phase
+from tests.runtime.pallets.blobs.test_markets import phase
 
 pytestmark = pytest.mark.extended
 

@@ -23,8 +23,8 @@ from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
-from tests.blobs.test_validators import ALICE, Validated, key
 from tests.node.blobs.test_holder import wait
+from tests.runtime.pallets.blobs.test_validators import ALICE, Validated, key
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import pallet_of
 from tests.support.network import running_network

@@ -16,10 +16,10 @@ from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, tasks
-from tests.governance.town import LOWER_FEE
 from tests.rpc.schemas import document, require_answer
 from tests.rpc.story import Story
 from tests.rpc.view import ask
+from tests.runtime.pallets.governance.town import LOWER_FEE
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import account, build_call, seed
 

@@ -17,10 +17,10 @@ from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay, Payment
 from solvent.runtime.parameters import PARTS, TOKEN
 from solvent.runtime.state import State
-from tests.governance.assembly import GIFT, Assembly
-from tests.governance.town import LOWER_FEE, Town
 from tests.rpc.story import LedgerChain, Story
 from tests.rpc.view import View, ask
+from tests.runtime.pallets.governance.assembly import GIFT, Assembly
+from tests.runtime.pallets.governance.town import LOWER_FEE, Town
 from tests.support.chain import account
 
 

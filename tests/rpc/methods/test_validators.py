@@ -13,7 +13,7 @@ from solvent.runtime.block import slot_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import session
 from tests.rpc.view import View, ask
-from tests.staking.network import MINIMUM, Network
+from tests.runtime.pallets.staking.network import MINIMUM, Network
 from tests.support.chain import account
 from tests.support.validators import NAMES, Authorities, session_signer
 

@@ -34,7 +34,7 @@ from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
-from tests.blobs.test_markets import (
+from tests.runtime.pallets.blobs.test_markets import (
     FEES,
     HOLDERS,
     PRESETS,

@@ -7,7 +7,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Input, Named, Node, Program
-from tests.market.market import SPEC
+from tests.runtime.market.market import SPEC
 
 LAYERS, NODES, TENSORS = 48, 116, 12
 """As GPT-2's: nodes of a layer, backward pass and update included, and its trained tensors."""

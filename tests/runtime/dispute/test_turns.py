@@ -1,0 +1,65 @@
+"""What a worker does when many disputes wait for it at once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any, cast
+
+from solvent.ml.workers.audit.dispute_loop import MOST_AT_ONCE, play_disputes
+from solvent.ml.workers.common.compute import Allocation
+from solvent.ml.workers.common.session import Session
+from solvent.runtime.codec import Record
+from solvent.runtime.pallets import disputes
+from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, Court
+from tests.support.chain import account
+
+CROWD = ((ALICE, 2), (BOB, 2), ("//Verifier3", 2), ("//Verifier4", 2))
+
+
+class Desk:
+    """The solver's session. Mutable: ``sent`` are the batches of calls, each of which shares a block."""
+
+    def __init__(self, court: Court) -> None:
+        self.court, self.sent = court, list[Sequence[disputes.Play]]()
+        self.account, self.chain = account(court.accused), self
+        self.compute = SimpleNamespace(allocation=lambda _: Allocation())
+        self.journal = SimpleNamespace(event=lambda *_, **__: None)
+
+    def head(self) -> Any:
+        return self.court.head
+
+    def read(self, descriptor: Any, key: Any, at: bytes) -> Any:
+        return descriptor.get(self.court.state, key)
+
+    def call_all(self, _: str, calls: Sequence[Record], anchor: Any) -> list[object]:
+        plays = cast(Sequence[disputes.Play], calls)
+        receipts = self.court.author(*((self.court.accused, play) for play in plays))
+        assert all(receipt.ok for receipt in receipts)
+        self.sent.append(plays)
+        return list(receipts)
+
+    def turn(self) -> list[int]:
+        """Let the solver take a turn; returns the disputes in which it moved."""
+        assert play_disputes(cast(Session, self), self.court.task, lambda *_: self.court.defender())
+        return [play.dispute for play in self.sent[-1]]
+
+
+def test_replays_are_done_one_by_one_and_what_is_at_hand_goes_out_together() -> None:
+    court = Court(HONEST)
+    numbers = court.open_all(*CROWD)
+    desk = Desk(court)
+    assert desk.turn() == [0], "the root whose clock ends first"
+    assert desk.turn() == [0], "what is at hand goes before the next replay"
+    for number in numbers[1:]:
+        assert desk.turn() == [number]
+        assert desk.turn() == [number]
+
+
+def test_moves_that_wait_together_share_a_block() -> None:
+    court = Court(HONEST)
+    numbers = court.open_all(*CROWD)
+    for number in numbers:
+        court.play(number, moves=1)
+    assert Desk(court).turn() == numbers
+    assert len(numbers) < MOST_AT_ONCE

@@ -1,0 +1,121 @@
+"""Whatever a crowd does: no block fails, every invariant holds, no unit is lost, nobody honest loses anything, no lie
+that somebody looks at settles, and in the end everything is over."""
+
+from __future__ import annotations
+
+import functools
+
+import pytest
+
+from solvent.runtime.pallets import (
+    balances,
+    blobs,
+    disputes,
+    jackpot,
+    profiles,
+    proofs,
+    reports,
+    system,
+    tasks,
+    workers,
+)
+from solvent.runtime.parameters import PARTS
+from tests.runtime.market import referee
+from tests.runtime.market.crowd import LAG, Crowd, heights
+from tests.runtime.market.keepers import receipts
+from tests.runtime.market.people import everybody, mischief
+from tests.support.finality import finalized_by
+
+QUEUES = (
+    profiles.storage.APPOINTMENTS,
+    blobs.storage.DUES,
+    blobs.storage.RELEASES,
+    disputes.storage.DEMAND_DUES,
+    tasks.TURNS,
+    proofs.APPOINTMENTS,
+    proofs.REVELATIONS,
+    reports.ACCUSATIONS,
+    disputes.storage.REVELATIONS,
+    disputes.storage.TIMEOUTS,
+)
+
+MANY = range(100, 110)
+STRETCH = 16
+"""Blocks that are all full, so that the clock of deadlines stands still, or all have room."""
+
+
+def play(seed: int, blocks: int) -> Crowd:
+    """So many blocks of a crowd's doings, and then silence of all but the validator until everything is over."""
+    crowd = Crowd(seed)
+    room = system.parameters(crowd.state).block.normal_share
+    for number in range(blocks):
+        if number % STRETCH == 0:
+            is_full = crowd.fate("full", number).random() < 0.4
+            crowd.narrow_blocks(normal_share=PARTS if is_full else room)
+        odd = [mischief(crowd) for _ in range(crowd.dice.randrange(3))]
+        crowd.author(*everybody(crowd), *odd)
+    crowd.narrow_blocks(normal_share=room)
+    crowd.is_watched = False
+    for _ in range(600):
+        if not any(True for _ in crowd.live()) and not last_due(crowd):
+            return crowd
+        crowd.author(*(act for act in receipts(crowd) if act[0] == "//Alice"))
+    assert not [task.status for _, task in crowd.live()], "not over"
+    end = last_due(crowd) + LAG  # deadlines that demands had put off stay queued after their task's end
+    while crowd.number <= end:
+        crowd.author()
+    assert not last_due(crowd), "a deadline of a task that is over is renewed"
+    return crowd
+
+
+def last_due(crowd: Crowd) -> int:
+    """The last height at which anything is due but to be forgotten, which takes a week; 0 if nothing is."""
+    soon = crowd.number + tasks.storage.RETENTION // 2
+    return max((when for queue in QUEUES for when, _ in queue.pending(crowd.state) if when < soon), default=0)
+
+
+def run(seed: int, blocks: int) -> Crowd:
+    with referee.registered(), finalized_by(heights(seed).__getitem__):
+        crowd = play(seed, blocks)
+    assert all(task.status in tasks.OVER for _, task in tasks.TASKS.items(crowd.state))
+    for left in (
+        workers.LOCKS,
+        disputes.GAMES,
+        disputes.COMMITMENTS,
+        jackpot.ROUNDS,
+        proofs.DISPUTES,
+        blobs.PLACEMENTS,
+    ):
+        assert list(left.items(crowd.state)) == []
+    assert {reason[:5] for _, reason in balances.HOLDS.keys(crowd.state)} <= {b"bond:", blobs.HOLDER_REASON[:5]}
+    return crowd
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", [1, 2])
+def test_whatever_a_crowd_does_nobody_honest_loses_and_no_lie_that_somebody_looks_at_settles(seed: int) -> None:
+    run(seed, 150)
+
+
+@functools.cache
+def told_to(seed: int) -> frozenset[str]:
+    """The events that a longer crowd meets with. Each crowd is run once, whoever asks first."""
+    return frozenset(run(seed, 200).seen)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", MANY)
+def test_a_longer_crowd_does_no_wrong_either(seed: int) -> None:
+    assert "Settled" in told_to(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)  # alone, it has to run all crowds itself
+def test_many_crowds_meet_with_everything_that_the_market_tells_of() -> None:
+    """Some events take a rare coincidence, so more crowds are run as long as one is missing."""
+    pallets = (tasks, profiles, proofs, disputes, reports, jackpot)
+    told = {name for pallet in pallets for name in pallet.PALLET.events}
+    missing = told - {"Progressed", "Located", "MovePlayed", "WitnessForfeited"}  # no crowd aims at these
+    for seed in range(MANY.start, MANY.start + 4 * len(MANY)):
+        missing -= told_to(seed) if missing else set()
+    assert not missing

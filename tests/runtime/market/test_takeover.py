@@ -1,0 +1,77 @@
+"""Version 2 of the rules takes over a chain whose tasks are at any point of their lives: all of them end well."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from solvent.runtime.codec import replace
+from solvent.runtime.executive import upgrade
+from solvent.runtime.pallets import proofs, system, workers
+from solvent.runtime.state import State
+from tests.runtime.market.market import SPEC, WHISTLEBLOWERS, Market
+from tests.runtime.pallets.jackpot.test_jackpot import NEVER, Pot
+
+STAGES: list[Callable[[Market], Market]] = [
+    Market.to_pooled,
+    Market.to_assigned,
+    Market.to_training,
+    Market.to_proved,
+    Market.to_auditing,
+    Market.to_opened,
+    Market.to_window,
+]
+
+
+def take_over(market: Market, change: Callable[[State], None] = lambda state: None) -> None:
+    """Let the chain have run under version 1 until now."""
+    state = market.state
+    change(state)
+    system.RUNTIME_VERSION.put(state, system.FIRST_RULES)
+    upgrade(state)
+    market._commit(state.changes())
+    market.check()
+
+
+def finish(market: Market) -> None:
+    """Everybody does what is still due."""
+    status = market.record.status
+    if status in ("pooled", "assigned"):
+        market.to_training()
+    if market.record.status == "training":
+        market.submit(market.solver, market.registration())
+    market.until("auditing")
+    for verifier in market.auditors("drawn"):
+        market.accept_audit(verifier)
+    market.skip(1)
+    for verifier in market.auditors("opened"):
+        market.give_verdict(verifier)
+    market.until("settled")
+
+
+@pytest.mark.parametrize("drive", STAGES)
+def test_a_task_at_any_point_settles(drive: Callable[[Market], Market]) -> None:
+    market = Market(verdict_blocks=12, audit_acceptance_blocks=12)
+    drive(market)
+    take_over(market)
+    finish(market)
+    assert not market.record.slashes
+
+
+def test_verifiers_whose_secrets_are_due_get_the_time_of_these_rules() -> None:
+    """Under version 1 everybody had to open them, and half of `reveal_blocks` for that."""
+    market = Pot(NEVER)
+    market.commit(WHISTLEBLOWERS[0], market.truth)
+    market.to_revealing()
+
+    def shorten(state: State) -> None:
+        end = system.CLOCK.get(state) + workers.parameters(state).reveal_blocks
+        proofs.AUDITS.put(state, market.task, replace(market.board, window=end))
+
+    take_over(market, shorten)
+    market.skip(8)
+    market.submit(market.verifier, market.exposure(market.verifier))
+    market.until("settled")
+    assert market.spec == replace(SPEC, verifiers=1)
+    assert not market.record.slashes

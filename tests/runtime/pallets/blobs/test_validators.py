@@ -1,0 +1,280 @@
+"""Validators as the last committee of a demanded state, and holders that miss a receipt."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from solvent.runtime.codec import replace
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, workers
+from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, PlacementLost
+from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
+from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
+from solvent.runtime.pallets.workers.consent import has_declared
+from solvent.runtime.parameters import TOKEN
+from tests.runtime.market.market import NAMES
+from tests.runtime.pallets.blobs.keeping import BOND, Keeping
+from tests.runtime.pallets.blobs.test_demands import OUTSIDER, Withholding, tensor
+from tests.runtime.pallets.staking.network import Network
+from tests.support.chain import TestChain, account
+
+ALICE, BOB, CHARLIE = "//Alice", "//Bob", "//Charlie"
+STAKES = {ALICE: 4_000 * TOKEN, BOB: 3_000 * TOKEN, CHARLIE: 2_000 * TOKEN}
+"""Bob has exactly a third, and the others exactly two thirds."""
+
+
+def key(validator: str) -> str:
+    return f"{validator}//session"
+
+
+class Validated(Withholding, Network):
+    """Three validators, no holders, and a state that a verifier has demanded and the solver has named. Mutable."""
+
+    def __init__(self, rules: int = system.RULES_VERSION) -> None:
+        self.stakes, self.skip_slots, self.lag = STAKES, 0, 1
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Network, "__init__", TestChain.__init__)
+            Keeping.__init__(self, holders=0, receipts=0)
+        self.to_opened()
+        while not self.auditors("opened") or self.auditors("accepted"):
+            self.skip(1)
+        self.verifier, self.cheat = self.auditors("opened")[0], self.solver
+        self.segment = self.drawn(self.verifier)
+        self.submit(self.solver, workers.Declare(workers.SOLVER, rules))
+        self.stake = workers.locked(self.state, account(self.solver), self.task)
+        self.submit(self.verifier, self.demand(self.verifier))
+        self.name = self.record_of(self.segment).placement
+
+    def other_parameters(self) -> dict[str, dict[str, Any]]:
+        return {"blobs": self.figures, "consensus": {"beacon_outputs": 1}}
+
+    def answered(self) -> Validated:
+        self.submit(self.solver, self.answer_demand(self.segment))
+        return self
+
+    def to_reports(self) -> None:
+        placement = blobs.PLACEMENTS.get(self.state, self.name)
+        assert placement is not None
+        self.skip(placement.deadline - REPORT_BLOCKS - system.CLOCK.get(self.state))
+
+    def until_asked_again(self) -> None:
+        """Let the validators' round end, which must decide nothing."""
+        self.skip(1)
+        assert len(self.until_event(CommitteeDrawn).committee) == len(STAKES)
+        assert blobs.status(self.state, self.name) == "placing"
+        assert self.record_of(self.segment).open
+
+    def loss_when_void(self) -> int:
+        """What the solver loses from now until its proof is void."""
+        before = self.owned(self.cheat)
+        self.until_event(StateWithheld)
+        self.until_void()
+        assert self.record.status == "pooled"
+        return before - self.owned(self.cheat)
+
+
+def test_session_keys_sign_for_free_and_more_than_a_third_of_the_stake_places_the_state() -> None:
+    market = Validated().answered()
+    assert set(market.events(CommitteeDrawn)[0].committee) == {account(one) for one in STAKES}
+    assert not balances.held(market.state, account(market.solver), blobs.pot_reason(market.name)), "it reserved nothing"
+    receipt = blobs.SignReceipt(market.name)
+    assert market.submit(key(BOB), receipt).fee == 0
+    assert blobs.status(market.state, market.name) == "placing"
+    market.refuse(market.sign(key(BOB), receipt), "unaffordable")
+    market.refuse(market.sign(key(ALICE), receipt, tip=1), "unaffordable")
+    market.reject(OUTSIDER, receipt, "NotAsked")
+    assert market.submit(CHARLIE, receipt).fee > 0
+    market.until_event(StateDelivered)
+
+
+def test_a_validator_answers_a_challenge_for_free_or_loses_its_seat_and_no_stake() -> None:
+    market = Validated().answered()
+    market.submit(key(ALICE), blobs.SignReceipt(market.name))
+    challenge = blobs.ChallengeChunk(market.name, account(ALICE), 0, 0)
+    answer, before = blobs.PostChunk(market.name, 0, 0, tensor(market.segment - 1), ()), market.owned(ALICE)
+    market.submit(OUTSIDER, challenge)
+    market.refuse(market.sign(key(ALICE), replace(answer, data=bytes(16))), "unaffordable")
+    assert market.submit(key(ALICE), answer).fee == 0
+    market.submit(OUTSIDER, challenge)
+    market.until_event(PlacementLost)
+    assert market.owned(ALICE) >= before + market.figures["challenge_bond"] // 2
+    market.submit(market.verifier, market.demand(market.verifier))
+
+
+@pytest.mark.parametrize(
+    ("reporters", "is_slashed"), [((), False), ((ALICE, CHARLIE), False), ((ALICE, BOB), True)], ids=str
+)
+def test_a_solver_that_answered_fails_only_if_more_than_two_thirds_report_its_state_missing(
+    reporters: tuple[str, ...], is_slashed: bool
+) -> None:
+    market = Validated().answered()
+    report = blobs.ReportMissing(market.name)
+    market.reject(ALICE, report, "NotAsked")
+    market.to_reports()
+    market.reject(OUTSIDER, report, "NotAsked")
+    for validator in reporters:
+        assert market.submit(key(validator), report).fee == 0
+        market.reject(validator, report, "NotAsked")
+    if is_slashed:
+        assert market.loss_when_void() == market.stake
+    else:
+        market.until_asked_again()
+    assert {one.account for one in market.record.slashes} <= {account(market.cheat)}
+
+
+def test_a_solver_that_serves_just_too_few_validators_is_slashed() -> None:
+    market = Validated().answered()
+    market.submit(key(BOB), blobs.SignReceipt(market.name))
+    market.to_reports()
+    market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in (ALICE, CHARLIE)])
+    assert market.loss_when_void() == market.stake
+
+
+@pytest.mark.parametrize("is_served", [False, True])
+def test_an_inconclusive_round_is_repeated_from_scratch(is_served: bool) -> None:
+    market = Validated().answered()
+    market.submit(key(CHARLIE), blobs.SignReceipt(market.name))
+    market.to_reports()
+    market.submit(key(BOB), blobs.ReportMissing(market.name))
+    market.until_asked_again()
+    market.to_reports()
+    market.submit(key(ALICE), blobs.ReportMissing(market.name))
+    market.until_asked_again()
+    if is_served:
+        market.submit(key(ALICE), blobs.SignReceipt(market.name))
+        market.until_event(StateDelivered)
+        assert market.audit(market.verifier).deadline > market.number + market.record.estimate.verdict_blocks
+    else:
+        market.to_reports()
+        market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in (ALICE, BOB)])
+        assert market.loss_when_void() == market.stake
+
+
+def test_a_doomed_proof_does_not_wait_for_silent_validators() -> None:
+    market = Validated().answered()
+    market.submit(OUTSIDER, disputes.DemandState(market.task, market.segment % 4 + 1, b""))
+    market.until_event(StateWithheld)
+    for one in market.auditors("opened"):
+        market.submit(one, market.verdict(one))
+    voided = market.until_event(proofs.ProofVoided, 400)
+    assert voided.challengers == (account(OUTSIDER),)
+    assert blobs.PLACEMENTS.get(market.state, market.name) is None
+
+
+def test_a_downgrade_does_not_withdraw_consent_from_a_job_at_hand() -> None:
+    market = Validated()
+    market.submit(market.solver, workers.Declare(workers.SOLVER, 2))
+    assert not has_declared(market.state, account(market.solver), workers.SOLVER, market.number + 1)
+    assert market.loss_when_void() == market.stake
+
+
+def test_a_late_receipt_outweighs_reports() -> None:
+    market = Validated().answered()
+    market.to_reports()
+    market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in STAKES])
+    market.submit(key(ALICE), blobs.SignReceipt(market.name))
+    market.until_event(StateDelivered)
+
+
+@pytest.mark.parametrize(("rules", "is_slashed"), [(2, False), (4, True)])
+def test_without_holders_only_a_solver_that_declared_version_4_stakes_on_its_answer(
+    rules: int, is_slashed: bool
+) -> None:
+    market = Validated(rules)
+    assert market.loss_when_void() == (market.stake if is_slashed else 0)
+
+
+def test_a_verifier_that_runs_out_of_time_while_a_demand_is_open_is_not_fined() -> None:
+    market = Withholding(answer_blocks=500)
+    verifier = market.to_drawn()
+    market.submit(verifier, market.demand(verifier))
+    assert market.until_event(proofs.VerifierReplaced).verifier != account(verifier)
+    assert market.record.slashes == ()
+
+
+def weight(market: Keeping, holder: str) -> int:
+    return POOL.offer(market.state, market.number, account(holder)).stake
+
+
+def test_a_committee_that_fails_neither_voids_a_proof_nor_is_drawn_less() -> None:
+    """Else a solver could lower the weight of all honest holders, by serving only the validators."""
+    market = Withholding()
+    verifier = market.to_drawn()
+    segment = market.drawn(verifier)
+    market.submit(verifier, market.demand(verifier))
+    market.submit(market.solver, market.answer_demand(segment))
+    name = market.record_of(segment).placement
+    market.sign_state(segment, receipts=2)
+    absent = [NAMES[seat.holder] for seat in blobs.PLACEMENTS.get(market.state, name).seats if not seat.signed]
+    assert market.until_event(CommitteeDrawn).committee == (account(ALICE),)
+    market.submit(ALICE, blobs.SignReceipt(name))
+    market.until_event(StateDelivered)
+    before = [weight(market, holder) for holder in absent]
+    market.skip(market.figures["placement_blocks"] + REPORT_BLOCKS)
+    assert [weight(market, holder) for holder in absent] == before
+    assert all(market.holder(holder).bond == BOND for holder in market.holders)
+
+
+def test_holders_that_sign_blindly_do_not_lower_the_weight_of_the_others() -> None:
+    keeping = Keeping(holders=5, solvers=0).to_asked()
+    keeping.confirm(*keeping.asked[:3])
+    keeping.skip(8)
+    assert len(keeping.placement.seats) == 3
+    assert [weight(keeping, one) for one in keeping.holders] == [BOND] * 5
+
+
+def test_blobs_that_nobody_got_cost_no_holder_anything() -> None:
+    keeping = Keeping(solvers=0).to_asked()
+    while keeping.placement.status != "failed":
+        keeping.skip(1)
+    assert all(weight(keeping, one) == keeping.holder(one).bond == BOND for one in keeping.holders)
+
+
+def test_a_demand_goes_to_the_validators_at_once_while_all_seats_are_taken() -> None:
+    market = Withholding(lock=BOND, placement_blocks=200)
+    verifier = market.to_drawn()
+    assert sum(not market.holder(one).seats for one in market.holders) == 1
+    market.submit(verifier, market.demand(verifier))
+    market.submit(market.solver, market.answer_demand(market.drawn(verifier)))
+    assert market.until_event(CommitteeDrawn).committee == (account(ALICE),)
+
+
+def test_a_state_that_holders_signed_for_can_be_demanded_of_the_validators_once() -> None:
+    market = Withholding()
+    verifier = market.to_drawn()
+    segment, payers = market.drawn(verifier), []
+    for _ in range(2):
+        market.submit(verifier, market.demand(verifier))
+        market.submit(market.solver, market.answer_demand(segment))
+        name = market.record_of(segment).placement
+        payers.append(balances.held(market.state, account(market.solver), blobs.pot_reason(name)))
+        market.sign_state(segment)
+        market.until_event(StateDelivered)
+    assert [one.account for one in blobs.asked_validators(market.state, name)] == [account(ALICE)]
+    assert payers == [10**7, 0]
+    market.reject(verifier, market.demand(verifier), "AlreadyDemanded")
+    market.reject(OUTSIDER, disputes.DemandState(market.task, segment, b""), "AlreadyDemanded")
+
+
+def test_the_slashed_seat_pays_for_placing_a_lost_state_again() -> None:
+    market = Withholding(challenge_blocks=2)
+    verifier = market.to_drawn()
+    segment, payer = market.drawn(verifier), account(market.solver)
+    for _ in range(3):
+        market.submit(verifier, market.demand(verifier))
+        market.submit(market.solver, market.answer_demand(segment))
+        market.sign_state(segment)
+        name = market.record_of(segment).placement
+        placement = blobs.PLACEMENTS.get(market.state, name)
+        assert (placement.payer, placement.pot) == (payer, 10**7)
+        payer = placement.seats[0].holder
+        market.submit(OUTSIDER, blobs.ChallengeChunk(name, payer, 0, 0))
+        market.skip(6)
+
+
+def test_a_state_that_is_too_large_to_place_cannot_be_demanded() -> None:
+    market = Withholding(receipts=0, maximum_bytes=15)
+    market.to_opened()
+    verifier = market.auditors("opened")[0]
+    market.reject(verifier, market.demand(verifier), "PlacementTooLarge")

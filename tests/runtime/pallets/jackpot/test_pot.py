@@ -1,0 +1,139 @@
+"""However a sealed pass ends, the pot receives the expected value of its jackpot: leaving the lottery gains nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from solvent.bench.market.harness.chain import MemoryChain
+from solvent.bench.market.harness.rules import Rules
+from solvent.runtime.codec import replace
+from solvent.runtime.market_parameters import DEV_MARKET, PARTS
+from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, treasury, workers
+from tests.runtime.market.market import FALSE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market
+from tests.runtime.market.test_takeover import take_over
+from tests.support.chain import account
+
+PUPPET = WHISTLEBLOWERS[0]
+LIGHT = replace(SPEC, checkpoint_interval=50, audits=1, verifiers=1, price_limit=10**8)
+HEAVY = replace(SPEC, checkpoint_interval=1000, audits=1, verifiers=3, price_limit=10**8)
+"""Its audits cost three times its training, so that half of the solver's stake is less than their share of the pot."""
+
+
+class Lottery(Market):
+    """Every verifier has sealed a pass, and knows that its error is not forced."""
+
+    __test__ = False
+
+    def __init__(self, spec: tasks.TaskSpec, spare: int = 0, solvers: int = 1) -> None:
+        super().__init__(solvers, spec.verifiers + spare, spec, forced_rarity=2**31, challenge_blocks=8)
+        self.submit("//Alice", balances.Transfer(treasury.POT, 5_000 * TOKEN))
+        self.to_opened()
+        self.author(*[(who, self.verdict(who)) for who in self.auditors("opened")])
+        while self.auditors("sealed"):
+            self.skip(1)
+        self.due = sum(audit.jackpot for audit in self.board.audits) // DEV_MARKET.forced_rarity
+        self.before = self.pot, self.owned(SUBMITTER)
+
+    def other_parameters(self) -> dict[str, dict[str, Any]]:
+        return {"disputes": {"clock_blocks": 6}}
+
+    @property
+    def pot(self) -> int:
+        return balances.free(self.state, treasury.POT)
+
+    def open_witnesses(self) -> None:
+        self.author(*[(who, self.witness_to_open(who)) for who in self.auditors("called")])
+
+
+def walk_away(market: Lottery) -> None:
+    market.until("settled", 200)
+
+
+def void_the_proof(market: Lottery) -> None:
+    market.open_witnesses()
+    market.submit(PUPPET, disputes.Commit(market.task, disputes.commitment_of(market.task, 1, SALT, account(PUPPET))))
+    while market.board.phase == "window":
+        market.skip(1)
+    market.submit(PUPPET, disputes.Reveal(0, 1, SALT))
+    market.until("pooled")
+
+
+def void_without_a_slash(market: Lottery) -> None:
+    """As when a demanded state does not arrive, and nobody can be blamed."""
+    market.open_witnesses()
+    state, attempt = market.state, market.board.attempt
+    proofs.LOSSES.put(state, proofs.LossKey(market.task, attempt, market.record.solver), proofs.losses.NOTHING)
+    proofs.APPOINTMENTS.schedule(state, market.number, proofs.Appointment(market.task, attempt, 0, "quiet"))
+    market._commit(state.changes())
+    market.until("pooled")
+
+
+def refute_the_witnesses(market: Lottery) -> None:
+    market.open_witnesses()
+    market.author(*[(PUPPET, jackpot.Commit(market.task, account(who), FALSE)) for who in market.auditors()])
+    while market.auditors("passed"):
+        market.skip(1)
+    market.until("settled", 200)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("spec", [LIGHT, HEAVY], ids=["light", "heavy"])
+@pytest.mark.parametrize("leave", [walk_away, void_the_proof, void_without_a_slash, refute_the_witnesses])
+def test_the_pot_is_paid_for_every_jackpot_on_offer(spec: tasks.TaskSpec, leave: Callable[[Lottery], None]) -> None:
+    market = Lottery(spec)
+    leave(market)
+    bets = spec.verifiers * DEV_MARKET.witness_fee if leave is refute_the_witnesses else 0
+    assert market.pot - market.before[0] - bets == market.due > 0
+    if leave is void_the_proof:
+        assert market.owned(SUBMITTER) == market.before[1], "the slash pays"
+
+
+@pytest.mark.extended
+def test_a_proof_that_is_void_without_a_slash_does_not_raise_the_price_of_the_model() -> None:
+    market = Lottery(LIGHT, spare=1, solvers=2)
+    void_without_a_slash(market)
+    market.to_opened()
+    market.author(*[(who, market.verdict(who)) for who in market.auditors("opened")])
+    while market.auditors("sealed"):
+        market.skip(1)
+    market.open_witnesses()
+    market.until("settled", 200)
+    assert market.due <= market.pot - market.before[0] <= market.record.estimate.jackpot_fee
+    assert market.before[1] - market.owned(SUBMITTER) <= market.record.estimate.escrow
+
+
+@pytest.mark.parametrize("preset", ["dev", "testnet", "mainnet"])
+def test_the_pot_outlasts_a_validator_that_withholds_blocks_with_a_tenth_of_the_slots(preset: str) -> None:
+    rules = Rules.of(system.RULES_VERSION)
+    market = workers.parameters(MemoryChain(rules, rules.genesis(preset, {"//Alice": 10**6 * TOKEN}), 1).state)
+    assert (market.jackpot, market.jackpot_share, market.forced_rarity) == (45 * PARTS, 25 * PARTS // 10, 20)
+    chance = 1 / market.forced_rarity
+    assert market.jackpot * chance / (1 - (1 - chance) / 10) < market.jackpot_share
+    assert proofs.rewards.jackpot_share(market.jackpot, 2) * chance > PARTS, "two finders earn more than a replay costs"
+
+
+def test_a_lightly_audited_task_offers_the_full_jackpot() -> None:
+    market = Lottery(LIGHT)
+    (audit,) = market.board.audits
+    assert audit.jackpot == 50 * proofs.witnessed_gas(LIGHT, market.record.estimate, audit.segments) * LIGHT.price_limit
+
+
+def test_verifiers_that_leave_cannot_offer_more_jackpots_than_the_submitter_pays_for() -> None:
+    market = Lottery(LIGHT, spare=2)
+    while market.record.status != "settled":
+        for who in market.auditors("drawn"):
+            market.accept_audit(who)
+        market.author(*[(who, market.verdict(who)) for who in market.auditors("opened")])
+    offered = [audit.jackpot for audit in market.board.audits if audit.seals]
+    assert len(offered) == 3
+    assert sum(offered) // 20 == market.pot - market.before[0] <= market.record.estimate.jackpot_fee
+
+
+def test_a_proof_from_before_the_upgrade_costs_its_submitter_nothing_for_verifiers_that_leave() -> None:
+    market = Lottery(LIGHT)
+    take_over(market)
+    walk_away(market)
+    assert market.pot == market.before[0]

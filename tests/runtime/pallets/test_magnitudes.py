@@ -1,0 +1,145 @@
+"""How far segments moved the state of a tolerant task: what a solver says of that decides what is always audited."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from solvent.runtime.codec import Record, replace
+from solvent.runtime.pallets import disputes, magnitudes, proofs
+from solvent.runtime.pallets.proofs.draw import find_largest, required_segments
+from tests.runtime.market.market import BOND, WHISTLEBLOWERS, Market, bits
+from tests.runtime.market.tolerant import TOLERANT, Tolerant, tensor
+from tests.support.chain import account
+
+ANNA, BERT = WHISTLEBLOWERS
+SALT = bytes(range(32))
+NAN, INFINITY, NEGATIVE = 0x7FC00000, 0x7F800000, 0xBF800000
+
+
+class Told(Tolerant):
+    """A solver says something else than that all segments moved alike."""
+
+    __test__ = False
+    told: tuple[int, ...] = tuple(map(bits, (3.0, 2.0, 9.0, 2.5)))
+
+    def magnitudes(self) -> tuple[int, ...]:
+        return self.told
+
+
+def test_every_verifier_audits_the_segment_that_moved_the_state_farthest_besides_those_that_it_draws() -> None:
+    market = Told(spec=replace(TOLERANT, audits=1), largest_audits=1)
+    market.to_drawn()
+    for verifier in market.auditors():
+        assert market.segments(verifier) == tuple(sorted({*market.drawn(verifier), 3}))
+        market.report_all(verifier)
+        market.give_verdict(verifier)
+    market.until("settled")
+    assert max(market.audit(verifier).gas for verifier in market.auditors()) <= market.record.estimate.audit_gas
+
+
+def test_a_tolerant_proof_says_of_every_training_segment_how_far_it_moved_the_state_and_an_exact_one_of_none() -> None:
+    market = Tolerant().to_training()
+    good = market.registration()
+    for wrong in ((), good.magnitudes[:-1], (*good.magnitudes, 0)):
+        market.reject(market.solver, replace(good, magnitudes=wrong), "WrongMagnitudes")
+    market.submit(market.solver, good)
+    exact = Market().to_training()
+    exact.reject(exact.solver, replace(exact.registration(), magnitudes=(0,) * 4), "WrongMagnitudes")
+
+
+words = st.one_of(st.sampled_from((0, bits(1.0), INFINITY, NAN, NEGATIVE, 2**32 - 1)), st.integers(0, 2**32 - 1))
+
+
+@given(st.lists(words, min_size=1, max_size=40), st.integers(0, 4), st.integers(0, 40))
+def test_whatever_a_solver_says_the_largest_are_found_and_no_more_than_are_paid_for(
+    told: list[int], largest: int, refuted: int
+) -> None:
+    found = find_largest(told, largest)
+    assert len(found) == min(largest, len(told))
+    left = [number for place, number in enumerate(told, 1) if place not in found]
+    assert all(told[place - 1] >= other for place in found for other in left)
+    checkpoints = tuple(number.to_bytes(32, "big") for number in range(len(told) + 1))
+    proof = proofs.Proof(bytes(32), 1, bytes(32), checkpoints, tuple(told), bytes(32), 1)
+    required = required_segments(proof, largest, refuted)
+    assert required == tuple(sorted({*found, refuted} - {0}))
+
+
+def test_what_is_no_number_counts_as_farthest_and_of_equals_the_first() -> None:
+    assert find_largest([bits(5.0), INFINITY, NAN, bits(7.0), NAN], 3) == [3, 5, 2]
+    assert find_largest([bits(1.0)] * 4, 2) == [1, 2]
+    assert find_largest([0, bits(1e-45), bits(3e38)], 2) == [3, 2]
+
+
+def commitment(market: Tolerant, who: str, segment: int) -> Record:
+    return disputes.Commit(market.task, disputes.commitment_of(market.task, segment, SALT, account(who)))
+
+
+def revelation(segment: int, number: int = 0) -> magnitudes.Reveal:
+    """Of the states that the solver has registered."""
+    return magnitudes.Reveal(number, segment, SALT, (tensor(f"end {segment - 1}"),), (tensor(f"end {segment}"),))
+
+
+def test_who_finds_a_false_magnitude_voids_the_proof_and_no_verifier_is_to_blame() -> None:
+    market = Told(challenge_blocks=12).to_window()
+    solver, verifiers = market.solver, market.auditors()
+    segment, stake = market.segments(verifiers[0])[1], market.record.estimate.solver_lock
+    fees = {one: market.audit(one).gas * market.spec.price_limit for one in verifiers}
+    market.submit(ANNA, commitment(market, ANNA, segment))
+    market.to_exposed()
+    market.submit(ANNA, revelation(segment))
+    poor, before = market.owned(solver), {one: market.owned(one) for one in (ANNA, *verifiers)}
+    assert (market.dispute().kind, market.dispute().defender) == (disputes.MAGNITUDE, account(solver))
+    assert market.record.status == "disputed"
+    assert market.until_decided().status == "challenger_won"
+    market.skip(1)
+    assert market.owned(solver) == poor - stake
+    assert market.owned(ANNA) == before[ANNA] + stake // 2
+    for one in verifiers:
+        assert market.owned(one) == before[one] + fees[one], "paid for an audit that was right"
+        assert market.worker(one).bond == BOND
+    assert (market.record.status, market.board.phase) == ("pooled", "void")
+
+
+def test_who_disputes_a_true_magnitude_pays_the_solver_and_the_task_settles() -> None:
+    market = Told(challenge_blocks=12).to_window()
+    market.submit(BERT, commitment(market, BERT, 2))
+    market.to_exposed()
+    market.submit(BERT, revelation(2))
+    market.answer()
+    rich, bond = market.owned(market.solver), market.dispute().bond
+    assert market.until_decided().status == "defender_won"
+    assert market.owned(market.solver) == rich + bond - disputes.parameters(market.state).bond // 2
+    market.until("settled")
+
+
+def test_a_verifier_may_challenge_what_its_report_does_not_speak_of() -> None:
+    market = Told(challenge_blocks=12).to_window()
+    verifier = market.auditors()[0]
+    market.submit(verifier, commitment(market, verifier, 4))
+    market.to_exposed()
+    market.submit(verifier, revelation(4))
+    assert market.until_decided().status == "challenger_won"
+    market.skip(1)
+    assert market.record.status == "pooled"
+    assert [payment.account for payment in market.record.payments if payment.role == "challenger"] == [
+        account(verifier)
+    ]
+
+
+def test_only_magnitudes_of_registered_states_are_disputed() -> None:
+    market = Told(challenge_blocks=12).to_window()
+    for segment in (0, 2, 5):
+        market.submit(ANNA, commitment(market, ANNA, segment))
+    good = revelation(2, 1)
+    market.reject(ANNA, good, "NotHeardYet")
+    market.to_exposed()
+    market.reject(ANNA, replace(revelation(2, 0), segment=0), "UnknownSegment")
+    market.reject(ANNA, replace(revelation(2, 2), segment=5), "UnknownSegment")
+    market.reject(BERT, good, "UnknownCommitment")
+    market.reject(ANNA, replace(good, segment=3), "WrongRevelation")
+    for wrong in ((), (tensor("another"),), good.start * 2):
+        market.reject(ANNA, replace(good, start=wrong), "WrongTensors")
+        market.reject(ANNA, replace(good, end=wrong), "WrongTensors")
+    market.reject(ANNA, disputes.Reveal(1, 2, SALT), "NoExactClaim")
+    market.submit(ANNA, good)
