@@ -1,30 +1,30 @@
 // The application shell: routing, loading and reloading of pages, and error states.
 
-import { h, patch } from "./dom.js";
-import * as p from "./parts.js";
-import { tickTimes } from "./parts.js";
-import { Rpc, RpcError, NodeDown, NO_INDEX, isUnknown } from "./rpc.js";
-import { Live } from "./live.js";
-import { mountChrome, showConnection, markSection } from "./chrome.js";
-import { mountSearch } from "./search.js";
-import { overview } from "./page_overview.js";
-import { blocks, block } from "./page_blocks.js";
-import { extrinsics, extrinsic } from "./page_extrinsics.js";
-import { events } from "./page_events.js";
-import { account } from "./page_account.js";
-import { validators } from "./page_validators.js";
-import { workers, worker } from "./page_workers.js";
-import { tasks } from "./page_tasks.js";
-import { task } from "./page_task.js";
-import { program } from "./page_program.js";
-import { holders, placement } from "./page_holders.js";
-import { jackpots } from "./page_jackpots.js";
-import { disputes } from "./page_disputes.js";
-import { dispute } from "./page_dispute.js";
-import { governance, referendum } from "./page_governance.js";
-import { search } from "./page_search.js";
-import { faucet, join } from "./page_faucet.js";
-import { sending } from "./page_send.js";
+import { h, patch } from "./lib/dom.js";
+import * as p from "./components/common.js";
+import { tickTimes } from "./components/common.js";
+import { Rpc, RpcError, NodeDown, NO_INDEX, isUnknown } from "./lib/rpc.js";
+import { Live } from "./lib/chain_head.js";
+import { mountChrome, showConnection, markSection } from "./components/frame.js";
+import { mountSearch } from "./components/search.js";
+import { overview } from "./pages/overview.js";
+import { blocks, block } from "./pages/blocks.js";
+import { extrinsics, extrinsic } from "./pages/extrinsics.js";
+import { events } from "./pages/events.js";
+import { account } from "./pages/account.js";
+import { validators } from "./pages/validators.js";
+import { workers, worker } from "./pages/workers.js";
+import { tasks } from "./pages/tasks.js";
+import { task } from "./pages/task.js";
+import { program } from "./pages/program.js";
+import { holders, placement } from "./pages/holders.js";
+import { jackpots } from "./pages/jackpots.js";
+import { disputes } from "./pages/disputes.js";
+import { dispute } from "./pages/dispute.js";
+import { governance, referendum } from "./pages/governance.js";
+import { search } from "./pages/search.js";
+import { faucet, join } from "./pages/faucet.js";
+import { sending } from "./pages/send.js";
 
 /** First part of the address -> page with and page without an argument. */
 const PAGES = {

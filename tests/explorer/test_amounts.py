@@ -56,7 +56,8 @@ def test_amounts_are_rounded_as_on_the_command_line(
     amounts += [-units for units in amounts]
     window.open()
     shown = window.script(
-        "return import('./format.js').then((f) => arguments[0].map((units) => f.roundedTokens(units, arguments[1])))",
+        "return import('./lib/format.js')"
+        ".then((f) => arguments[0].map((units) => f.roundedTokens(units, arguments[1])))",
         [str(units) for units in amounts],
         rounding,
     )
@@ -69,7 +70,7 @@ def test_amounts_are_rounded_as_on_the_command_line(
 def test_an_error_says_which_amounts_the_runtime_has_rounded(recorded: RecordedNode, window: Browser) -> None:
     window.open()
     error = {"code": "SpecError", "message": "the value is 12,350 SOLV; state at most 9,999 SOLV"}
-    text = window.script("return import('./format.js').then((f) => f.errorText(arguments[0]))", error)
+    text = window.script("return import('./lib/format.js').then((f) => f.errorText(arguments[0]))", error)
     assert text == "the value is about 12,350 SOLV; state at most 9,999 SOLV"
 
 

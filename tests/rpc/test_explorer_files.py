@@ -26,7 +26,7 @@ def test_every_file_has_a_name_that_the_node_serves() -> None:
         assert NAME.fullmatch(path.relative_to(FOLDER).as_posix()) or path.name.endswith(".d.ts"), path
 
 
-@pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.name)
+@pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.relative_to(FOLDER).as_posix())
 def test_a_script_never_makes_markup_of_text(path: Path) -> None:
     code = re.sub(r"^\s*//.*$", "", path.read_text("utf-8"), flags=re.MULTILINE)
     for sink in MARKUP_SINKS:
@@ -35,11 +35,14 @@ def test_a_script_never_makes_markup_of_text(path: Path) -> None:
     assert len(code.splitlines()) < MAXIMUM_LINES
 
 
-@pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.name)
-def test_a_script_imports_only_files_beside_it(path: Path) -> None:
+@pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.relative_to(FOLDER).as_posix())
+def test_a_script_imports_only_files_of_the_explorer(path: Path) -> None:
     for target in re.findall(r"""(?:from|import)\s+["']([^"']+)["']""", path.read_text("utf-8")):
-        assert target.startswith("./"), target
+        # The client is also a package of its own, so it imports nothing from the page.
+        home = path.parent if path.parent.name == "client" else FOLDER
+        assert target.startswith(("./", "../")), target
         assert (path.parent / target).is_file(), target
+        assert (path.parent / target).resolve().is_relative_to(home.resolve()), target
 
 
 def test_the_package_says_the_release_and_declares_all_that_it_offers() -> None:
@@ -73,7 +76,7 @@ def test_the_page_has_nothing_inline_and_nothing_from_another_host() -> None:
 
 def test_the_accounts_that_have_names_are_those_whose_keys_everybody_knows() -> None:
     expected = {to_ss58(development_signer(name).public): f"//{name}" for name in DEVELOPMENT_ACCOUNTS}
-    text = (FOLDER / "known.js").read_text("utf-8")
+    text = (FOLDER / "lib/known_accounts.js").read_text("utf-8")
     assert dict(re.findall(r'\["(\w+)", "(//\w+)"\]', text)) == expected
     assert f'TREASURY = "{to_ss58(treasury.ACCOUNT)}"' in text
     assert f'POT = "{to_ss58(treasury.POT)}"' in text

@@ -1,7 +1,7 @@
 """Whoever repeats the runtime's words knows all of them: statuses, phases, kinds of claims and roles.
 
 The enums are found by looking through the runtime, so that none is forgotten: a new one fails here until it is in the
-answers, in the explorer's `words.js` and, where records hold its members, in `places`.
+answers, in the explorer's `lib/labels.js` and, where records hold its members, in `places`.
 """
 
 from __future__ import annotations
@@ -246,10 +246,10 @@ def test_the_index_counts_tasks_and_disputes_in_every_status_and_knows_who_is_pa
 
 
 def table_of(name: str) -> set[str]:
-    """The keys of a table in the explorer's `words.js`."""
-    text = re.sub(r'"[^"\n]*"', '""', (FOLDER / "words.js").read_text("utf-8"))
+    """The keys of a table in the explorer's `lib/labels.js`."""
+    text = re.sub(r'"[^"\n]*"', '""', (FOLDER / "lib/labels.js").read_text("utf-8"))
     found = re.search(rf"^export const {name} = (\{{.*?\}});$", text, re.MULTILINE | re.DOTALL)
-    assert found, f"words.js has no table {name}"
+    assert found, f"labels.js has no table {name}"
     inner = found[1][1:-1]
     while "{" in inner:
         inner = re.sub(r"\{[^{}]*\}", "", inner)
@@ -265,8 +265,8 @@ def test_the_explorer_has_words_for_every_member(enum: type[StrEnum]) -> None:
 
 
 def test_the_explorer_has_a_sentence_for_every_event_of_a_task() -> None:
-    sentences = set(re.findall(r'^  "?([\w.]+)"?:', (FOLDER / "sentences.js").read_text("utf-8"), re.MULTILINE))
-    story = (FOLDER / "story.js").read_text("utf-8")
+    sentences = set(re.findall(r'^  "?([\w.]+)"?:', (FOLDER / "lib/event_text.js").read_text("utf-8"), re.MULTILINE))
+    story = (FOLDER / "components/timeline.js").read_text("utf-8")
     for pallet in registry.PALLETS:
         for name, kind in pallet.events.items():
             fields, word = named_fields(kind), word_of(pallet.name, name)

@@ -1,0 +1,172 @@
+// The timeline: events in order, each with its block and time. Minor events are shown smaller.
+
+import { h } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import * as p from "./common.js";
+import { withAllPayments } from "../lib/payouts.js";
+import { kindOf, tell } from "../lib/event_text.js";
+
+const TONE = {
+  settled: "good",
+  paid: "good",
+  verdict: "good",
+  proof_voided: "bad",
+  proof_dropped: "bad",
+  slashed: "bad",
+  failed: "bad",
+  dispute_opened: "bad",
+  dispute_claimed: "bad",
+  acceptance_missed: "bad",
+  training_missed: "bad",
+  verdict_against: "bad",
+  verdict_near: "good",
+  verdict_far: "bad",
+  verifier_replaced: "bad",
+  segment_reported: "good",
+  segment_accused: "bad",
+  verifier_refuted: "bad",
+  claim_refuted: "bad",
+  task_profiled: "good",
+  task_unfit: "bad",
+  profile_refuted: "bad",
+  accusation_stood: "bad",
+  witness_refuted: "bad",
+  witness_withheld: "bad",
+  witness_doubted: "bad",
+  witness_won: "good",
+  witness_forced: "mark",
+  placed: "good",
+  placement_failed: "bad",
+  placement_lost: "bad",
+  chunk_refused: "bad",
+  state_demanded: "bad",
+  state_withheld: "bad",
+  state_rejected: "bad",
+  state_delivered: "good",
+  dispute_decided: "mark",
+  assigned: "mark",
+  proof: "mark",
+  submitted: "mark",
+};
+const MINOR = new Set([
+  "tasks.Located",
+  "bond_locked",
+  "dispute_claimed",
+  "dispute_closed",
+  "heartbeats",
+  "audit_accepted",
+  "profile_accepted",
+  "witness_called",
+  "witness_stood",
+  "receipt_signed",
+  "committee_drawn",
+  "placement_released",
+  "commitment_made",
+  "commitment_ended",
+]);
+
+function heartbeats(run) {
+  const [first, last] = [run[0], run.at(-1)];
+  if (run.length === 1)
+    return ["Step ", p.number(first.step), ", loss ", h("span", { class: "num" }, f.float(first.loss)), "."];
+  return [
+    f.count(run.length, "report"),
+    ": step ",
+    p.number(first.step),
+    " → ",
+    p.number(last.step),
+    ", loss ",
+    h("span", { class: "num" }, `${f.float(first.loss)} → ${f.float(last.loss)}`),
+    ".",
+  ];
+}
+
+/** Bookkeeping that the sentence of another event of the same block tells, too. */
+const TOLD_BY = {
+  bond_locked: ["assigned", "verifier_drawn", "profiler_drawn"],
+  dispute_claimed: ["dispute_opened", "state_demanded"],
+  paid: [
+    "settled",
+    "failed",
+    "cancelled",
+    "expired",
+    "proof_voided",
+    "verifier_refuted",
+    "witness_refuted",
+    "profile_stood",
+    "profile_refuted",
+  ],
+  slashed: [
+    "proof_voided",
+    "verifier_refuted",
+    "witness_refuted",
+    "acceptance_missed",
+    "training_missed",
+    "verifier_replaced",
+    "profile_refuted",
+  ],
+};
+/** What follows from the other events. */
+const IMPLIED = new Set(["status", "bond_unlocked"]);
+
+/** The events that tell a story: no bookkeeping, and runs of heartbeats as one item. */
+export function condense(entries) {
+  const items = [];
+  const kinds = new Set(entries.map((one) => `${one.block} ${one.kind}`));
+  // Where verifiers report distances, no state has to be equal.
+  const isTolerant = entries.some((one) => one.kind === "segment_reported");
+  for (const told of entries) {
+    const entry = isTolerant && told.kind === "verdict" ? { ...told, kind: "verdict_near" } : told;
+    const last = items.at(-1);
+    if (IMPLIED.has(entry.kind)) continue;
+    if (TOLD_BY[entry.kind]?.some((kind) => kinds.has(`${entry.block} ${kind}`))) continue;
+    if (entry.kind !== "heartbeat") items.push(entry);
+    else if (last?.kind === "heartbeats" && last.attempt === entry.attempt) last.run.push(entry);
+    else items.push({ ...entry, kind: "heartbeats", run: [entry] });
+  }
+  return items;
+}
+
+function item(entry) {
+  const end = entry.kind === "heartbeats" ? entry.run.at(-1) : entry;
+  const kind = kindOf(entry);
+  return h(
+    "li",
+    {
+      class: `story-item ${TONE[kind] ?? "plain"}${MINOR.has(kind) ? " minor" : ""}`,
+      key: `${entry.blockHash}-${entry.index}`,
+    },
+    h("div", { class: "story-text" }, entry.kind === "heartbeats" ? heartbeats(entry.run) : tell(entry)),
+    h(
+      "div",
+      { class: "story-when" },
+      p.block(end.block),
+      " · ",
+      p.time(end.time),
+      entry.extrinsicHash && entry.kind !== "heartbeats"
+        ? [
+            " · ",
+            h("a", { href: p.href("extrinsic", entry.extrinsicHash), "aria-label": "its extrinsic" }, "extrinsic"),
+          ]
+        : null,
+    ),
+  );
+}
+
+/** The whole story, oldest first, cut into attempts where there were several. */
+export function story(entries) {
+  if (!entries.length) return h("p", { class: "empty" }, "No events yet.");
+  const items = condense(withAllPayments(entries));
+  const several = new Set(items.map((one) => one.attempt ?? 0)).size > 1;
+  const rows = [];
+  let attempt = null;
+  for (const entry of items) {
+    if (several && entry.attempt !== attempt && entry.attempt > 0)
+      rows.push(
+        h("li", { class: "story-attempt", key: `attempt-${entry.attempt}-${entry.index}` }, `Attempt ${entry.attempt}`),
+      );
+    attempt = entry.attempt;
+    rows.push(item(entry));
+  }
+  return h("ol", { class: "story" }, rows);
+}

@@ -1,0 +1,204 @@
+// Event descriptions: one sentence for each kind of event about tasks, proofs, witnesses, holders and disputes. Unknown
+// kinds read as their event, so that a newer node never breaks the page.
+
+import { h } from "./dom.js";
+import * as f from "./format.js";
+import * as p from "../components/common.js";
+import { share } from "../components/segment_errors.js";
+import { record } from "../components/value.js";
+
+const shortened = (numbers = []) =>
+  h("span", { class: "numbers" }, numbers.slice(0, 24).join(", "), numbers.length > 24 ? " …" : "");
+
+/** "//Alice", "//Alice and //Bob", "//Alice, //Bob and //Charlie". */
+const people = (accounts = []) =>
+  accounts.map((one, place) => [place === 0 ? "" : place === accounts.length - 1 ? " and " : ", ", p.account(one)]);
+
+/** How a field is shown where a sentence names it as `{shape:field}`. */
+const SHAPES = {
+  who: (account) => p.account(account),
+  people,
+  amount: (units) => p.amount(units),
+  limit: (units) => p.rounded(units, "up"),
+  earlier: (units) => (units ? [p.amount(units), " was paid earlier, "] : null),
+  listing: (units) => (units ? [" Listing fee: ", p.amount(units), "."] : null),
+  rest: (units) => (units ? [", the jackpot pot and the submitter together ", p.amount(units)] : null),
+  number: (value) => p.number(value),
+  bytes: (count) => h("span", { class: "num" }, f.bytes(count)),
+  words: (text) => f.words(text),
+  called: (text) => p.called(text),
+  strong: (text) => h("strong", {}, f.words(text)),
+  root: (hash) => p.hash(hash, { copy: "root" }),
+  task: (hash) => p.hash(hash, { to: p.href("task", hash), copy: "task id" }),
+  dispute: (number) => h("a", { href: p.href("dispute", number) }, `dispute #${number}`),
+  placement: (name) => h("a", { href: p.href("placement", name) }, "the blobs"),
+  candidates: (number) => f.count(number, "candidate"),
+  checkpoints: (number) => f.count(number, "checkpoint"),
+  tensors: (number) => f.count(number, "tensor"),
+  blobs: (number) => f.count(number, "blob"),
+  holders: (number) => f.count(number, "holder"),
+  chosen: (number) => f.count(number, "allowlisted worker"),
+  group: (name) => (name ? [" of the group ", h("strong", {}, name)] : null),
+  share,
+  segments: (numbers) => [numbers?.length === 1 ? "segment " : "segments ", shortened(numbers)],
+  failed: (numbers) => h("strong", {}, SHAPES.segments(numbers)),
+  until: (deadline) =>
+    Number(deadline) ? h("span", { class: "dim" }, " Deadline: block ", p.number(Number(deadline)), ".") : null,
+  because: (reason) => (reason ? h("span", { class: "dim" }, ` (${f.words(reason)})`) : null),
+  attempt: (number) => (number > 1 ? `, attempt ${number}` : null),
+};
+
+/** kind -> what happened, in words. */
+const SENTENCES = {
+  submitted:
+    "{who:submitter} submitted the task and put {amount:escrow} in escrow, including at most {limit:solver_fee} for the solver and {limit:verifier_fee} for each verifier.",
+  continued: "{who:submitter} submitted task {task:successor}, which continues from this task's final state.",
+  start_traced: "The task starts from {tensors:tensors} trained by task {task:base}.",
+  readers_chosen: "Only the submitter and {chosen:readers}{group:group} can read the task.",
+  keys_changed: "The task's key was rotated. Only the submitter and {chosen:readers} can read what is stored from now on.",
+  "tasks.Located": "The task's data or initial state is also available at {number:urls} URLs.",
+  "tasks.Named": "The submitter named the task {called:name}.",
+  profile_sought: "Waiting for a verifier to calibrate the task's rounding noise{because:reason}.{until:deadline}",
+  profiler_drawn:
+    "{who:verifier} was drawn from {candidates:candidates} to calibrate the task, and stakes {amount:lock}.{until:deadline}",
+  profile_accepted: "{who:verifier} accepted the calibration.",
+  profile_opened: "The beacon that seeds the calibration by {who:verifier} is known.{until:deadline}",
+  task_profiled:
+    "{who:verifier} found the task fit for tolerant mode: rounding noise {share:distance}, tolerance {share:threshold}. Anyone can dispute this.{until:until}",
+  task_unfit:
+    "{who:verifier} found the task unfit for tolerant mode: rounding noise {share:distance}, tolerance {share:threshold}. Anyone can dispute this.{until:until}",
+  profile_stood: "The calibration was not refuted. {who:verifier} was paid {amount:fee}.",
+  profile_contested: "{who:challenger} disputes the calibration by {who:verifier}: {dispute:dispute}.",
+  profile_refuted:
+    "The calibration was refuted. {who:verifier} was slashed {amount:slashed}; {people:winners} received {amount:share} each.",
+  pooled: "Waiting for a solver{attempt:attempt}{because:reason}.{until:deadline}",
+  assigned:
+    "{who:solver} was drawn as solver from {candidates:candidates}, at {number:price} units per gas, and stakes {amount:lock}.{until:deadline}",
+  accepted: "{who:solver} accepted the task and started training.{until:deadline}",
+  acceptance_missed: "{who:solver} missed the deadline to accept and was fined {amount:penalty}.",
+  training_missed: "{who:solver} missed the training deadline and was fined {amount:penalty}.",
+  paid: "{who:account} was paid {amount:amount} as {words:role}.",
+  settled:
+    "Settled with final state {root:final_root}. Of {amount:escrow} in escrow, {earlier:paid_earlier}the solver received {amount:solver_paid}, the verifiers {amount:verifiers_paid}, the treasury {amount:treasury_paid} and the jackpot pot {amount:jackpot_paid}; {amount:refund} was refunded.",
+  failed: "The task failed: {words:reason}.{listing:listing_fee} Refunded: {amount:refund}.",
+  cancelled: "The submitter cancelled the task.{listing:listing_fee} Refunded: {amount:refund}.",
+  expired: "The task expired before a worker took it.{listing:listing_fee} Refunded: {amount:refund}.",
+
+  proof: "{who:solver} posted the proof: {checkpoints:checkpoints}, ending in {root:final_root}.",
+  verifier_drawn:
+    "{who:verifier} was drawn as verifier from {candidates:candidates}, and stakes {amount:lock}.{until:deadline}",
+  audit_accepted: "{who:verifier} accepted the audit and committed to a secret.",
+  audit_opened: "The beacon for {who:verifier} is known. Together with the secret, it selects the segments to audit.{until:deadline}",
+  verdict: "{who:verifier} replayed {segments:segments}: every checkpoint matches bit for bit.",
+  verdict_against: "{who:verifier} replayed {segments:segments} and found a mismatch in {failed:failed}.",
+  verdict_near: "{who:verifier} replayed {segments:segments}: every error is within the tolerance.",
+  verdict_far: "{who:verifier} replayed {segments:segments}: the error exceeds the tolerance in {failed:failed}.",
+  verifier_replaced: "{who:verifier} was replaced ({words:reason}) and fined {amount:penalty}.",
+  search_ended: "No more verifiers were found: {number:passed} of {number:wanted} passed the proof.",
+  window: "The challenge window is open: anyone can commit to a challenge of the proof.{until:end}",
+  hearing: "The challenge window has closed. Challenges to reveal: {number:commitments}.",
+  claim_refuted: "{who:challenger} refuted segment {number:segment}. The proof will be voided.",
+  dispute_claimed: "{who:challenger} challenged segment {number:segment}.",
+  dispute_closed: "The challenge of segment {number:segment} by {who:challenger} is closed.",
+  proof_voided:
+    "The proof is void. {who:solver} was slashed {amount:slashed}; {people:challengers} received {amount:share} each, the verifiers {amount:audits_repaid} for their audits{rest:rest} and the treasury {amount:to_treasury}.",
+  proof_dropped: "The proof is void. {who:solver} was not slashed.",
+  verifier_refuted:
+    "The reports of {who:verifier} were refuted. It was slashed {amount:slashed}; {people:challengers} received {amount:share} each.",
+
+  segment_reported:
+    "{who:verifier} replayed segment {number:segment}: relative error {share:distance}, tolerance {share:threshold}.",
+  segment_accused:
+    "{who:verifier} accuses the solver: segment {number:segment} has relative error {share:distance}, tolerance {share:threshold}.{until:until}",
+  report_contested:
+    "{who:challenger} disputes the report of {who:verifier} on segment {number:segment}: {dispute:dispute}.",
+  accusation_stood:
+    "The accusation by {who:verifier} about segment {number:segment} was not refuted.",
+
+  witness_called: "{who:verifier} must reveal one of the two witnesses that it committed to.{until:deadline}",
+  witness_opened: "{who:verifier} revealed a witness of its replay: {root:witness}.",
+  revealing: "The challenge window has closed. Verifiers now reveal their secrets, and whistleblowers their challenges.{until:end}",
+  witness_committed:
+    "{who:account} challenged the witness of {who:verifier}, with a bond of {amount:bond}.",
+  witness_exposed: "{who:verifier} revealed its secret: its witness was the true one.",
+  witness_forced: "{who:verifier} revealed its secret: its witness was a forced error. The true witness is {root:claim}.",
+  witness_revealed: "{who:account} revealed its challenge: it had found the true witness of {who:verifier}.",
+  witness_doubted: "{who:account} revealed its challenge: its witness differs from the one that {who:verifier} claims.",
+  witness_forfeited: "{who:account} did not reveal its challenge in time and forfeited {amount:bond} to the pot.",
+  witness_stood: "The witness of {who:verifier} was not refuted.",
+  witness_won: "{people:winners} found the forced error of {who:verifier} and received {amount:share} each from the pot.",
+  witness_refuted:
+    "{who:verifier} was slashed {amount:slashed}: {words:reason}. {people:challengers} received {amount:share} each.",
+  witness_withheld: "{who:verifier} was slashed {amount:slashed}: {words:reason}.",
+
+  placement_opened:
+    "{who:payer} reserved {amount:pot} to store {blobs:items} ({bytes:size}). A committee will be drawn for {placement:placement}.",
+  committee_drawn: "The committee was drawn: {people:committee}.{until:deadline}",
+  receipt_signed: "{who:holder} signed a receipt for {placement:placement}.",
+  placed: "Enough holders have signed: {placement:placement} are available.",
+  placement_failed: "The placement failed with too few receipts: {number:receipts}.",
+  placement_lost: "The placement was lost. Too few receipts remain valid: {number:receipts}.",
+  placement_released: "The placement was released. Paid to holders: {amount:paid}. Refunded: {amount:returned}.",
+  chunk_challenged: "{who:challenger} challenged {who:holder} to post chunk {number:chunk}.{until:deadline}",
+  chunk_posted: "{who:holder} posted chunk {number:chunk} and received {amount:bond}.",
+  chunk_refused:
+    "{who:holder} did not post chunk {number:chunk} and was slashed {amount:slashed}; {who:challenger} received {amount:reward}.",
+  holder_registered: "{who:account} registered as a holder, with a bond of {amount:bond}.",
+  holder_left: "{who:account} is no longer a holder.",
+
+  state_demanded:
+    "{who:demander} demanded the checkpoint before segment {number:segment} from the solver.{until:deadline}",
+  state_delivered: "The checkpoint before segment {number:segment} is now available from holders.",
+  state_withheld:
+    "{who:solver} withheld the checkpoint before segment {number:segment}, which {who:demander} had demanded.",
+  state_rejected:
+    "{who:reader} proved that {who:solver} delivered the wrong data for the checkpoint before segment {number:segment}.",
+
+  commitment_made: "{who:challenger} committed to a hidden challenge, with a bond of {amount:bond}.",
+  commitment_ended: "The commitment of {who:challenger} was {words:how}.",
+  dispute_opened:
+    "{who:challenger} opened {dispute:dispute} about segment {number:segment}, with a bond of {amount:bond}.",
+  dispute_decided: "The {strong:winner} won {dispute:dispute} ({words:reason}).",
+  bond_locked: "{amount:amount} of {who:account}'s bond as {words:role} is locked.",
+  slashed: "{who:account} was slashed {amount:amount} as {words:role}.",
+};
+
+/** kind -> the kind whose sentence fits these fields better, if any. */
+const VARIANTS = {
+  verdict: ({ failed }) => failed?.length && "verdict_against",
+  verdict_near: ({ failed }) => failed?.length && "verdict_far",
+  proof_voided: ({ slashed }) => !Number(slashed) && "proof_dropped",
+  task_profiled: ({ fit }) => !fit && "task_unfit",
+  segment_reported: ({ passed }) => !passed && "segment_accused",
+  witness_exposed: ({ forced }) => forced && "witness_forced",
+  witness_revealed: ({ agrees }) => !agrees && "witness_doubted",
+  witness_stood: ({ winners }) => winners?.length && "witness_won",
+  witness_refuted: ({ challengers }) => !challengers?.length && "witness_withheld",
+};
+
+const snake = (name) => name.replace(/(?!^)([A-Z])/g, "_$1").toLowerCase();
+
+/** What an entry tells: a task's timeline says so itself, other events are called as they are. */
+export function kindOf(entry) {
+  const kind = entry.kind ?? snake(entry.name);
+  return VARIANTS[kind]?.(entry.fields ?? {}) || kind;
+}
+
+/** The words of a sentence with its fields between them: split by a pattern with two groups, (text, shape, field) repeat. */
+function write(sentence, fields) {
+  const parts = sentence.split(/\{(\w+):(\w+)\}/);
+  return parts.map((part, place) =>
+    place % 3 === 0 ? part : place % 3 === 1 ? SHAPES[part](fields[parts[place + 1]]) : null,
+  );
+}
+
+/** An event as a sentence, or as its record where there is none. */
+export function tell(entry) {
+  const sentence = SENTENCES[kindOf(entry)];
+  try {
+    if (sentence) return write(sentence, entry.fields ?? {});
+  } catch {
+    // Fields that this page does not expect: fall through to the record itself.
+  }
+  return [`${f.words(entry.pallet)} · ${f.words(entry.name)}`, record(entry.fields, entry.pallet)];
+}

@@ -1,0 +1,49 @@
+// The account that this page signs with. Its key is only in the browser's Web Crypto, and only while the page is
+// open. The server of a page can read what is typed into it, so keys are accepted only on pages from a loopback address.
+
+import { Account } from "../client/index.js";
+import { errorText } from "./format.js";
+
+const RATE_LIMITED = -32999;
+const UNAVAILABLE = -32002;
+
+/** Whether the machine that served the page is the reader's own, by the page's host name. */
+export const isOwnMachine = (host = location.hostname) => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(host);
+
+let account = null;
+
+export const signerAddress = () => account?.address ?? null;
+
+/** Sign with the account of a secret from now on. */
+export async function takeKey(secret) {
+  if (!isOwnMachine()) throw new Error("Keys are accepted only on a page served by your own machine.");
+  account = await Account.from(secret);
+}
+
+export function forgetKey() {
+  account = null;
+}
+
+/** Units of an amount in tokens, as people type it. Throws an `Error` that says what is wrong. */
+export function unitsOf(text) {
+  const [, whole, part = ""] = /^(\d{1,9})(?:\.(\d{1,9}))?$/.exec(text.trim()) ?? [];
+  if (whole === undefined) throw new Error("Enter an amount in SOLV with at most 9 decimals, such as 1.5.");
+  return BigInt(whole) * 1_000_000_000n + BigInt(part.padEnd(9, "0"));
+}
+
+/** Sign a call and have the node try it, so that nothing is sent that would fail. Gives {signed, fee}. */
+export async function prepare(rpc, name, args) {
+  const signed = await rpc.sign(account, name, args);
+  let tried;
+  try {
+    tried = await rpc.call("author_tryExtrinsic", [signed.raw]);
+  } catch (error) {
+    if (error.data?.code === "unaffordable")
+      throw new Error(`The balance does not cover the fee. Send tokens to ${account.address}.`);
+    // A node may have no time for that, and has nothing to try it on before its first block.
+    if (![RATE_LIMITED, UNAVAILABLE].includes(error.code)) throw error;
+    return { signed, fee: await rpc.estimateFee(account.address, name, args) };
+  }
+  if (!tried.ok) throw new Error(`The dry run failed: ${errorText(tried.error)}`);
+  return { signed, fee: tried.fee };
+}
