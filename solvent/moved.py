@@ -323,12 +323,15 @@ SINCE_0_4 = {
 
 SINCE_0_2 = {
     **SINCE_0_4,
-    "solvent.cli.task.result": "solvent.cli.task.market",
+    "solvent.cli.task.market": (
+        "solvent.cli.task.list solvent.cli.task.cancel solvent.cli.task.disputes solvent.cli.task.lineage "
+        "solvent.cli.task.result solvent.cli.task.keys"
+    ),
     "solvent.cli.task.readers": "solvent.cli.task.options solvent.cli.task.market",
     "solvent.cli.task.stacking": "solvent.cli.task.options solvent.cli.task.market solvent.cli.task.report",
     "solvent.cli.task.submission": "solvent.cli.task.options solvent.cli.task.report",
     "solvent.ml.submitter.progress": "solvent.ml.submitter.events",
-    "solvent.cli.task.tolerance": "solvent.cli.task.local",
+    "solvent.cli.task.local": "solvent.cli.task.compile solvent.cli.task.run solvent.cli.task.tolerance",
     "solvent.ml.submitter.chosen": "solvent.ml.submitter.inputs.private_tasks",
     "solvent.ml.submitter.hosted": "solvent.ml.submitter.inputs.task_files",
     "solvent.ml.submitter.leavers": "solvent.ml.submitter.inputs.private_tasks",
@@ -358,7 +361,7 @@ SINCE_0_2 = {
     "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
     "solvent.cli.task.parallel": "solvent.cli.task.train",
     "solvent.cli.task.restart": "solvent.cli.task.train",
-    "solvent.cli.task.sweep": "solvent.cli.task.train",
+    "solvent.cli.task.train": "solvent.cli.task.run_steps solvent.cli.task.resume solvent.cli.task.sweep",
     "solvent.cli.task.watch": "solvent.ml.submitter.events",
     "solvent.ml.submitter.parts": "solvent.ml.submitter.plan solvent.ml.submitter.request",
     "solvent.ml.submitter.training": "solvent.ml.submitter.run solvent.ml.submitter.request",

@@ -144,7 +144,7 @@ def test_a_task_file_continues_in_parts_to_the_state_that_the_release_reaches(
 def test_commands_train_only_the_remaining_steps(
     words: tuple[str, ...], files: Path, notebook: Notebook, base: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("cli.task.main", "cli.task.local", "ml.submitter.continuing"):
+    for module in ("cli.task.estimate", "cli.task.run", "ml.submitter.inputs.start_state"):
         monkeypatch.setattr(f"solvent.{module}.Client", lambda url: nullcontext(notebook.client))
     result = CliRunner().invoke(command, [*words, str(files / "in_order.py"), "--continue", base.hex(), "--json"])
     assert result.exit_code == 0, result.output + str(result.exception)

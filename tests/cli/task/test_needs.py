@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from solvent.cli.task.local import describe_networks
+from solvent.cli.task.compile import describe_networks
 from solvent.cli.task.main import command
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.inputs.task_files import capture

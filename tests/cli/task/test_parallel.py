@@ -40,7 +40,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    for module in ("train", "market"):
+    for module in ("train", "list"):
         monkeypatch.setattr(f"solvent.cli.task.{module}.Client", lambda url: InTurns(stage.market.chain, stage.turn))
     return stage
 

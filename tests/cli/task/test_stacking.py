@@ -142,7 +142,7 @@ def test_a_state_that_nodes_have_lost_is_submitted_by_its_url(
     base = task_id(settle(market, bundle, Start(until=2)).spec)
     state = encode_tensors(market.final_state(base))
     monkeypatch.setattr(market.chain, "blobs", {})
-    monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: InTurns(market.chain))
+    monkeypatch.setattr("solvent.cli.task.submit.Client", lambda url: InTurns(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     submission = ["submit", str(bundle.folder), "--suri", SUBMITTER, "--yes", "--json"]
     stacked = [*submission, "--continue", base.hex()]

@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 
 from solvent.bench.market.shard_faults import InTurns
 from solvent.cli.task.main import command
-from solvent.cli.task.train import explaining_resume
+from solvent.cli.task.run_steps import explaining_resume
 from solvent.client import Client
 from solvent.ml.submitter import run
 from solvent.ml.submitter.engine import snapshots

@@ -20,7 +20,6 @@ import solvent
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.statement import CARD_FILE
 from solvent.cli.root import solvent as command_line
-from solvent.cli.task import market
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import find_task
@@ -38,7 +37,7 @@ TARGETS = torch.arange(8) % 2
 @pytest.fixture
 def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
     with closing(Notebook(tmp_path, monkeypatch)) as opened:
-        monkeypatch.setattr(market, "Client", lambda _: nullcontext(opened.client))
+        monkeypatch.setattr("solvent.cli.task.result.Client", lambda _: nullcontext(opened.client))
         yield opened
 
 

@@ -1,0 +1,28 @@
+"""``solvent task cancel``: withdraw a task before its training starts."""
+
+from __future__ import annotations
+
+import click
+from click import option
+
+from solvent.cli.output import print_json, say, show_amount
+from solvent.cli.suri import SURI_HELP, read_secret
+from solvent.cli.task.options import task_command
+from solvent.cli.task.report import task_document
+from solvent.client import Client
+from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.ml.submitter.engine.submission import cancel_task
+
+
+@click.command()
+@task_command
+@option("--suri", required=True, help=f"Secret of the account that submitted it: {SURI_HELP}.")
+def cancel(name: bytes, suri: str, url: str, as_json: bool) -> None:
+    """Cancel TASK before training starts. The escrow is refunded, minus the listing fee."""
+    with Client(url) as client:
+        take_snapshot(client, name)  # report an unknown task before asking for a password
+        refund = cancel_task(client, read_secret(suri), name)
+        if as_json:
+            print_json({**task_document(name, take_snapshot(client, name).task), "refund": str(refund)})
+        else:
+            say(f"Cancelled; {show_amount(refund)} refunded.")

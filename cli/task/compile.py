@@ -1,0 +1,67 @@
+"""``solvent task compile``: compile a task file or archive, and describe its program."""
+
+from __future__ import annotations
+
+import tempfile
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import click
+from click import option
+
+from solvent.cli.output import print_json, print_table, say
+from solvent.cli.paths import UserPath
+from solvent.cli.task.local import capture_options, describe_seconds
+from solvent.cli.task.options import JSON, ExistingPath
+from solvent.cli.task.report import say_compiled
+from solvent.ml import training
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.pricing.market import ADVICE, describe_refusals, load_of
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.tasks import Submit
+
+
+@click.command("compile")
+@click.argument("file", type=ExistingPath(dir_okay=False))
+@capture_options
+@option("--out", type=UserPath(file_okay=False), help="Write the compiled task to this folder.")
+@JSON
+def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) -> None:
+    """Compile FILE, and show its operators, memory, gas and time. Nothing is submitted.
+
+    FILE is a Python task file, or a model archive from torch.export (.pt2) or ONNX (.onnx). For an archive, options
+    give the loss, the optimizer and the data.
+    """
+    with tempfile.TemporaryDirectory() as folder:
+        bundle = capture(file, out or Path(folder), options.pop("steps"), options.pop("batch_size"), options)
+        found, submission = training.local.outline(bundle), Submit(b"", bundle.record.train, bundle.record.init, ())
+        too_large = describe_refusals(load_of(submission, found.distinct_nodes))
+    if as_json:
+        print_json({**asdict(found), "too_large": too_large})
+        return
+    print_table("", ["operator", ">nodes"], [[name, f"{count:,}"] for name, count in found.operators.items()])
+    how = "from steps timed here" if found.timed else "estimated from its gas"
+    rows = [
+        ["nodes", f"{found.nodes:,}"],
+        ["program", f"{found.program_bytes:,} bytes, and {found.init_bytes:,} for initialization"],
+        ["memory of a step", f"{found.memory / 1e6:,.1f} MB, of which the state is {found.state / 1e6:,.1f}"],
+        ["gas of a step", f"{found.gas_of_step:,}"],
+        ["gas of the task", f"{found.gas:,} for {found.steps:,} steps of {found.batch_size:,} samples"],
+        ["time on one core", f"about {describe_seconds(found.seconds)}, {how}"],
+        ["runs on", describe_networks(found.rules, found.newest)],
+    ]
+    print_table("", ["", ""], rows)
+    if found.data_note:
+        say(f"In the data, {found.data_note}.")
+    say_compiled(found.compared_steps, found.comparison_note, found.weights)
+    if too_large:
+        say(f"It is too large for some networks ({too_large}): {ADVICE}.")
+    if out:
+        say(f"Run it locally: solvent task run {out}")
+
+
+def describe_networks(rules: int, newest: str) -> str:
+    """Describe the networks that accept a task whose ``newest`` feature needs runtime version ``rules``."""
+    later = f"networks and workers with runtime version {rules} or later, because of {newest}"
+    return "every network" if rules == system.FIRST_RULES else later

@@ -1,0 +1,39 @@
+"""``solvent task disputes``: the moves and verdicts of a task's disputes."""
+
+from __future__ import annotations
+
+import click
+
+from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
+from solvent.cli.output import STDOUT, Styled, print_json, say, show_amount
+from solvent.cli.task.options import task_command
+from solvent.client import Client
+from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.runtime.crypto import to_ss58
+
+
+@click.command()
+@task_command
+def disputes(name: bytes, url: str, as_json: bool) -> None:
+    """Show every move of TASK's disputes, and the scalar operation that decided each."""
+    with Client(url) as client:
+        slashes, records = take_snapshot(client, name).task.slashes, read_disputes(client, name)
+    if as_json:
+        print_json([dispute_document(one, [x for x in slashes if x.account == one.loser], {}) for one in records])
+    elif not records:
+        say("This task has no disputes.")
+    for record in () if as_json else records:
+        _show_dispute(record)
+
+
+def _show_dispute(record: DisputeRecord) -> None:
+    dispute, verdict = record.dispute, record.verdict
+    status = dispute.status.replace("_", " ")
+    say((Styled(f"Dispute {record.number}", "bold"), f" about segment {dispute.segment}, {status}"))
+    for party, account in (("challenger", dispute.challenger), ("defender", dispute.defender)):
+        say(f"  {party:<10} {to_ss58(account)}{', to move' if dispute.waits_for == party else ''}")
+    print_moves(STDOUT, record, {})
+    if verdict is not None:
+        if verdict.evidence.opcode:
+            print_leaf(STDOUT, verdict.evidence, ("the defender", "the challenger"))
+        say(f"The {verdict.winner} won: {verdict.reason.replace('_', ' ')}. Reward {show_amount(record.reward)}.")

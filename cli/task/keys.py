@@ -1,0 +1,31 @@
+"""``solvent task keys``: restore or rotate the keys of a private task."""
+
+from __future__ import annotations
+
+import click
+from click import option
+
+from solvent.cli.options import NODE_URL
+from solvent.cli.output import ACCOUNT, say
+from solvent.cli.suri import SURI_HELP, read_secret
+from solvent.cli.task.options import TASK_ARGUMENT, in_options
+from solvent.client import Client
+from solvent.ml.submitter.inputs.private_tasks import change_keys, keys_folder, restore_keys
+
+
+@click.command(name="keys")
+@TASK_ARGUMENT
+@option("--suri", required=True, help=f"Secret of the submitter or of an allowlisted worker: {SURI_HELP}.")
+@option(
+    "--without", multiple=True, type=ACCOUNT, metavar="WORKER", help="Rotate the key to exclude WORKER; repeatable."
+)
+@NODE_URL
+def keys_command(name: bytes, suri: str, without: tuple[bytes, ...], url: str) -> None:
+    """Restore the keys of the private task TASK from the chain, or rotate them."""
+    seed = read_secret(suri)
+    with Client(url) as client, in_options():
+        if without:
+            say(f"Rotated the key; {change_keys(client, seed, name, without)} workers can read new checkpoints.")
+        else:
+            restore_keys(client, seed, name)
+    say(f"Its keys are in {keys_folder() / name.hex()}")

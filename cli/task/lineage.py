@@ -1,0 +1,36 @@
+"""``solvent task lineage``: the tasks that a task descends from."""
+
+from __future__ import annotations
+
+import click
+
+from solvent.cli.output import print_json, print_table, say
+from solvent.cli.task.options import task_command
+from solvent.cli.task.report import task_document
+from solvent.client import Client
+from solvent.ml.submitter.engine.task_names import list_names
+from solvent.ml.submitter.inputs.start_state import trace_lineage
+from solvent.runtime.commitments import EMPTY_STATE_ROOT
+from solvent.runtime.pallets import proofs
+from solvent.runtime.pallets.tasks import OVER
+
+
+@click.command()
+@task_command
+def lineage(name: bytes, url: str, as_json: bool) -> None:
+    """Show TASK and the tasks that it descends from."""
+    with Client(url) as client:
+        found, names = trace_lineage(client, name), list_names(client)
+        if as_json:
+            print_json([task_document(one, task) for one, task in found])
+            return
+        rows = []
+        for one, task in found:
+            steps = f"{task.spec.first_step:,} to {task.spec.first_step + task.spec.steps:,}"
+            rows.append(["0x" + one.hex(), task.status, task.spec.mode, steps, names.get(one, "")])
+        print_table("", ["task", "status", "mode", ">steps", "name"], rows)
+        for one, task in found:
+            if not task.spec.base and task.spec.start != EMPTY_STATE_ROOT and not client.read(proofs.ORIGINS, one):
+                say(f"Task 0x{one.hex()} started from uploaded weights: state 0x{task.spec.start.hex()}.")
+            if one != name and task.status in OVER and task.status != "settled":
+                say(f"Task 0x{one.hex()} has {task.status}, so nothing that descends from it is proven.")

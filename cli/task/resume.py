@@ -1,0 +1,41 @@
+"""``solvent task resume``: continue an interrupted run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+from click import option
+from click.core import ParameterSource
+
+from solvent.cli.options import NODE_URL
+from solvent.cli.output import AMOUNT
+from solvent.cli.suri import SURI_HELP, read_secret
+from solvent.cli.task.options import JSON, OUTPUT_FILE, in_options
+from solvent.cli.task.run_steps import follow_run, require_writable, show_resumed
+from solvent.ml.submitter.engine.cost_cap import Cap
+from solvent.ml.submitter.run import Run
+
+
+@click.command()
+@click.argument("name")
+@option("--suri", help=f"Secret of the paying account: {SURI_HELP}. Default on a development chain: //Submitter.")
+@option("--budget", type=AMOUNT, help="Change the run's budget, in SOLV. It includes fees and past payments.")
+@option("--out", type=OUTPUT_FILE, help="Write the model to this file. Default: the one that the run started with.")
+@NODE_URL
+@JSON
+@in_options()
+def resume(name: str, suri: str | None, budget: int | None, out: Path | None, url: str, as_json: bool) -> None:
+    """Resume the run NAME and write its model. By default it uses the node at which it started.
+
+    Nothing is paid twice. A task that has failed, expired or was cancelled is submitted again.
+    """
+    is_given = click.get_current_context().get_parameter_source("url") is not ParameterSource.DEFAULT
+    run = Run.open(name, read_secret(suri) if suri else None, url if is_given else None)
+    require_writable(out := out or Path(run.journal.extras.get("out", "model.safetensors")))
+    with run.client:
+        with run.editing() as journal:
+            Cap(budget).apply_to(journal)
+        run.retry()
+        show_resumed(run, as_json)
+        follow_run(run, out, as_json, suri)

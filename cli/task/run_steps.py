@@ -1,0 +1,100 @@
+"""The steps that the paying commands share: confirm a `Run`'s price, start it, and show its events."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+
+from solvent.cli.output import fail, format_amount, say, show_amount
+from solvent.cli.prompts import confirm
+from solvent.cli.task.options import name_options
+from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
+from solvent.cli.task.report import show_maximum
+from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
+from solvent.ml.submitter.engine.retry import Waiting, log
+from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
+from solvent.ml.submitter.run import Run
+from solvent.runtime.errors import SolventError
+
+
+def require_writable(out: Path) -> None:
+    if not os.access(out.absolute().parent, os.W_OK):
+        fail(f"cannot write the model to {out}: its folder does not exist or is not writable")
+
+
+def read_cap(options: Mapping[str, Any]) -> Cap:
+    """Return the cap that --budget or --max-fee sets. Raises `click.UsageError` if both are given."""
+    if options["budget"] is not None and options["max_fee"] is not None:
+        raise click.UsageError("--budget and --max-fee both cap the cost: give only --budget")
+    return Cap(options["budget"], options["max_fee"])
+
+
+def confirm_payment(most: int, limit: int, covers_fees: bool, is_confirmed: bool) -> None:
+    """Exit unless the user agrees to pay up to ``most`` nano-SOLV, for a run that starts with this ``limit``."""
+    show_maximum(most)
+    if excess := describe_excess(most, limit, covers_fees, "--budget"):
+        say(excess)
+    if not is_confirmed and not confirm(f"Spend up to {show_amount(most, 'up')}?", "--yes submits without asking"):
+        fail("nothing was submitted")
+
+
+def start_run(run: Run, out: Path, as_json: bool, cap: Cap, is_confirmed: bool) -> Run:
+    """Show what a run costs at most, and start it if the user agrees."""
+    most = quote_maximum(run)
+    limit, covers_fees = cap.choose_limit(run, most)
+    if run.quote.rounds and not as_json:
+        show_quote(run)
+        confirm_payment(most, limit, covers_fees, is_confirmed)
+    run.start(limit, covers_fees, out=str(out.absolute()))
+    return run
+
+
+def show_resumed(run: Run, as_json: bool) -> None:
+    if not as_json:
+        paid = show_amount(run.journal.paid)
+        limit = format_amount(run.journal.limit)
+        say(f"Resuming {run.name}: {paid} paid for tasks so far, of a budget of {limit}.")
+        show_readers(run)
+
+
+def follow_run(run: Run, out: Path, as_json: bool, suri: str | None) -> None:
+    """Show a run's events, write its model after each round that has one, and report how it ended."""
+    display, curves = Display(), Curves()
+    with explaining_resume(run, suri):
+        for event in run:
+            if isinstance(event, TaskProgress):
+                curves.add(event)
+            if isinstance(event, RoundFinished) and not (best := event.round.ranking[0]).job.is_interim:
+                run.trained(best).save(out)
+            if as_json and isinstance(event, Waiting | TaskReplaced):
+                log(event)
+            elif not as_json and not isinstance(event, RunFinished):
+                display(event)
+        run.result().save(out)
+        show_result(run, out, curves, as_json)
+
+
+@contextmanager
+def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
+    """End the program if a run is interrupted or fails, and print the command that resumes it, without a secret."""
+    is_public = suri and (suri[0] == "@" or (suri.startswith(("//", "5")) and " " not in suri and "///" not in suri))
+    secret = ["--suri", suri if is_public else "SECRET"] if suri else []
+    resume = "  " + shlex.join(["solvent", "task", "resume", run.name, *secret])
+    try:
+        yield
+    except KeyboardInterrupt:
+        say("", "Stopped. Tasks that are on chain will still be trained and paid. Resume with:", resume, err=True)
+        sys.exit(130)
+    except (SolventError, OSError) as error:
+        if not run.journal.entries:  # nothing was sent, so there is nothing to resume
+            shutil.rmtree(run.folder)
+            raise
+        fail(name_options(error), "Resume with:", resume)

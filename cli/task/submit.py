@@ -1,0 +1,73 @@
+"""``solvent task submit``: submit a file as one task."""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from pathlib import Path
+from shlex import quote
+from typing import Any
+
+import click
+
+from solvent.cli.output import print_json, say
+from solvent.cli.suri import read_secret
+from solvent.cli.task.options import paying_options, take_request, task_options
+from solvent.cli.task.report import estimate_document, show_estimate
+from solvent.cli.task.run_steps import confirm_payment, explaining_resume, read_cap
+from solvent.client import Client
+from solvent.keys import account_of
+from solvent.ml.submitter.engine.cost_cap import quote_maximum
+from solvent.ml.submitter.engine.task_names import require_public_name
+from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.inputs.private_tasks import find_chosen, find_lacking
+from solvent.ml.submitter.inputs.task_files import tasks_folder
+from solvent.ml.submitter.run import SINGLE, Run
+
+
+@click.command()
+@task_options
+@paying_options
+@click.option(
+    "--start-url", "start_urls", multiple=True,
+    help="URL of the state for --continue or --fine-tune, as `task result --state` writes it; repeatable.",
+)  # fmt: skip
+@click.option("--name", "called", help="Public name on chain. Default: FILE's name, kept on this machine only.")
+@click.option("--wait", is_flag=True, help="Follow the task until it ends, and demand its model if that is withheld.")
+def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | None, **options: Any) -> None:
+    """Submit FILE as one task. The fee is shown first, and held in escrow.
+
+    FILE is a Python file, a folder that `compile --out` wrote, or the URL of such a folder (https, http, s3, ipfs or
+    file), from which workers then fetch the data.
+
+    A solver that withholds the model goes unpaid only if you demand it in time. --wait does that, and so do `task
+    watch` and `task result` with --suri.
+    """
+    seed, request = read_secret(suri), take_request(options, file)
+    cap = read_cap(options)
+    with Client(url) as client:
+        if called is not None:
+            require_public_name(client, called)
+        chosen = find_chosen(client, request.readers, account_of(seed))
+        run = Run.create(seed, client, file, SINGLE, request, called or "", options["steps"], options["batch_size"])
+        offer = run.quote.rounds[0][0].offer
+        most = quote_maximum(run, called or "")
+        limit, covers_fees = cap.choose_limit(run, most)
+        if not as_json:
+            show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
+            confirm_payment(most, limit, covers_fees, options["yes"])
+        run.start(limit, covers_fees, public=called or "")
+        with explaining_resume(run, suri):
+            (task,) = run.submit_round()
+            if not as_json:
+                say(f"Submitted task 0x{task.hex()}")
+            if options["wait"]:
+                deque(map(Display(sys.stderr if as_json else None), run), maxlen=0)
+    if as_json:
+        document = {"task": "0x" + task.hex(), "name": run.name, "bundle": str(tasks_folder() / task.hex())}
+        print_json(document | estimate_document(offer, chosen, most))
+    elif options["wait"]:
+        say(f"Write its model to a file: solvent task result {quote(run.name)}")
+    else:
+        say(f"Follow it: solvent task watch {quote(run.name)}")
+        say("Add --suri, and keep it running: it then demands the model if the solver withholds it.")

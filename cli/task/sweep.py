@@ -1,0 +1,46 @@
+"""``solvent task sweep``: search hyperparameters by successive halving."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+from click import option
+
+from solvent.cli.output import fail
+from solvent.cli.suri import read_secret
+from solvent.cli.task import options as shared
+from solvent.cli.task.options import name_options, take_request
+from solvent.cli.task.run_steps import follow_run, read_cap, require_writable, start_run
+from solvent.client import Client
+from solvent.ml.submitter.run import Run
+from solvent.ml.workloads.sweep import Sweep
+from solvent.runtime.errors import SolventError
+
+
+@click.command()
+@option(
+    "--set", "choices", multiple=True, required=True, metavar="NAME=VALUE,VALUE",
+    help="Values of an optimizer option (lr=0.001,0.003) or a constant (BATCH_SIZE=32,64); repeat it for a grid.",
+)  # fmt: skip
+@shared.task_options
+@shared.paying_options
+@shared.model_option(help="Write the best model to this file, and a plot of all losses next to it as .svg.")
+def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out: Path, **options: Any) -> None:
+    """Search FILE's hyperparameters by successive halving.
+
+    All variants train the first part of the schedule, the better half trains the next, and so on until one has
+    finished it. A variant that is dropped costs only the parts that it trained.
+    """
+    require_writable(out)
+    seed, request = read_secret(options["suri"]), take_request(options, file)
+    cap = read_cap(options)
+    try:
+        with Client(url) as client:
+            plan = Sweep.parse(choices)
+            run = Run.create(seed, client, file, plan, request, "", options["steps"], options["batch_size"])
+            follow_run(start_run(run, out, as_json, cap, options["yes"]), out, as_json, options["suri"])
+    except SolventError as error:  # exit code 1, as released, also for a wrong request
+        fail(name_options(error))
