@@ -10,7 +10,7 @@
     ├── RpcFailed            the node returned a JSON-RPC error: code, message, data
     │   ├── RateLimited          the node refused every call for minutes
     │   └── SubmissionRefused    the transaction pool rejected the extrinsic
-    ├── TooPoor              the balance is insufficient; nothing was sent
+    ├── InsufficientBalance  the balance is insufficient; nothing was sent
     ├── WouldFail            a dry run of the call failed; nothing was sent
     ├── BadAnswer            the response is malformed, or a proof is invalid
     │   └── StaleHead            the node's latest finalized block is too old
@@ -96,7 +96,7 @@ class SubmissionRefused(RpcFailed):
         return str(self.data.get("code", "")) if isinstance(self.data, dict) else ""
 
 
-class TooPoor(ClientError):
+class InsufficientBalance(ClientError):
     """The account's balance is insufficient. Nothing was sent. The message gives the missing amount and the address."""
 
 
@@ -168,3 +168,7 @@ def rpc_error(error: Any) -> ClientError:
     is_limited = code == RATE_LIMITED and "dry runs" not in message  # these have their own limit, and are skipped
     kind = SubmissionRefused if code in SUBMISSION_CODES else RateLimited if is_limited else RpcFailed
     return kind(code, message, error.get("data"))
+
+
+TooPoor = InsufficientBalance
+"""The name of `InsufficientBalance` in releases up to 0.4.0."""

@@ -22,7 +22,7 @@ from solvent.cli.output import AMOUNT, fail, format_amount, print_json, say, war
 from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret
 from solvent.client import Client, NodeUnreachable
-from solvent.errors import TooPoor
+from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_means
 from solvent.extrinsics.sending import describe_refusal, send_and_wait
 from solvent.keys import PROXY_PREFIX, ProxySeed
@@ -58,10 +58,13 @@ class Setup:
         _wait_until_synced(client)
 
     def fund(self, amount: int, what: str) -> None:
-        """Ask the faucet unless ``amount`` units and fees are free. Raises `TooPoor` if one grant is not enough."""
+        """Ask the faucet unless ``amount`` units and fees are free.
+
+        Raises `InsufficientBalance` if one grant is not enough.
+        """
         try:
             require_means(self.client, self.account, amount, what)
-        except TooPoor:
+        except InsufficientBalance:
             _report(describe_grant(request_tokens(self.client, self.account)))
             require_means(self.client, self.account, amount, what)
 

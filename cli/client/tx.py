@@ -12,7 +12,7 @@ from solvent.cli.options import NODE_URL, gather
 from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_amount, print_json, say, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client, Outcome, Submitted
-from solvent.errors import SubmissionRefused, TooPoor, WouldFail
+from solvent.errors import InsufficientBalance, SubmissionRefused, WouldFail
 from solvent.extrinsics.balance_checks import require_means
 from solvent.extrinsics.sending import send
 from solvent.keys import account_of
@@ -97,7 +97,7 @@ class Sending:
         """Describe the missing amount and where to send it. Empty if ``spent`` is unknown."""
         try:
             require_means(client, self.account, spent + self.tip, "this call")
-        except TooPoor as error:
+        except InsufficientBalance as error:
             return f"balances.{TOO_POOR}: {error}" if spent else ""
         return ""
 

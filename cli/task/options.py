@@ -29,7 +29,14 @@ from solvent.machine.directories import expand_home
 from solvent.ml.progress import reporting
 from solvent.ml.submitter import Hosting, Request, Start
 from solvent.ml.submitter.engine.task_names import TASK_ID, find_task
-from solvent.ml.submitter.errors import AlreadyCompiled, DoesNotFit, NotMeasurable, StartMissing, TooDear, WrongRequest
+from solvent.ml.submitter.errors import (
+    AlreadyCompiled,
+    BudgetExceeded,
+    IncompatibleStart,
+    InvalidRequest,
+    NotMeasurable,
+    StartMissing,
+)
 from solvent.ml.submitter.pricing.market import USUAL_LIMIT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
@@ -48,7 +55,7 @@ OPTIONS = {
     "loss": "--stop-below",
 }
 """Python arguments whose options have different names."""
-NAMING = (AlreadyCompiled, DoesNotFit, NotMeasurable, StartMissing, TooDear, WrongRequest)
+NAMING = (AlreadyCompiled, IncompatibleStart, NotMeasurable, StartMissing, BudgetExceeded, InvalidRequest)
 """Errors whose messages name Python arguments."""
 
 
@@ -64,7 +71,7 @@ class TaskType(click.ParamType[bytes]):
         try:
             with Client(url, patience=0.0) if url else nullcontext() as client:
                 return find_task(value, client)
-        except (ClientError, WrongRequest) as error:
+        except (ClientError, InvalidRequest) as error:
             self.fail(name_options(error), param, ctx)
 
 
@@ -162,14 +169,14 @@ def take_request(options: dict[str, Any], file: Path | str) -> Request:
 
 @contextmanager
 def in_options() -> Iterator[None]:
-    """Make errors name options instead of Python arguments. A `WrongRequest` becomes a usage error."""
+    """Make errors name options instead of Python arguments. A `InvalidRequest` becomes a usage error."""
     try:
         yield
-    except WrongRequest as error:
+    except InvalidRequest as error:
         raise click.UsageError(name_options(error)) from None
-    except (AlreadyCompiled, NotMeasurable, TooDear) as error:
+    except (AlreadyCompiled, NotMeasurable, BudgetExceeded) as error:
         fail(name_options(error))
-    except (DoesNotFit, StartMissing) as error:
+    except (IncompatibleStart, StartMissing) as error:
         error.args = (name_options(error),)
         raise
 

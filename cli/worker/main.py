@@ -442,7 +442,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.caching import CachingClient
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
-    from solvent.ml.workers.common.event_log import EventLog
+    from solvent.ml.workers.common.event_log import EventLog, format_error
     from solvent.ml.workers.common.jobs import ThreadedJobs
     from solvent.ml.workers.common.limits import Limits, default_memory, hold_memory, usable_disk
     from solvent.ml.workers.common.monitor import Monitor
@@ -488,7 +488,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
                 run(worker, options["patience"], on_stop=partial(_leave_draw, worker))
     except (SolventError, OSError) as error:
-        journal.warn("failed", error=f"{type(error).__name__}: {error}")
+        journal.warn("failed", error=format_error(error))
         sys.exit(1)
     journal.event("stopped")
 

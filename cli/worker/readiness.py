@@ -17,7 +17,7 @@ from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
 from solvent.client import Client, ClientError, NodeUnreachable
-from solvent.errors import BadArgument, ProxyFailed, TooPoor
+from solvent.errors import BadArgument, InsufficientBalance, ProxyFailed
 from solvent.extrinsics.balance_checks import require_means
 from solvent.keys import account_of
 from solvent.machine.resources import available_memory
@@ -79,7 +79,9 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
 def _open_key(suri: str | None, password_file: Path | None) -> tuple[bytes, bytes]:
     """Return the key's account and seed. An address is resolved without its password, so that nothing prompts."""
     if suri is None:
-        raise TooPoor("no account was given: create one with `solvent key generate`, and pass it with --suri")
+        raise InsufficientBalance(
+            "no account was given: create one with `solvent key generate`, and pass it with --suri"
+        )
     if is_address(suri) and password_file is None and PASSWORD_VARIABLE not in os.environ:
         Keystore(default_keystore()).require(suri)
         return from_ss58(suri), b""
@@ -152,7 +154,7 @@ def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
         bond = max(bond - known.bond, 0) if known else bond
     try:
         require_means(client, account, bond, what)
-    except TooPoor as error:
+    except InsufficientBalance as error:
         return refused("money", error)
     return Check("money", f"the balance covers {what} and fees")
 

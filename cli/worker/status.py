@@ -10,7 +10,7 @@ from typing import Any
 from solvent.cli.output import format_amount, print_table, say, show_amount
 from solvent.cli.worker.obstacles import list_fines, print_fines, print_processes
 from solvent.client import Client
-from solvent.errors import RpcFailed, TooPoor
+from solvent.errors import InsufficientBalance, RpcFailed
 from solvent.extrinsics.balance_checks import require_means
 from solvent.rpc.views.eligibility import Standing
 from solvent.runtime.crypto import to_ss58
@@ -57,7 +57,7 @@ def _find_shortage(client: Client, account: bytes, standings: list[Standing]) ->
             require_means(client, account)
         else:
             require_means(client, account, client.read(system.PARAMETERS).market.minimum_bond, "the minimum --bond")
-    except TooPoor as error:
+    except InsufficientBalance as error:
         return str(error)
     return None
 

@@ -13,7 +13,7 @@ class SubmitterError(SolventError):
     """Base class of the submitter's exceptions."""
 
 
-class WrongRequest(SubmitterError):
+class InvalidRequest(SubmitterError):
     """The arguments are out of range, or conflict with each other or with the task file."""
 
 
@@ -25,7 +25,7 @@ class CaptureFailed(SubmitterError):
     """The task file does not compile. The message is the compiler's."""
 
 
-class DoesNotFit(SubmitterError):
+class IncompatibleStart(SubmitterError):
     """The task or state to continue has not settled, or does not match the model."""
 
 
@@ -37,11 +37,11 @@ class NotMeasurable(SubmitterError):
     """A stopping rule needs a metric that the task's test set cannot provide."""
 
 
-class TooDear(SubmitterError):
+class BudgetExceeded(SubmitterError):
     """The price may exceed the budget, ``max_fee`` or ``limit``."""
 
 
-class TooLarge(SubmitterError):
+class TaskTooLarge(SubmitterError):
     """The task's programs do not fit in a block of this network."""
 
 
@@ -75,3 +75,16 @@ class PartFailed(SubmitterError):
 
 class NothingTrained(UserWarning):
     """A call of `solvent.train` left the model as it was, because the model already held that call's result."""
+
+
+WrongRequest = InvalidRequest
+"""The name of `InvalidRequest` in releases up to 0.4.0."""
+
+TooDear = BudgetExceeded
+"""The name of `BudgetExceeded` in releases up to 0.4.0."""
+
+DoesNotFit = IncompatibleStart
+"""The name of `IncompatibleStart` in releases up to 0.4.0."""
+
+TooLarge = TaskTooLarge
+"""The name of `TaskTooLarge` in releases up to 0.4.0."""

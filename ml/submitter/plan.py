@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
-from solvent.ml.submitter.errors import NotMeasurable, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NotMeasurable
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -183,7 +183,7 @@ class Parts(Plan):
 
     def __post_init__(self) -> None:
         if self.steps is not None and self.steps < 1:
-            raise WrongRequest(f"`part` is {self.steps}; it must be 1 or more")
+            raise InvalidRequest(f"`part` is {self.steps}; it must be 1 or more")
 
     @property
     def rule(self) -> Rule:

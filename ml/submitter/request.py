@@ -14,7 +14,7 @@ from solvent.client import Client
 from solvent.connection.outdated_runtime import warn_of_outdated_runtime
 from solvent.ml import training
 from solvent.ml.progress import stage
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.base_models import choose_reference
 from solvent.ml.submitter.inputs.private_tasks import find_chosen
 from solvent.ml.submitter.inputs.start_state import FRESH, Part, Start, choose_part, choose_start
@@ -68,16 +68,16 @@ REPLAY = "replay"
 
 
 def parse_solv(amount: float | str, argument: str) -> int:
-    """Return the units of an amount such as ``2.5`` or ``"2.5 SOLV"``. Raises `WrongRequest`."""
+    """Return the units of an amount such as ``2.5`` or ``"2.5 SOLV"``. Raises `InvalidRequest`."""
     try:
         return int(Decimal(str(amount).strip().removesuffix("SOLV")) * TOKEN)
     except (ArithmeticError, ValueError):
-        raise WrongRequest(f"`{argument}` is {amount!r}; it must be an amount in SOLV, such as 2.5") from None
+        raise InvalidRequest(f"`{argument}` is {amount!r}; it must be an amount in SOLV, such as 2.5") from None
 
 
 @dataclass(frozen=True)
 class Request:
-    """The terms of a task. A field that is None gets a default that suits the task. Raises `WrongRequest`."""
+    """The terms of a task. A field that is None gets a default that suits the task. Raises `InvalidRequest`."""
 
     start: Start = FRESH
     hosting: Hosting = UPLOADED
@@ -113,28 +113,28 @@ class Request:
 
     def __post_init__(self) -> None:
         if self.min_speed is not None and not 0 < self.min_speed <= MOST_GFLOPS:
-            raise WrongRequest(f"`min_speed` is {self.min_speed}; it must be above 0 and at most {MOST_GFLOPS:,}")
+            raise InvalidRequest(f"`min_speed` is {self.min_speed}; it must be above 0 and at most {MOST_GFLOPS:,}")
         if self.mode not in (tasks.EXACT, tasks.TOLERANT):
-            raise WrongRequest(f"`mode` is {self.mode!r}; it must be {tasks.EXACT} or {tasks.TOLERANT}")
+            raise InvalidRequest(f"`mode` is {self.mode!r}; it must be {tasks.EXACT} or {tasks.TOLERANT}")
         if self.mode == tasks.EXACT and (self.precision or self.tau_max):
-            raise WrongRequest("`precision` and `tau_max` need `mode=tolerant`: in exact mode nothing may differ")
+            raise InvalidRequest("`precision` and `tau_max` need `mode=tolerant`: in exact mode nothing may differ")
         if self.precision not in (None, *PRECISIONS):
-            raise WrongRequest(f"`precision` is {self.precision!r}; it must be one of {', '.join(PRECISIONS)}")
+            raise InvalidRequest(f"`precision` is {self.precision!r}; it must be one of {', '.join(PRECISIONS)}")
         if self.readers and (self.hosting.folder or self.hosting.data_urls or self.hosting.start_urls):
-            raise WrongRequest("`readers` cannot be combined with URLs: hosted files are not encrypted")
+            raise InvalidRequest("`readers` cannot be combined with URLs: hosted files are not encrypted")
         if self.seed is not None and not 0 <= self.seed < 2**64:
-            raise WrongRequest(f"`seed` is {self.seed}; it must be 0 to 2**64 - 1")
+            raise InvalidRequest(f"`seed` is {self.seed}; it must be 0 to 2**64 - 1")
         if (window := self.challenge_blocks) not in (None, REPLAY) and not (isinstance(window, int) and window > 0):
-            raise WrongRequest(f"`challenge_blocks` is {window!r}; it must be 1 or more, or {REPLAY!r}")
+            raise InvalidRequest(f"`challenge_blocks` is {window!r}; it must be 1 or more, or {REPLAY!r}")
         for name in ("checkpoint_interval", "audits", "verifiers", "price_limit", "training_blocks"):
             value = getattr(self, name)
             if value is not None and value < 1:
-                raise WrongRequest(f"`{name}` is {value}; it must be 1 or more")
+                raise InvalidRequest(f"`{name}` is {value}; it must be 1 or more")
         if self.assurance not in (None, tasks.SAMPLED, tasks.FULL):
-            raise WrongRequest(f"`assurance` is {self.assurance!r}; it must be {tasks.SAMPLED} or {tasks.FULL}")
+            raise InvalidRequest(f"`assurance` is {self.assurance!r}; it must be {tasks.SAMPLED} or {tasks.FULL}")
         if (self.deterred or self.assurance == tasks.FULL) and self.mode == tasks.TOLERANT:
             asked = "`value`" if self.deterred else "`assurance=full`"
-            raise WrongRequest(f"{asked} needs `mode=exact`: no audit detects tampering within the tolerance")
+            raise InvalidRequest(f"{asked} needs `mode=exact`: no audit detects tampering within the tolerance")
 
     @property
     def deterred(self) -> int:
@@ -143,7 +143,7 @@ class Request:
             return 0
         units = parse_solv(self.value, "value")
         if not 0 < units <= MAXIMUM_AMOUNT:
-            raise WrongRequest(f"`value` is {self.value!r}; it must be above 0, and no more than can exist")
+            raise InvalidRequest(f"`value` is {self.value!r}; it must be above 0, and no more than can exist")
         return units
 
     @property
@@ -189,7 +189,7 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     if request.assurance == tasks.FULL:
         enough, verifiers = divide_audit(segments, verifiers)
         if verifiers > market.maximum_verifiers:
-            raise WrongRequest(f"`verifiers` is {request.verifiers}; it must be at most {market.maximum_verifiers}")
+            raise InvalidRequest(f"`verifiers` is {request.verifiers}; it must be at most {market.maximum_verifiers}")
     return training.bundle.Terms(
         salt=training.proof.READS_PARTIAL + secrets.token_bytes(24),
         base=part.base,
@@ -232,7 +232,7 @@ def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request
     """Return the options that a request asks for. Only `offer_for` adds one: the base model's URL."""
     is_full, rules = request.assurance == tasks.FULL, client.read(system.RUNTIME_VERSION)
     if (is_full or request.deterred) and rules < tasks.OPTIONS_SINCE:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"{'`assurance=full`' if is_full else '`value`'} needs runtime version {tasks.OPTIONS_SINCE}, and this "
             f"network runs version {rules}. Until its upgrade, raise `audits` or `verifiers`"
         )
@@ -254,22 +254,22 @@ def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, plain: Options, 
 
 
 def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS) -> Estimate:
-    """Return the chain's own estimate. Raises `WrongRequest` if the network's runtime lacks what the task needs."""
+    """Return the chain's own estimate. Raises `InvalidRequest` if the network's runtime lacks what the task needs."""
     network, rules = client.read(system.PARAMETERS), client.read(system.RUNTIME_VERSION)
     own = () if spec.base else tuple(name.removeprefix(MODEL) for name in bundle.start_layout)
     if own and rules < BROUGHT.since:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"this file uploads initial weights ({own[0]}{' and others' if own[1:] else ''}), which needs runtime "
             f"version {BROUGHT.since}; this network runs {rules}. Wait for its upgrade, or initialize them with INITIAL"
         )
     if (size := check_bytes(bundle.record.train).value_bytes) > MAX_STEP_BYTES and rules < UNBOUNDED_STEP.since:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"a step's values have {size >> 30:,} GiB together, which needs runtime version {UNBOUNDED_STEP.since}; "
             f"this network runs {rules} and allows {MAX_STEP_BYTES >> 30} GiB. Wait for its upgrade, or divide the "
             f"batch size or the sequence length by {-(-size // MAX_STEP_BYTES)} or more"
         )
     if rules < INT8_SINCE and uses_int8(check_bytes(bundle.record.train)):
-        raise WrongRequest(
+        raise InvalidRequest(
             f"int8 matmuls need runtime version {INT8_SINCE}; this network runs {rules}. Wait for its upgrade, or use "
             'matmul "float32"'
         )
@@ -278,7 +278,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
     try:
         return price_as_of(rules, (encode(spec), *programs), network, options)[1]
     except NoOptions as error:
-        raise WrongRequest(str(error)) from None
+        raise InvalidRequest(str(error)) from None
 
 
 def price_fairly(
@@ -383,9 +383,9 @@ def _build_pools(client: Client, bundle: Bundle, request: Request, census: Censu
 
 
 def require_affordable(fee: int, max_fee: int | None) -> None:
-    """Raise `TooDear` if a submission may cost more than allowed."""
+    """Raise `BudgetExceeded` if a submission may cost more than allowed."""
     if max_fee is not None and fee > max_fee:
-        raise TooDear(f"it may cost {show_amount(fee, 'up')}, more than `max_fee` {format_amount(max_fee)}")
+        raise BudgetExceeded(f"it may cost {show_amount(fee, 'up')}, more than `max_fee` {format_amount(max_fee)}")
 
 
 def paid_for(task: Task) -> int:

@@ -43,7 +43,7 @@ from solvent.ml.submitter.engine.retry import Waiting, is_transient, log, patien
 from solvent.ml.submitter.engine.snapshots import Snapshot, Watcher, look, take_snapshot
 from solvent.ml.submitter.engine.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
 from solvent.ml.submitter.engine.task_names import Note, claim_name, suggest_name, write_note
-from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
 from solvent.ml.submitter.inputs.private_tasks import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.inputs.start_state import Start, without_configuration
@@ -88,12 +88,12 @@ Steps = Generator[Event, None, bool]
 
 
 def connect(account: str | bytes | None, node: Client | str | None) -> tuple[bytes, Client]:
-    """Return the payer's seed and a client. Raises `NodeUnreachable`, or `WrongRequest` if an account is needed."""
+    """Return the payer's seed and a client. Raises `NodeUnreachable`, or `InvalidRequest` if an account is needed."""
     url = node or os.environ.get(URL_VARIABLE, USUAL_URL)
     client = Client(url) if isinstance(url, str) else url
     try:
         if account is None and patiently(client, partial(client.call, "system_chainType")) != "Development":
-            raise WrongRequest(
+            raise InvalidRequest(
                 f"`account` is missing: give the secret of the paying account on the chain at {client.url}"
             )
     except ProxyFailed:
@@ -118,7 +118,7 @@ def submit(
     :param name: the run's name, by default the file's. If it is taken, a number is added.
     :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
     :param node: a node's URL or a `Client`; by default ``SOLVENT_URL``, or the node on this machine.
-    :raises TooDear: before anything is paid, if the plan may cost more than the budget.
+    :raises BudgetExceeded: before anything is paid, if the plan may cost more than the budget.
     :raises SolventError: the other errors of `Submitter.submit`.
     """
     limit = parse_solv(budget, "budget")
@@ -126,7 +126,9 @@ def submit(
     if run.client is not node:
         weakref.finalize(run, run.client.close)
     if run.quote.total > limit:
-        raise TooDear(f"it may cost {show_amount(run.quote.total, 'up')}, more than `budget` {format_amount(limit)}")
+        raise BudgetExceeded(
+            f"it may cost {show_amount(run.quote.total, 'up')}, more than `budget` {format_amount(limit)}"
+        )
     log_warnings(run.quote.promises)
     run.start(limit)
     run.submit_round()
@@ -165,10 +167,10 @@ class Run:
         """Compile a run without paying; read its `quote`, then `start` it, or it is discarded.
 
         ``seed`` is the payer's, and ``steps`` and ``batch_size`` override the file's. The other arguments are those of
-        `submit`. Raises `WrongRequest`, `CaptureFailed` or `NotMeasurable`.
+        `submit`. Raises `InvalidRequest`, `CaptureFailed` or `NotMeasurable`.
         """
         if not isinstance(plan, Plan) or not isinstance(plan.rule, Rule):
-            raise WrongRequest(f"`plan` is {plan!r}; it must be a plan, such as Parts(200, until=Rule(accuracy=0.9))")
+            raise InvalidRequest(f"`plan` is {plan!r}; it must be a plan, such as Parts(200, until=Rule(accuracy=0.9))")
         if isinstance(source, str) and is_url(source):
             request = replace(request, hosting=replace(request.hosting, folder=source))
         request = patiently(client, partial(with_limit, client, request))
@@ -198,18 +200,20 @@ class Run:
     def open(cls, name: str | Path, account: str | bytes | None = None, node: Client | str | None = None) -> Run:
         """Open a local run by its name or folder. ``account`` is as in `submit`; ``node`` defaults to the run's own.
 
-        :raises WrongRequest: if there is no such run, or it belongs to another account or chain.
+        :raises InvalidRequest: if there is no such run, or it belongs to another account or chain.
         :raises JournalUnreadable: if its journal is damaged.
         """
         folder = name if isinstance(name, Path) else next((k for k, v in list_runs().items() if v.name == name), None)
         if folder is None:
-            raise WrongRequest(f"no run on this machine is called {name!r}; `solvent task list` shows them")
+            raise InvalidRequest(f"no run on this machine is called {name!r}; `solvent task list` shows them")
         journal = Journal.read(folder)
         seed, client = connect(account, node or os.environ.get(URL_VARIABLE, journal.url))
         if account_of(seed) != journal.account:
-            raise WrongRequest(f"run {journal.name!r} is paid by {to_ss58(journal.account)}: give its secret")
+            raise InvalidRequest(f"run {journal.name!r} is paid by {to_ss58(journal.account)}: give its secret")
         if client.genesis_hash() != journal.chain:
-            raise WrongRequest(f"run {journal.name!r} is on another chain than {client.url}; it began at {journal.url}")
+            raise InvalidRequest(
+                f"run {journal.name!r} is on another chain than {client.url}; it began at {journal.url}"
+            )
         run = cls(seed, client, folder, journal, open_compiled)
         if client is not node:
             weakref.finalize(run, client.close)
@@ -255,7 +259,7 @@ class Run:
             self._save()
 
     def set_budget(self, budget: float | str) -> None:
-        """Set the budget, in SOLV, including fees and what has been paid. Raises `WrongRequest` or `RunBusy`."""
+        """Set the budget, in SOLV, including fees and what has been paid. Raises `InvalidRequest` or `RunBusy`."""
         with self.editing() as journal:
             journal.set_budget(parse_solv(budget, "budget"))
 
@@ -291,7 +295,7 @@ class Run:
     def follow(self, timeout: float | None = None) -> Generator[Event, None, None]:
         """Advance the run and yield its events, until it ends or ``timeout`` seconds pass.
 
-        Raises `PartFailed`, `RunBusy`, `TooDear`, or the other errors of `submit`.
+        Raises `PartFailed`, `RunBusy`, `BudgetExceeded`, or the other errors of `submit`.
         """
         return self._repeat(self._advance, timeout)
 
@@ -533,7 +537,7 @@ class Run:
                 task = self.client.read(tasks.TASKS, later.task)
                 later.paid = 0 if task is None and later.spec else later.paid
                 if task is not None and task.status == tasks.TaskStatus.POOLED:
-                    with suppress(TooDear):  # then it is trained, for the escrow that is counted already
+                    with suppress(BudgetExceeded):  # then it is trained, for the escrow that is counted already
                         send_and_wait(self._budget, self._seed, "tasks", tasks.Cancel(later.task))
             for later in journal.entries:
                 later.is_dropped |= later.round > number
@@ -601,11 +605,13 @@ def describe_plan(plan: Plan) -> tuple[str, dict[str, Any]]:
 
 
 def read_plan(journal: Journal) -> Plan:
-    """Return a journal's plan. Raises `WrongRequest` if its class cannot be imported."""
+    """Return a journal's plan. Raises `InvalidRequest` if its class cannot be imported."""
     try:
         plan: Plan = msgspec.convert(journal.plan[1], pkgutil.resolve_name(journal.plan[0]))
     except (ImportError, AttributeError) as error:
-        raise WrongRequest(f"run {journal.name!r} needs its plan {journal.plan[0]} to be importable: {error}") from None
+        raise InvalidRequest(
+            f"run {journal.name!r} needs its plan {journal.plan[0]} to be importable: {error}"
+        ) from None
     return plan
 
 

@@ -19,7 +19,7 @@ from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.engine.cost_cap import Cap
-from solvent.ml.submitter.errors import ChainRefused, NoResult, NothingTrained, RunBusy, TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, NothingTrained, RunBusy
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.request import USUAL, Request
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 Given = ParamSpec("Given")
 Result = TypeVar("Result")
-NOT_REFUSALS = (TooDear, NoResult, ChainRefused, RunBusy, ClientError)
+NOT_REFUSALS = (BudgetExceeded, NoResult, ChainRefused, RunBusy, ClientError)
 """The errors that come from the price or the network, whatever trainer and libraries the script uses."""
 UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
 AFRESH = (
@@ -151,7 +151,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/models.md); ``matmul="int8"`` for cheaper linear layers (docs/int8.md); ``features``
         and ``mapped`` (docs/private-data.md).
-    :raises TooDear: if the price exceeds ``budget`` or ``limit``, or you decline it.
+    :raises BudgetExceeded: if the price exceeds ``budget`` or ``limit``, or you decline it.
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
@@ -164,17 +164,17 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     cap = Cap.parse(budget, limit)
     if steps is not None and epochs is not None:
-        raise WrongRequest("`steps` and `epochs` both set the length of the training: give one")
+        raise InvalidRequest("`steps` and `epochs` both set the length of the training: give one")
     settings: dict[str, Any] = {key: value for key, value in variables.items() if key in Variables.__annotations__}
     keywords = {key: value for key, value in variables.items() if key not in settings}
     try:
         loop = find_loop(model, loss, optimizer, data, validation, steps=steps, epochs=epochs, keywords=keywords)
     except UnknownKeyword as error:
-        raise WrongRequest(str(error)) from None
+        raise InvalidRequest(str(error)) from None
     if loop is None and keywords:
-        raise WrongRequest(f"solvent.train has no argument `{next(iter(keywords))}`; help(solvent.train) lists them")
+        raise InvalidRequest(f"solvent.train has no argument `{next(iter(keywords))}`; help(solvent.train) lists them")
     if loop is None and (optimizer is None or data is None):
-        raise WrongRequest(
+        raise InvalidRequest(
             "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
             f"loader; it got a {type(model).__name__} without {'an optimizer' if optimizer is None else 'data'}"
         )
@@ -237,7 +237,7 @@ def _follow(run: Run) -> Trained:
 
 @contextmanager
 def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]]:
-    """Yield the payer's seed and a client. Raises `NodeUnreachable` or `WrongRequest`."""
+    """Yield the payer's seed and a client. Raises `NodeUnreachable` or `InvalidRequest`."""
     seed, client = (account.seed, account.client) if isinstance(account, Submitter) else connect(account, None)
     with nullcontext() if isinstance(account, Submitter) else client:
         yield seed, client

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
-from solvent.errors import SubmissionRefused, TooPoor
+from solvent.errors import InsufficientBalance, SubmissionRefused
 from solvent.extrinsics.balance_checks import require_means
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.common.compute import Supply
@@ -224,7 +224,7 @@ def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ..
 
 
 def _require_bond(session: Session, bond: int, more: int) -> None:
-    """Raise `BondNotPossible` if the bond is too small, or `TooPoor` if the account lacks ``more`` units."""
+    """Raise `BondNotPossible` if the bond is too small, or `InsufficientBalance` if ``more`` units are not free."""
     least = session.chain.read(system.PARAMETERS).market.minimum_bond
     if bond < least:
         raise BondNotPossible(f"--bond {format_amount(bond)} is below this network's minimum of {format_amount(least)}")
@@ -242,7 +242,7 @@ def _can_raise(session: Session, record: Worker, offer: Offer) -> bool:
     its current bond, since its tasks have deadlines."""
     try:
         _require_bond(session, offer.bond, offer.bond - record.bond)
-    except (TooPoor, BondNotPossible) as error:
+    except (InsufficientBalance, BondNotPossible) as error:
         if session.figures.record is None:
             session.journal.warn("bond_not_raised", bond=record.bond, reason=str(error))
         return False

@@ -15,7 +15,7 @@ from solvent.ml.submitter import plan
 from solvent.ml.submitter.compat.submitter import Submitter, start_with_max_fee
 from solvent.ml.submitter.engine.journal import Entry, Journal, find_run
 from solvent.ml.submitter.engine.task_names import free_name, read_note
-from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import NEVER, Rule, Score
@@ -95,7 +95,7 @@ def resume_shards(
     began = Division(shards.count, shards.rounds, shards.merging, run.builder.bundle.record.steps)
     for name, value, wanted in zip(Division._fields[:4], began, asked, strict=False):
         if wanted not in (None, value):
-            raise WrongRequest(f"this training started with {value} {name}, and cannot resume with {wanted}")
+            raise InvalidRequest(f"this training started with {value} {name}, and cannot resume with {wanted}")
     given = {name: value for name in ("readers", "price_limit") if (value := getattr(request, name))}
     with run.editing() as journal:
         journal.request |= given
@@ -121,7 +121,7 @@ def _migrate(seed: bytes, client: Client, task: bytes, request: Request) -> Path
 def _read_workload(path: Path, client: Client, account: bytes, request: Request, task: bytes) -> Journal:
     notes, agreed = json.loads(path.read_bytes()), json.loads(path.with_name("agreed.json").read_bytes())
     if (found := client.read(tasks.TASKS, task)) is not None and found.submitter != account:
-        raise WrongRequest(f"task 0x{task.hex()} was paid by another account: give its secret")
+        raise InvalidRequest(f"task 0x{task.hex()} was paid by another account: give its secret")
     shards = Shards(agreed["shards"], agreed["rounds"], MOMENTUM if path.with_name(UNDIVIDED).exists() else MEAN)
     request = replace(request, start=FRESH, readers=tuple(agreed["readers"]), price_limit=agreed["price_limit"])
     name = note.name.partition(".")[0] if (note := read_note(task)) else "shards"

@@ -18,7 +18,7 @@ import numpy as np
 
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.outputs.results import MODEL
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
@@ -45,7 +45,7 @@ End = TypeVar("End")
 @dataclass(frozen=True)
 class Scheme:
     """The division of a training into ``rounds`` of ``shards``, after optional steps that one worker trains ``alone``.
-    With ``momentum``, every merge but the last extrapolates beyond the mean. Raises `WrongRequest`."""
+    With ``momentum``, every merge but the last extrapolates beyond the mean. Raises `InvalidRequest`."""
 
     shards: int
     rounds: int
@@ -54,7 +54,7 @@ class Scheme:
 
     def __post_init__(self) -> None:
         if self.shards < 2 or self.rounds < 1:
-            raise WrongRequest(f"{self.shards} shards in {self.rounds} rounds: use at least 2 shards and 1 round")
+            raise InvalidRequest(f"{self.shards} shards in {self.rounds} rounds: use at least 2 shards and 1 round")
 
     @property
     def numbers(self) -> range:
@@ -100,10 +100,10 @@ class Course:
     def __init__(self, whole: Bundle, scheme: Scheme, folder: Path, undivided: Bundle | None = None) -> None:
         steps = whole.record.steps - scheme.alone
         if steps < scheme.rounds:
-            raise WrongRequest(f"{steps} steps in {scheme.rounds} rounds: use fewer rounds")
+            raise InvalidRequest(f"{steps} steps in {scheme.rounds} rounds: use fewer rounds")
         self.whole, self.scheme, self.folder, self.undivided = whole, scheme, folder, undivided
         if scheme.momentum and not optimized(self.layout):
-            raise WrongRequest("merging with momentum needs an optimizer with per-weight state, such as Adam")
+            raise InvalidRequest("merging with momentum needs an optimizer with per-weight state, such as Adam")
 
     @cached_property
     def shards(self) -> list[Bundle]:
@@ -134,9 +134,11 @@ class Course:
     def start(self) -> Bundle:
         """The single-worker task: the same samples and initial weights, in full batches."""
         if self.undivided is None:
-            raise WrongRequest(f"one trainer is to do {self.scheme.alone} steps, and no task is compiled for it")
+            raise InvalidRequest(f"one trainer is to do {self.scheme.alone} steps, and no task is compiled for it")
         if layout_of_state(self.undivided) != self.layout:
-            raise WrongRequest("the model depends on the batch size, so it cannot warm up on one solver: merge by mean")
+            raise InvalidRequest(
+                "the model depends on the batch size, so it cannot warm up on one solver: merge by mean"
+            )
         given = self.undivided.record
         return Bundle(self.whole.folder, replace(self.whole.record, train=given.train, batch_size=given.batch_size))
 
@@ -241,21 +243,21 @@ Compile = Callable[[Path, int], Bundle]
 def plan_course(
     compile_for: Compile, folder: Path, shards: int, rounds: int | None = None, merging: Merging | None = None
 ) -> Course:
-    """Plan a training in ``folder``, choosing ``merging`` and ``rounds`` if omitted. Raises `WrongRequest`."""
+    """Plan a training in ``folder``, choosing ``merging`` and ``rounds`` if omitted. Raises `InvalidRequest`."""
     whole = compile_for(folder / WHOLE, shards)
     scheme = make_scheme(whole.record.steps, shards, rounds, merging or suited_merging(whole, shards))
     return Course(whole, scheme, folder, compile_for(folder / UNDIVIDED, 1) if scheme.alone else None)
 
 
 def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -> Scheme:
-    """Divide a schedule's steps into rounds. Raises `WrongRequest`."""
+    """Divide a schedule's steps into rounds. Raises `InvalidRequest`."""
     if merging not in ROUNDS:
-        raise WrongRequest(f"`merging` is {merging!r}; it must be {MEAN} or {MOMENTUM}")
+        raise InvalidRequest(f"`merging` is {merging!r}; it must be {MEAN} or {MOMENTUM}")
     rounds = rounds or min(ROUNDS[merging], max(1, steps // LEAST_STEPS))
     if merging == MEAN:
         return Scheme(shards, rounds)
     if 2 * shards > MOST_ORIGINS:
-        raise WrongRequest(f"merging with momentum supports at most {MOST_ORIGINS // 2} shards, not {shards}")
+        raise InvalidRequest(f"merging with momentum supports at most {MOST_ORIGINS // 2} shards, not {shards}")
     return Scheme(shards, rounds, max(1, round(ALONE * steps)), _momentum(shards))
 
 

@@ -16,7 +16,7 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.budget import estimate_fees
 from solvent.ml.submitter.engine.builder import Builder, Compile, make_builder
 from solvent.ml.submitter.engine.submission import Submission, prepare
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end
@@ -54,7 +54,7 @@ MERGED = "merged"
 class Shards(Plan):
     """Train data-parallel on ``count`` solvers, and stop once the rule ``until`` is met.
 
-    By default, ``rounds`` and ``merging`` (``"mean"`` or ``"momentum"``) suit the optimizer. Raises `WrongRequest`.
+    By default, ``rounds`` and ``merging`` (``"mean"`` or ``"momentum"``) suit the optimizer. Raises `InvalidRequest`.
     """
 
     count: int = 4
@@ -66,7 +66,7 @@ class Shards(Plan):
 
     def __post_init__(self) -> None:
         if self.count < 2:
-            raise WrongRequest(f"{self.count} shards: use at least 2")
+            raise InvalidRequest(f"{self.count} shards: use at least 2")
 
     @property
     def rule(self) -> Rule:
@@ -203,9 +203,11 @@ class ShardBuilder(Builder):
 @make_builder.register
 def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
     if request.start != FRESH:
-        raise WrongRequest("shards start from the file's weights; `continues` can only resume an earlier run in shards")
+        raise InvalidRequest(
+            "shards start from the file's weights; `continues` can only resume an earlier run in shards"
+        )
     if (version := client.read(system.RUNTIME_VERSION)) < BROUGHT.since:
-        raise WrongRequest(f"merging shards needs runtime version {BROUGHT.since}, and this network runs {version}")
+        raise InvalidRequest(f"merging shards needs runtime version {BROUGHT.since}, and this network runs {version}")
     course = plan_course(lambda to, count: compile_for(to, count, ()), folder, plan.count, plan.rounds, plan.merging)
     plan = replace(plan, rounds=course.scheme.rounds, merging=MOMENTUM if course.scheme.momentum else MEAN)
     return ShardBuilder(plan, client, folder, request, {"": course.whole}, course)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.outputs.results import Base
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import (
@@ -53,11 +53,11 @@ class Held(Bundle):
 
 def cut_samples(whole: Bundle, folder: Path, parts: int) -> list[Bundle]:
     """Split a bundle into ``parts`` folders. Part k has every ``parts``-th sample from the k-th, so that sorted samples
-    are spread evenly. Raises `WrongRequest` if there are too few."""
+    are spread evenly. Raises `InvalidRequest` if there are too few."""
     record = whole.record
     least = record.samples // parts
     if least < record.batch_size:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"{record.samples:,} samples in {parts} parts leave {least:,} for each, and a batch has "
             f"{record.batch_size:,}: use fewer parts"
         )

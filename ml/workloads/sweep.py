@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.plan import Job, Plan, Round, Schedules
 
 MOST_VARIANTS = 64
@@ -28,20 +28,20 @@ class Sweep(Plan):
         texts: dict[str, list[str]] = {}
         for name, values in self.values.items():
             if isinstance(values, str) or not hasattr(values, "__iter__"):
-                raise WrongRequest(f"the values of {name} are {values!r}; give a list, such as [0.01, 0.1]")
+                raise InvalidRequest(f"the values of {name} are {values!r}; give a list, such as [0.01, 0.1]")
             texts.setdefault(SHORT_NAMES.get(name, name), []).extend(map(str, values))
         object.__setattr__(self, "values", texts)
         if not 2 <= (count := math.prod(map(len, self.values.values()))) <= MOST_VARIANTS:
-            raise WrongRequest(f"{count} variants: 2 to {MOST_VARIANTS} can be compared")
+            raise InvalidRequest(f"{count} variants: 2 to {MOST_VARIANTS} can be compared")
 
     @classmethod
     def parse(cls, choices: Sequence[str]) -> Sweep:
-        """Parse arguments of the form ``NAME=VALUE,VALUE``. Raises `WrongRequest`."""
+        """Parse arguments of the form ``NAME=VALUE,VALUE``. Raises `InvalidRequest`."""
         values: dict[str, list[str]] = {}
         for one in choices:
             name, _, listed = one.partition("=")
             if not name or not listed.strip(","):
-                raise WrongRequest(f"{one!r} is not of the form NAME=VALUE,VALUE, such as lr=0.001,0.003")
+                raise InvalidRequest(f"{one!r} is not of the form NAME=VALUE,VALUE, such as lr=0.001,0.003")
             values.setdefault(name, []).extend(filter(None, listed.split(",")))
         return cls(values)
 

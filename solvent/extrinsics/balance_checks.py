@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Protocol
 
 from solvent.amounts import format_amount, show_amount
-from solvent.errors import TooPoor
+from solvent.errors import InsufficientBalance
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import TOKEN
@@ -24,12 +24,12 @@ class Reader(Protocol):
 
 
 def require_means(chain: Reader, account: bytes, amount: int = 0, what: str = "") -> None:
-    """Raise `TooPoor` unless the account has ``amount`` units free, plus fees. ``what`` names their purpose."""
+    """Raise `InsufficientBalance` unless ``amount`` units are free, plus fees. ``what`` names their purpose."""
     free = (chain.read(balances.ACCOUNTS, account) or balances.EMPTY).free
     missing = amount + LEFT_FOR_FEES - free
     if missing > 0:
         need = f"but {what} needs {show_amount(amount, 'up')} plus fees" if amount else "too little for fees"
-        raise TooPoor(
+        raise InsufficientBalance(
             f"{to_ss58(account)} has {format_amount(free)}, {need}: send it {show_amount(missing, 'up')} or "
             f"more{_advise_where_tokens_are_free(chain, account, missing)}"
         )

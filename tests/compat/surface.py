@@ -76,7 +76,7 @@ def read_surface(python: Iterable[str] = ()) -> Surface:
 def describe(value: Any) -> str | list[str] | None:
     """The parameters of what can be called, the ancestors of an exception, None for the rest."""
     if inspect.isclass(value) and issubclass(value, BaseException):
-        return [base.__name__ for base in value.__mro__]
+        return [name for base in value.__mro__ for name in list_class_names(base)]
     if not (inspect.isclass(value) or inspect.isroutine(value)) or isinstance(value, enum.EnumMeta):
         return None
     try:
@@ -84,6 +84,15 @@ def describe(value: Any) -> str | list[str] | None:
     except (TypeError, ValueError):
         return None
     return signature(each for one in parameters for each in spell_out(one, value))
+
+
+def list_class_names(kind: type) -> list[str]:
+    """A class's name, and the aliases that its module keeps for it if it is one of Solvent's."""
+    if not kind.__module__.startswith("solvent."):
+        return [kind.__name__]
+    members = vars(import_module(kind.__module__))
+    aliases = [name for name, member in members.items() if member is kind and name != kind.__name__]
+    return [kind.__name__, *aliases]
 
 
 def spell_out(parameter: inspect.Parameter, function: Any) -> list[tuple[str, Any, bool]]:

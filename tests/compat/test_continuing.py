@@ -21,7 +21,7 @@ import solvent
 from solvent.cli.task.main import command
 from solvent.ml.capture.file import capture_file
 from solvent.ml.submitter import Request, Rule, Start
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.pallets import tasks
@@ -173,7 +173,7 @@ def test_step_0_and_other_batches_start_a_recorded_schedule(
 
 def test_a_compiled_recording_asks_for_its_first_step(files: Path, notebook: Notebook, base: bytes) -> None:
     capture_file(files / "in_order.py", notebook.folder / "compiled")
-    with pytest.raises(WrongRequest, match="give the task file instead"):
+    with pytest.raises(InvalidRequest, match="give the task file instead"):
         notebook.me.submit(notebook.folder / "compiled", build_request(continues=base))
     assert list(notebook.tasks) == [base]
 

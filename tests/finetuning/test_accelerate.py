@@ -17,7 +17,7 @@ import solvent
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.task_file import from_task_file
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.submitter.errors import TooDear
+from solvent.ml.submitter.errors import BudgetExceeded
 from tests.finetuning.test_parts import Net, X, Y
 from tests.support.notebook import Notebook
 
@@ -56,7 +56,7 @@ def test_each_call_trains_the_next_epoch_of_accelerates_loop(notebook: Notebook)
 
     model, optimizer, loader, scheduler = prepare()
     objects = (model, nn.CrossEntropyLoss(), optimizer, loader)
-    with pytest.raises(TooDear):  # it reads the loader, which must not count as an epoch
+    with pytest.raises(BudgetExceeded):  # it reads the loader, which must not count as an epoch
         solvent.train(*objects, epochs=2, scheduler=scheduler, **notebook.terms | {"limit": 1e-9})
     for _ in range(2):
         solvent.train(*objects, epochs=1, scheduler=scheduler, advance=True, **notebook.terms)

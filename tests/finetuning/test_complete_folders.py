@@ -41,7 +41,7 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.submitter import run as run_module
 from solvent.ml.submitter.engine.task_names import read_notes
-from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import fetch_bundle, kept_bundle
 from solvent.ml.training.saved_models.companions import read_companions
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
@@ -113,7 +113,7 @@ def fix(model: Any, processor: Any, folder: str) -> ModelFormat:
 def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_stranger(notebook: Notebook) -> None:
     every_part = {"eval_strategy": "steps", "eval_steps": 4, "save_strategy": "steps", "save_steps": 4}
     options = {"max_steps": 8, "learning_rate": 0.002, "load_best_model_at_end": True, **every_part}
-    with pytest.raises(WrongRequest, match="saves its checkpoints in"):
+    with pytest.raises(InvalidRequest, match="saves its checkpoints in"):
         train(notebook, build_classifier(**options), certify="out")
     trainer = build_classifier(**options)
     train(notebook, trainer, certify="model")

@@ -18,7 +18,7 @@ from solvent.ml.capture.frontends.library_versions import TESTED, naming_unteste
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.task_file import from_task_file
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.submitter.errors import TooDear
+from solvent.ml.submitter.errors import BudgetExceeded
 from tests.finetuning.test_parts import make
 from tests.support.notebook import Notebook
 
@@ -48,7 +48,7 @@ def test_only_refusals_name_both_versions(notebook: Notebook, tmp_path: Path, mo
     monkeypatch.setattr(sys.modules["transformers"], "__version__", "5.10.4")
     versions = f"transformers 5.10.4, .*'transformers{TESTED['transformers'].specifier}'"
     assert re.search(f"adafactor.*{versions}", read_error(UnsupportedTrainer, refused))
-    assert "tested" not in read_error(TooDear, accepted)
+    assert "tested" not in read_error(BudgetExceeded, accepted)
     monkeypatch.setattr(sys.modules["transformers"], "__version__", "4.57.6")
     assert read_error(UnsupportedTrainer, accepted).startswith("the Trainer of Transformers 4.57.6 is not supported")
 

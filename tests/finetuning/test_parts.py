@@ -22,7 +22,7 @@ from trl import DPOConfig, DPOTrainer
 import solvent
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.train_call import trainer_adapter
 from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny
@@ -135,9 +135,9 @@ def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
         one.lr_scheduler = torch.optim.lr_scheduler.ExponentialLR(one.create_optimizer(), 0.8)
     transformers.set_seed(plain.args.seed)
     plain.train()
-    with pytest.raises(WrongRequest, match="`batch_size` is for a plain model"):
+    with pytest.raises(InvalidRequest, match="`batch_size` is for a plain model"):
         solvent.train(trainer, batch_size=2, **notebook.terms)
-    with pytest.raises(TooDear, match=r"^6 steps .* in 3 parts may cost"):
+    with pytest.raises(BudgetExceeded, match=r"^6 steps .* in 3 parts may cost"):
         solvent.train(trainer, **notebook.terms | {"limit": 0.001})
     with pytest.raises(KeyboardInterrupt):
         solvent.train(trainer, **notebook.terms)

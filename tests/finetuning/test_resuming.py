@@ -23,7 +23,7 @@ import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from tests.finetuning import tiny
 from tests.finetuning.test_parts import EVERY_TWO, Lit, Net, Reporter, X, Y, assert_alike, make
 from tests.support.notebook import Notebook
@@ -53,7 +53,7 @@ def test_a_local_checkpoint_resumes_as_it_does_locally_and_so_does_the_interrupt
         return make(tmp_path / "ours", *callbacks, save_total_limit=1, **THREE_AN_EPOCH)
 
     trainer = build(Reporter(interrupts=5))
-    with pytest.raises(TooDear):
+    with pytest.raises(BudgetExceeded):
         solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms | {"limit": 1e-9})
     torch.testing.assert_close(trainer.model.state_dict(), Net().state_dict(), rtol=0, atol=0)
     with pytest.raises(KeyboardInterrupt):
@@ -84,7 +84,7 @@ def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_scri
 
     checkpoint = tmp_path / "ours" / "checkpoint-2"
     changed = make(tmp_path / "changed", max_grad_norm=0.1, **options)
-    with pytest.raises(TooDear, match="in 2 parts"):
+    with pytest.raises(BudgetExceeded, match="in 2 parts"):
         solvent.train(changed, resume_from_checkpoint=checkpoint, **notebook.terms | {"limit": 1e-9})
 
     solvent.train(trainer, resume_from_checkpoint=checkpoint, name="net", **notebook.terms)
@@ -221,5 +221,5 @@ def test_keywords_are_those_of_the_trainers_own_method(tmp_path: Path) -> None:
     trainer = Wrapping(base.model, base.args, train_dataset=base.train_dataset)
     loop = find_loop(trainer, keywords={"note": "passed on", "trial": None, "resume_from_checkpoint": False})
     assert (loop.find_checkpoint(), loop.record().steps) == (None, 6)
-    with pytest.raises(WrongRequest, match=r"no argument `ckpt_path`.* Wrapping\.train note, resume_from_checkpoint"):
+    with pytest.raises(InvalidRequest, match=r"no argument `ckpt_path`.* Wrapping\.train note, resume_from_checkpoint"):
         solvent.train(trainer, ckpt_path="last")

@@ -16,7 +16,7 @@ from torch import nn
 
 import solvent
 from solvent.ml.capture.task import capture_task
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.torch_version import NEWEST_TESTED, warn_if_torch_is_untested
 from solvent.runtime.vm.job import Field
 
@@ -51,7 +51,7 @@ def test_only_newer_releases_are_warned_of_and_only_once(
 def test_train_warns_before_anything_can_fail(pretend: Callable[[str], None], caplog: pytest.LogCaptureFixture) -> None:
     pretend(NEWER)
     model = nn.Linear(2, 2)
-    with pytest.raises(WrongRequest):
+    with pytest.raises(InvalidRequest):
         solvent.train(model, None, torch.optim.SGD(model.parameters()), (), steps=1, epochs=1)
     assert NEWER in caplog.text
 

@@ -12,12 +12,12 @@ import numpy as np
 import pytest
 
 from solvent.client import Client
-from solvent.errors import TooPoor
+from solvent.errors import InsufficientBalance
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy.keys import open_keys, public_keys, seed_behind
 from solvent.ml.submitter.engine.snapshots import follow
 from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
-from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.private_tasks import (
     Chosen,
     KeyWatch,
@@ -165,7 +165,7 @@ def test_who_has_left_reads_nothing_that_is_stored_from_then_on(market: Market) 
     market.solver("//Solver1")
     name, client = submit_for(market, tiny_task()), cast(Client, market.chain)
     mallory = open_keys(market.chain.read(groups.READERS, name), seed("//Mallory"))
-    with pytest.raises(WrongRequest, match="not on the allowlist"):
+    with pytest.raises(InvalidRequest, match="not on the allowlist"):
         change_keys(client, seed(SUBMITTER), name, [account("//Whistle")])
     assert change_keys(client, seed(SUBMITTER), name, [account("//Mallory")]) == len(CHOSEN) - 1
     assert kept_keys(name)[:1] == mallory
@@ -249,7 +249,7 @@ def test_what_was_trained_for_some_is_not_made_public_by_going_on_from_it(market
     whole = market.submit(tiny_task())
     market.run_until(name, "settled")
     spec = SimpleNamespace(base=name)
-    with pytest.raises(WrongRequest, match="give `readers`"):
+    with pytest.raises(InvalidRequest, match="give `readers`"):
         submit_bundle(cast(Client, market.chain), seed(SUBMITTER), cast(Bundle, None), cast(Any, spec))
 
     state = fetch_final_state(cast(Client, market.chain), name)
@@ -266,7 +266,7 @@ class Forging(SolverStrategy):
 
 def test_who_cannot_pay_uploads_no_samples(market: Market) -> None:
     client, tiny = cast(Client, market.chain), tiny_task()
-    with pytest.raises(TooPoor, match="the task's escrow needs"):
+    with pytest.raises(InsufficientBalance, match="the task's escrow needs"):
         seal_samples(client, seed("//Nobody"), bundle_of(market, tiny), tiny.spec, Chosen("", (account("//Solver1"),)))
     assert market.chain.blobs == {}
 

@@ -15,7 +15,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import Order, TaskPlan
 from solvent.client import Client
 from solvent.ml.submitter.engine.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
 from solvent.runtime.codec import Record
 from solvent.runtime.market_parameters import PARTS
@@ -117,7 +117,7 @@ def test_a_task_that_only_one_bond_can_audit_is_possible_and_promises_nothing(ve
         assert "Warning: Under half of all verifier stake can audit this task." in text
         assert "100%" not in text
         assert (promise.assurance.detection, promise.assurance.deterred) == (0, 0)
-        with pytest.raises(WrongRequest, match=r"no stake can deter `value` 5 SOLV: verifiers with 16% of all"):
+        with pytest.raises(InvalidRequest, match=r"no stake can deter `value` 5 SOLV: verifiers with 16% of all"):
             order_as_client(market, SUBMITTER, plan._replace(deterred=5 * TOKEN))
         assert play_attempt(market, send(market, order)).status == "settled"
 

@@ -14,7 +14,7 @@ from solvent.cli.output import Printer
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.exact import kernels
 from solvent.ml.submitter import Request
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.request import make_offer
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import disputes, tasks
@@ -92,5 +92,5 @@ def test_the_estimate_mentions_the_saving_only_where_the_task_can_have_it(bundle
 
     released = client_of(start_development(tmp_path / "released", 2).market)
     assert not make_offer(released, usual, REQUEST).needs.int8_advice
-    with pytest.raises(WrongRequest, match="int8 matmuls need runtime version 4; this network runs 2"):
+    with pytest.raises(InvalidRequest, match="int8 matmuls need runtime version 4; this network runs 2"):
         make_offer(released, bundle, REQUEST)

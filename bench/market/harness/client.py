@@ -21,7 +21,8 @@ from solvent.runtime.pallets import tasks
 def order_as_client(market: PalletMarket, name: str, plan: TaskPlan) -> tuple[Order, Promise]:
     """Return the order that the shipped client makes of a plan, and what its estimate promises.
 
-    The order may have more verifiers and a higher price limit than the plan. Raises `WrongRequest` as the client does.
+    The order may have more verifiers and a higher price limit than the plan.
+    Raises `InvalidRequest` as the client does.
     """
     client = cast(Client, market.connection(name))
     asked = market.order(name, plan)

@@ -22,7 +22,7 @@ from solvent.bench.market.harness.node_line import NodeLine
 from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain.consensus import slots
 from solvent.chain.ledger import open_ledger
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.common.event_log import EventLog, format_error
 from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
 from solvent.ml.workers.common.session import Worker
 from solvent.node.simulation.disk import MemoryDatabase
@@ -206,7 +206,7 @@ class Turns(AtOnce):
         try:
             done = work()
         except SolventError as error:
-            self.journal.warn("refused", task=task.hex(), error=f"{type(error).__name__}: {error}")
+            self.journal.warn("refused", task=task.hex(), error=format_error(error))
             pause = min(2 * pause, LONGEST_PAUSE)
             self._pauses[task] = pause, self.market.now + pause
             return False

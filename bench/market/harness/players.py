@@ -33,7 +33,7 @@ from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.event_log import EventLog, Field
+from solvent.ml.workers.common.event_log import EventLog, Field, format_error
 from solvent.ml.workers.common.jobs import Work
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.session import HasLeft, Session, Worker
@@ -231,7 +231,7 @@ class Player(AtOnce):
             pass
         except (SolventError, OSError) as error:
             self.retries = True
-            self.worker.session.journal.warn("refused", task=task.hex(), error=f"{type(error).__name__}: {error}")
+            self.worker.session.journal.warn("refused", task=task.hex(), error=format_error(error))
         self.is_busy |= len(self.line.chain.sent) > calls
         return False
 

@@ -23,7 +23,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import Order, TaskPlan, build_task, price_successor
 from solvent.bench.market.profit.strategies import LARGE_BOND, Setting
 from solvent.ml.adversaries.strategies import HONEST
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.workers.common.session import Session, Worker
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
@@ -243,7 +243,7 @@ class World:
             return self.market.order(who, plan)
         try:
             order, stated = order_as_client(self.market, who, plan)
-        except (WrongRequest, SpecError, tasks.InvalidSpec):
+        except (InvalidRequest, SpecError, tasks.InvalidSpec):
             return None
         self.promises[order.task] = Promise(
             detection=stated.risk.detection / PARTS,

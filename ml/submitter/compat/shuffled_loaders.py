@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.capture.process import warn
-from solvent.ml.submitter.errors import CaptureFailed, WrongRequest
+from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start, resumes
 from solvent.ml.submitter.inputs.task_files import capture, is_url, open_compiled
 from solvent.ml.training.updates import RECORDED, RECORDED_ORDER
@@ -77,7 +77,7 @@ def plan_recompile(source: Source, steps: int | None, batch_size: int | None, *o
 def match_base(client: Client, start: Start, given: Bundle, recompile: Recompile | None, folder: Path) -> Bundle:
     """Return the bundle that continues the task of ``start``: ``given``, or the one that 0.2.0 compiled its file to.
 
-    The latter replaces ``folder``. Raises `WrongRequest` if it is undecidable whether the schedule resumes.
+    The latter replaces ``folder``. Raises `InvalidRequest` if it is undecidable whether the schedule resumes.
     """
     base = find_released_base(client, start) if RECORDED in given.record.scalar_names else None
     if base is None:
@@ -98,11 +98,11 @@ def match_base(client: Client, start: Start, given: Bundle, recompile: Recompile
 
 
 def _require_first_step(given: Bundle, start: Start, base: TaskSpec) -> None:
-    """Raise `WrongRequest` if recorded batches may be those of the unfinished ``base``, which would be paid again."""
+    """Raise `InvalidRequest` if recorded batches may be those of the unfinished ``base``, which would be paid again."""
     done = base.first_step + base.steps
     is_alike = (given.record.fields, given.record.batch_size) == (base.data.fields, base.data.batch_size)
     if is_alike and start.first_step is None and done < base.scalar_rows:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"the task to continue ended at step {done} of {base.scalar_rows} on shuffled samples, and this compiled "
             "task has a loader's batches in order: give the task file instead to resume the schedule as release 0.2.0 "
             "did, or `first_step` to train on these batches"

@@ -169,13 +169,13 @@ class Submitter:
         :param request: the task's terms, such as audits, mode and readers.
         :param max_fee: the maximum escrow, in nano-SOLV. Transaction fees come on top.
         :param name: a public name on chain.
-        :raises WrongRequest: if the arguments conflict or are out of range.
+        :raises InvalidRequest: if the arguments conflict or are out of range.
         :raises CaptureFailed: if the task file does not compile.
-        :raises TooDear: if the escrow exceeds ``max_fee``.
-        :raises TooLarge: if the programs do not fit in a block.
-        :raises DoesNotFit: if the task to continue has not settled, or does not match.
+        :raises BudgetExceeded: if the escrow exceeds ``max_fee``.
+        :raises TaskTooLarge: if the programs do not fit in a block.
+        :raises IncompatibleStart: if the task to continue has not settled, or does not match.
         :raises ChainRefused: if the chain rejects a call.
-        :raises ClientError: such as `TooPoor` or `NodeUnreachable`.
+        :raises ClientError: such as `InsufficientBalance` or `NodeUnreachable`.
         """
         if name:
             require_public_name(self.client, name)
@@ -244,7 +244,9 @@ def create_in_parts(
 
 
 def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
-    """Return the budget that ``max_fee`` means, and whether it covers fees. Raises `TooDear` if it is too little.
+    """Return the budget that ``max_fee`` means, and whether it covers fees.
+
+    Raises `BudgetExceeded` if it is too little.
 
     For one task it bounds the escrow, for parts their cost if they settle, and for other plans everything.
     """
@@ -256,7 +258,7 @@ def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
 
 
 def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
-    """Start a run within ``max_fee`` units, or else within its quote. Raises `TooDear`."""
+    """Start a run within ``max_fee`` units, or else within its quote. Raises `BudgetExceeded`."""
     limit, covers_fees = limit_of(run, max_fee)
     log_warnings(run.quote.promises)
     run.start(limit, covers_fees, **extras)

@@ -9,7 +9,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.ml import training
 from solvent.ml.submitter.engine.journal import Journal
-from solvent.ml.submitter.errors import TooDear
+from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.inputs.private_tasks import find_chosen
 from solvent.ml.submitter.inputs.task_files import Hosting
 from solvent.ml.submitter.pricing.market import ENVELOPE_BYTES
@@ -48,12 +48,12 @@ class Budget:
         self._client, self._journal, self._save = client, journal, save
 
     def require(self, escrow: int, fees: int, what: str) -> None:
-        """Raise `TooDear` if these further costs could exceed the budget."""
+        """Raise `BudgetExceeded` if these further costs could exceed the budget."""
         journal = self._journal
         held = sum(one.escrow if one.paid is None else one.paid for one in journal.entries if not one.is_adopted)
         left, units = journal.limit - held - journal.fees * journal.covers_fees, escrow + fees * journal.covers_fees
         if units > max(left, 0):
-            raise TooDear(
+            raise BudgetExceeded(
                 f"{what} may cost {show_amount(units, 'up')}, and {show_amount(max(left, 0), 'down')} are left of the "
                 f"budget of {format_amount(journal.limit)}; resume with a higher `budget`"
             )
@@ -75,7 +75,7 @@ class Budget:
         return self._client.foresee(seed, pallet, args, anchor=anchor)
 
     def submit(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Any:
-        """Count a call and submit it. Raises `TooDear`."""
+        """Count a call and submit it. Raises `BudgetExceeded`."""
         fee = self._client.estimate_fee(seed, pallet, args)
         most, holders = fee + fee // RISE, self._cost_of(args)
         self.require(-self._refunded(args), most + holders, "the next call to the chain")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import Client
 from solvent.ml.submitter.engine.budget import estimate_fees
 from solvent.ml.submitter.engine.submission import Submission, prepare
-from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.start_state import Part, Start, choose_part, with_init
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end, find_end
 from solvent.ml.submitter.plan import UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
@@ -189,14 +189,14 @@ class Builder:
 
 @singledispatch
 def make_builder(plan: Plan, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
-    """Compile what a plan needs into a run's folder. Raises `WrongRequest` if two variants are the same training."""
+    """Compile what a plan needs into a run's folder. Raises `InvalidRequest` if two variants are the same training."""
     overrides = plan.variants.items()
     bundles = {name: compile_for(folder / f"model-{n}", 1, values) for n, (name, values) in enumerate(overrides)}
     if plan.is_scored and not all(bundle.is_whole for bundle in bundles.values()):
-        raise WrongRequest("scoring needs the layers that stayed local: give the compiled folder, not its URL")
+        raise InvalidRequest("scoring needs the layers that stayed local: give the compiled folder, not its URL")
     for (ours, one), (theirs, other) in itertools.combinations(bundles.items(), 2):
         if one.record == other.record and (one.scalars, one.start_root) == (other.scalars, other.start_root):
-            raise WrongRequest(
+            raise InvalidRequest(
                 f"{ours} and {theirs} are the same training: the file does not use that setting, or an option "
                 "overrides it. For example, LEARNING_RATES overrides lr: compute it from a constant, and set that"
             )

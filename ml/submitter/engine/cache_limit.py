@@ -12,7 +12,7 @@ from solvent.machine.directories import data_path
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
 from solvent.ml.submitter.engine.journal import JOURNAL_FILE, Journal
-from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable
 from solvent.ml.submitter.plan import Single
 
 LIMIT_VARIABLE, USUAL_GIB = "SOLVENT_CACHE_GIB", 20
@@ -29,12 +29,12 @@ class Cached(NamedTuple):
 
 
 def read_limit() -> int:
-    """Return the cache's size limit in bytes. Raises `WrongRequest`."""
+    """Return the cache's size limit in bytes. Raises `InvalidRequest`."""
     text = os.environ.get(LIMIT_VARIABLE) or str(USUAL_GIB)
     try:
         return parse_size(text, default_unit=2**30)
     except InvalidSize:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"{LIMIT_VARIABLE} is {text!r}; it must be a number of GiB, such as {USUAL_GIB}, or a size such as 500MB"
         ) from None
 

@@ -8,7 +8,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.ml.submitter.compat.submitter import limit_of
 from solvent.ml.submitter.engine.budget import estimate_naming_fee
 from solvent.ml.submitter.engine.journal import Journal
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.request import parse_solv
 from solvent.ml.submitter.run import Run
 
@@ -24,9 +24,9 @@ class Cap:
 
     @classmethod
     def parse(cls, budget: float | str | None, limit: float | str | None) -> Cap:
-        """Read the arguments of `solvent.train`, which are in SOLV. Raises `WrongRequest`."""
+        """Read the arguments of `solvent.train`, which are in SOLV. Raises `InvalidRequest`."""
         if budget is not None and limit is not None:
-            raise WrongRequest("`budget` and `limit` both cap the cost: give only `budget`")
+            raise InvalidRequest("`budget` and `limit` both cap the cost: give only `budget`")
         return cls(
             budget=None if budget is None else parse_solv(budget, "budget"),
             max_fee=None if limit is None else parse_solv(limit, "limit"),
@@ -40,11 +40,11 @@ class Cap:
     def choose_limit(self, run: Run, most: int) -> tuple[int, bool]:
         """Return the limit for `Run.start`, and whether it covers fees. ``most`` is the run's `quote_maximum`.
 
-        Raises `TooDear` if the cap is below the price.
+        Raises `BudgetExceeded` if the cap is below the price.
         """
         if self.budget is not None:
             if most > self.budget:
-                raise TooDear(
+                raise BudgetExceeded(
                     f"it may cost {show_amount(most, 'up')} with transaction fees, more than `budget` "
                     f"{format_amount(self.budget)}"
                 )

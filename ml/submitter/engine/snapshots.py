@@ -13,7 +13,7 @@ from solvent.client import Client
 from solvent.errors import BlobFailed, UnknownTask
 from solvent.ml.submitter.engine.missing_workers import describe_shortage, find_shortage
 from solvent.ml.submitter.engine.retry import Waiting, log, repeat
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import KeyWatch
 from solvent.ml.training.updates import ENDS, find_update_ends
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
@@ -222,9 +222,9 @@ def follow(
 
 
 def find_tasks(client: Client, submitter: bytes | None = None, status: str | None = None) -> list[tuple[bytes, Task]]:
-    """List the tasks on chain with their ids, newest first, optionally filtered. Raises `WrongRequest`."""
+    """List the tasks on chain with their ids, newest first, optionally filtered. Raises `InvalidRequest`."""
     if status is not None and status not in list(tasks.TaskStatus):
-        raise WrongRequest(f"`status` is {status!r}; it must be one of {', '.join(tasks.TaskStatus)}")
+        raise InvalidRequest(f"`status` is {status!r}; it must be one of {', '.join(tasks.TaskStatus)}")
     found = [
         (name, task)
         for name, task in client.items(tasks.TASKS)

@@ -14,7 +14,7 @@ from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.errors import ChainRefused, MarketBusy, WrongRequest
+from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
 from solvent.ml.submitter.inputs.private_tasks import Chosen, KeyWatch, find_proxies, keep_keys, who_stayed
 from solvent.ml.submitter.inputs.start_state import fetch_start
@@ -67,7 +67,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
 
     What the chain or the node has already is not sent again, so a call that was interrupted can be repeated. A private
     task is encrypted for its allowlist, ``chosen``. If somebody else has taken its id, it gets another salt, and
-    ``record`` is called first. Raises `TooPoor`, before anything is uploaded, or `ChainRefused`.
+    ``record`` is called first. Raises `InsufficientBalance`, before anything is uploaded, or `ChainRefused`.
     """
     from solvent.ml.privacy.encryption import sealed_size
 
@@ -121,9 +121,9 @@ def build_call(
 
 
 def require_kept_private(client: Client, spec: TaskSpec, chosen: Chosen | None) -> None:
-    """Raise `WrongRequest` if a public task would start from the state of a private one."""
+    """Raise `InvalidRequest` if a public task would start from the state of a private one."""
     if chosen is None and spec.base and client.read(groups.READERS, spec.base) is not None:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"task 0x{spec.base.hex()} is private, and a public task would reveal its model: give `readers`"
         )
 
@@ -189,7 +189,10 @@ def _upload(
 def seal_samples(
     client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, chosen: Chosen
 ) -> tuple[TaskSpec, Chosen]:
-    """Encrypt and upload a private task's samples, keep the key, and return the final spec. Raises `TooPoor`."""
+    """Encrypt and upload a private task's samples, keep the key, and return the final spec.
+
+    Raises `InsufficientBalance`.
+    """
     from solvent.ml.privacy.blobs import SealedBlobs
     from solvent.ml.privacy.keys import make_key
 

@@ -18,7 +18,7 @@ from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import system, tasks
@@ -113,7 +113,10 @@ def suggest_name(source: object) -> str:
 
 
 def find_task(text: str, client: Client | None = None) -> bytes:
-    """Resolve a hex id, or a local or else public name. Raises `UnknownTask`, or `WrongRequest` if it is ambiguous."""
+    """Resolve a hex id, or a local or else public name.
+
+    Raises `UnknownTask`, or `InvalidRequest` if it is ambiguous.
+    """
     if TASK_ID.fullmatch(text):
         return bytes.fromhex(text.removeprefix("0x"))
     chain = genesis_of(client)
@@ -126,7 +129,7 @@ def find_task(text: str, client: Client | None = None) -> bytes:
     public = [task for task, name in read_public_names(client).items() if name == text]
     if len(public) > 1:
         ids = ", ".join(f"0x{task.hex()}" for task in sorted(public))
-        raise WrongRequest(f"{len(public)} tasks are called {text!r}; give the id of one: {ids}")
+        raise InvalidRequest(f"{len(public)} tasks are called {text!r}; give the id of one: {ids}")
     if public or known:
         return public[0] if public else known[0][0]
     raise UnknownTask(f"no task is called {text!r}; `solvent task list` shows the names and the ids (0x and 64 digits)")
@@ -154,11 +157,11 @@ def list_names(client: Client) -> dict[bytes, str]:
 
 
 def require_public_name(client: Client, name: str) -> None:
-    """Raise `WrongRequest` if the chain would reject a name, before anything is paid."""
+    """Raise `InvalidRequest` if the chain would reject a name, before anything is paid."""
     if not is_name(name):
-        raise WrongRequest(f"`name` is {name!r}; it must be 1 to {MAXIMUM_NAME} printable ASCII characters")
+        raise InvalidRequest(f"`name` is {name!r}; it must be 1 to {MAXIMUM_NAME} printable ASCII characters")
     if not is_public(client, name):
-        raise WrongRequest(f"`name` needs runtime version {tasks.NAMES_SINCE}; omit it to keep a local name only")
+        raise InvalidRequest(f"`name` needs runtime version {tasks.NAMES_SINCE}; omit it to keep a local name only")
 
 
 def is_public(client: Client, name: str) -> bool:

@@ -17,7 +17,7 @@ from solvent.extrinsics.sending import Line, describe_refusal, send_and_wait
 from solvent.keys import account_of
 from solvent.ml import training
 from solvent.ml.submitter.engine.retry import is_transient
-from solvent.ml.submitter.errors import ChainRefused, NoResult, WrongRequest
+from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.proxies import find_worker_key
@@ -48,35 +48,35 @@ class Chosen(NamedTuple):
 
 
 def find_chosen(client: Client, named: Sequence[str], submitter: bytes = b"") -> Chosen | None:
-    """Resolve addresses, or one group's name, to an allowlist; None for a public task. Raises `WrongRequest`."""
+    """Resolve addresses, or one group's name, to an allowlist; None for a public task. Raises `InvalidRequest`."""
     if not named:
         return None
     if client.read(system.RUNTIME_VERSION) < CLOSED_SINCE:
-        raise WrongRequest(f"`readers` needs runtime version {CLOSED_SINCE}; this network runs an older one")
+        raise InvalidRequest(f"`readers` needs runtime version {CLOSED_SINCE}; this network runs an older one")
     if len(named) == 1 and groups.is_name(named[0]):
         group = client.read(groups.GROUPS, named[0])
         if group is None:
-            raise WrongRequest(f"`readers` is {named[0]!r}, and the chain has no group of that name")
+            raise InvalidRequest(f"`readers` is {named[0]!r}, and the chain has no group of that name")
         found, name = group.members, named[0]
     else:
         try:
             found, name = tuple(dict.fromkeys(map(from_ss58, named))), ""
         except KeyFormatError as error:
-            raise WrongRequest(f"`readers` must be addresses, or the name of one group: {error}") from None
+            raise InvalidRequest(f"`readers` must be addresses, or the name of one group: {error}") from None
     accounts = tuple(one for one in found if one != submitter)
     if not 0 < len(accounts) <= groups.MAXIMUM_MEMBERS:
-        raise WrongRequest(f"`readers` names {len(accounts)} workers; it must be 1 to {groups.MAXIMUM_MEMBERS}")
+        raise InvalidRequest(f"`readers` names {len(accounts)} workers; it must be 1 to {groups.MAXIMUM_MEMBERS}")
     return Chosen(name, accounts)
 
 
 def who_stayed(client: Client, chosen: Chosen) -> tuple[bytes, ...]:
-    """Return the allowlisted workers that are still in their group. Raises `WrongRequest` if none is."""
+    """Return the allowlisted workers that are still in their group. Raises `InvalidRequest` if none is."""
     if not chosen.group:
         return chosen.accounts
     group: groups.Group | None = client.read(groups.GROUPS, chosen.group)
     stayed = tuple(who for who in chosen.accounts if group is not None and who in group.members)
     if not stayed:
-        raise WrongRequest(f"all allowlisted workers have left group {chosen.group!r}; nothing was submitted")
+        raise InvalidRequest(f"all allowlisted workers have left group {chosen.group!r}; nothing was submitted")
     return stayed
 
 
@@ -169,7 +169,7 @@ def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[by
     known = [one.account for one in _require_readers(client, task).keys]
     for who in without:
         if who not in known or who == account_of(seed):
-            raise WrongRequest(f"{to_ss58(who)} is not on the allowlist of task 0x{task.hex()}")
+            raise InvalidRequest(f"{to_ss58(who)} is not on the allowlist of task 0x{task.hex()}")
     for _ in range(TRIES):
         if (left := _add_key(client, line or client, seed, task, without)) is not None:
             return left
@@ -210,7 +210,7 @@ def _keep_more(task: bytes, keys: Keys) -> None:
 def _require_readers(client: Client, task: bytes) -> groups.Readers:
     found: groups.Readers | None = client.read(groups.READERS, task)
     if found is None:
-        raise WrongRequest(f"task 0x{task.hex()} has no keys: everybody can read it")
+        raise InvalidRequest(f"task 0x{task.hex()} has no keys: everybody can read it")
     return found
 
 

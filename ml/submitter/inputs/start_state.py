@@ -17,7 +17,7 @@ from solvent.formats.model_format import read_format, with_format
 from solvent.ml import training
 from solvent.ml.capture.process import warn
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.errors import DoesNotFit, StartMissing, WrongRequest
+from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, StartMissing
 from solvent.ml.submitter.inputs.task_files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.outputs.results import MODEL, fetch_final_state
 from solvent.runtime import codec
@@ -35,7 +35,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Start:
-    """Where a training starts and stops; by default from scratch, to the end of the schedule. Raises `WrongRequest`."""
+    """Where a training starts and stops; by default from scratch, to the end of the schedule.
+
+    Raises `InvalidRequest`.
+    """
 
     continues: bytes | Path | None = None
     """The id of a settled task whose final state, with the optimizer, is the start. With the same task file, the
@@ -49,9 +52,9 @@ class Start:
 
     def __post_init__(self) -> None:
         if self.continues is not None and self.fine_tunes is not None:
-            raise WrongRequest("`continues` starts from the whole state, `fine_tunes` from the weights: give one")
+            raise InvalidRequest("`continues` starts from the whole state, `fine_tunes` from the weights: give one")
         if self.first_step and self.continues is None:
-            raise WrongRequest("`first_step` needs `continues`: training from scratch starts at step 0")
+            raise InvalidRequest("`first_step` needs `continues`: training from scratch starts at step 0")
 
     @property
     def before(self) -> bytes | Path | None:
@@ -60,9 +63,9 @@ class Start:
 
     @property
     def base(self) -> bytes | None:
-        """The task that the training starts from, if any. Raises `WrongRequest` for a file."""
+        """The task that the training starts from, if any. Raises `InvalidRequest` for a file."""
         if isinstance(self.before, Path):
-            raise WrongRequest(f"a task starts from another task, not from a file such as {self.before}")
+            raise InvalidRequest(f"a task starts from another task, not from a file such as {self.before}")
         return self.before
 
 
@@ -84,7 +87,7 @@ class Part(NamedTuple):
 
 
 def choose_start(client: Client, bundle: Bundle, start: Start) -> Bundle:
-    """Return the bundle with the init program that ``start`` needs. Raises `DoesNotFit` or `UnknownTask`."""
+    """Return the bundle with the init program that ``start`` needs. Raises `IncompatibleStart` or `UnknownTask`."""
     before = start.base
     if before is None:
         return bundle
@@ -93,13 +96,13 @@ def choose_start(client: Client, bundle: Bundle, start: Start) -> Bundle:
 
 
 def require_same_map(bundle: Bundle, before: bytes, spec: TaskSpec) -> None:
-    """Raise `DoesNotFit` if the first layer was trained on another secret map of the samples."""
+    """Raise `IncompatibleStart` if the first layer was trained on another secret map of the samples."""
     is_mapped, ours = any(field.name == training.bundle.MAPPED_FIELD for field in spec.data.fields), _maps_of(bundle)
     if spec.data.root == bundle.record.data_root or not (is_mapped or ours):
         return
     if not ours or ours != _maps_of(kept_bundle(before)):
         reads = "samples of another map" if is_mapped else "plain samples"
-        raise DoesNotFit(
+        raise IncompatibleStart(
             f"the first layer of task 0x{before.hex()} reads {reads}, and this task would give it "
             f"{'mapped' if ours else 'plain'} ones: continue with the same samples, or start from scratch"
         )
@@ -122,10 +125,10 @@ def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bun
     init = check_bytes(bundle.record.init)
     taken = find_common(init, theirs, [tensor.state for tensor in bundle.record.model_tensors])
     if not taken:
-        raise DoesNotFit(f"no weight of this file matches the name and shape of one in {whose}")
+        raise IncompatibleStart(f"no weight of this file matches the name and shape of one in {whose}")
     own = sorted(name.removeprefix(MODEL) for name in training.weights.start_weights.find_taken(init) - taken)
     if own:
-        raise DoesNotFit(
+        raise IncompatibleStart(
             f"this file has fixed values for {', '.join(own)}, which {whose} lacks, and a task starts from one "
             'state only: initialize them at random with INITIAL = {"name": (low, high)}'
         )
@@ -147,7 +150,7 @@ def without_configuration(bundle: Bundle) -> Bundle:
 
 
 def choose_part(client: Client, bundle: Bundle, start: Start) -> Part:
-    """Return the part of the schedule to train. Raises `WrongRequest`, `DoesNotFit` or `UnknownTask`."""
+    """Return the part of the schedule to train. Raises `InvalidRequest`, `IncompatibleStart` or `UnknownTask`."""
     base, first, whole = start.base, start.first_step, bundle.record.steps
     if base is None:
         first, last = choose_steps(whole, start)
@@ -168,7 +171,7 @@ def choose_steps(whole: int, start: Start) -> tuple[int, int]:
     """Return the first step to train and the end step (exclusive), in a schedule of ``whole`` steps."""
     first, last = start.first_step or 0, start.until or whole
     if not 0 <= first < last <= whole:
-        raise WrongRequest(f"steps {first} to {last} of a schedule of {whole}: `first_step` < `until` <= {whole}")
+        raise InvalidRequest(f"steps {first} to {last} of a schedule of {whole}: `first_step` < `until` <= {whole}")
     return first, last
 
 
@@ -204,7 +207,7 @@ def is_same_course(bundle: Bundle, before: TaskSpec) -> bool:
 
 def resumes(bundle: Bundle, task: bytes, before: TaskSpec) -> bool:
     """Return whether a bundle continues a task's schedule, which another release may have compiled. Raises
-    `WrongRequest` if that is undecidable, since starting again would pay twice for the same steps."""
+    `InvalidRequest` if that is undecidable, since starting again would pay twice for the same steps."""
     from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs
 
     record, data = bundle.record, before.data
@@ -217,7 +220,7 @@ def resumes(bundle: Bundle, task: bytes, before: TaskSpec) -> bool:
     else:
         verdict = Verdict.UNKNOWN if tensor_root(bundle.scalars) == before.scalars_root else Verdict.DIFFERENT
     if verdict is Verdict.UNKNOWN:
-        raise WrongRequest(
+        raise InvalidRequest(
             f"task 0x{task.hex()} has the data and the schedule of this file, but another program: the file has "
             f"changed, or Solvent or PyTorch has. It ended at step {before.first_step + before.steps} of "
             f"{record.steps}: give that as `first_step` to resume the schedule, or 0 to repeat it"
@@ -226,10 +229,10 @@ def resumes(bundle: Bundle, task: bytes, before: TaskSpec) -> bool:
 
 
 def _settled(client: Client, base: bytes) -> Task:
-    """Return the task to continue. Raises `DoesNotFit` if it has not settled."""
+    """Return the task to continue. Raises `IncompatibleStart` if it has not settled."""
     task = take_snapshot(client, base).task
     if task.status != "settled":
-        raise DoesNotFit(f"task 0x{base.hex()} is {task.status}; it can be continued once it is settled")
+        raise IncompatibleStart(f"task 0x{base.hex()} is {task.status}; it can be continued once it is settled")
     return task
 
 
@@ -243,11 +246,11 @@ def _layout_of(client: Client, base: bytes, bundle: Bundle) -> Layout:
 
 
 def require_fit(bundle: Bundle, theirs: Layout, whose: str) -> None:
-    """Raise `DoesNotFit` if a bundle trains other tensors than the previous state has."""
+    """Raise `IncompatibleStart` if a bundle trains other tensors than the previous state has."""
     ours = training.proof.state_layout(check_bytes(bundle.record.train))
     for name in sorted({*ours, *theirs}):
         if ours.get(name) != theirs.get(name):
-            raise DoesNotFit(
+            raise IncompatibleStart(
                 f"{whose} does not fit this file: {name!r} is {_describe(ours, name)} here, and "
                 f"{_describe(theirs, name)} there; keep model and optimizer as they were, or use `fine_tunes`"
             )
@@ -273,7 +276,7 @@ def fetch_start(client: Client, bundle: Bundle, spec: TaskSpec, hosting: Hosting
 
     state = {} if spec.base else bundle.start
     if not spec.base and not state and hosting.start_urls:
-        raise WrongRequest("`start_urls` needs `continues` or `fine_tunes`: training from scratch has no start state")
+        raise InvalidRequest("`start_urls` needs `continues` or `fine_tunes`: training from scratch has no start state")
     if spec.base and not hosting.start_urls:
         return _fetch_end(client, spec.base, "host that, and name its URL in `start_urls`")
     layout = _layout_of(client, spec.base, bundle) if spec.base else bundle.start_layout

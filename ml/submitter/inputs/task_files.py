@@ -20,7 +20,7 @@ from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.capture.process import run_capture
 from solvent.ml.progress import stage
-from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, WrongRequest
+from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, InvalidRequest
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import encode
@@ -164,12 +164,17 @@ def compile_into(
     source: Source | TrainingConfig, reach: Reach, steps: int | None, batch_size: int | None, folder: Path, shards: int,
     overrides: Sequence[str],
 ) -> Bundle:  # fmt: skip
-    """Compile a source into a run's folder, per shard and with overrides. Raises `WrongRequest`, or as `open_task`."""
+    """Compile a source into a run's folder, per shard and with overrides.
+
+    Raises `InvalidRequest`, or as `open_task`.
+    """
     if not isinstance(source, str | Path | training.bundle.Bundle):
         from solvent.ml.capture.compiler import compile_task
 
         if overrides:
-            raise WrongRequest(f"{overrides[0]} overrides a setting of a task file: give a file, not a TrainingConfig")
+            raise InvalidRequest(
+                f"{overrides[0]} overrides a setting of a task file: give a file, not a TrainingConfig"
+            )
         return compile_task(source, folder, shards=shards)
     if shards > 1 or overrides:
         if isinstance(source, training.bundle.Bundle) or is_url(source) or Path(source).is_dir():

@@ -19,7 +19,7 @@ from solvent.formats.model_format import PLAIN
 from solvent.machine.directories import expand_home
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import find_task, read_note
-from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.train_call.model_origin import Origin
@@ -46,28 +46,30 @@ class CertifiedFolder:
 
     @classmethod
     def of(cls, certify: str | os.PathLike[str] | None, trainer: Any) -> CertifiedFolder:
-        """Return the folder that the user named. Raises `WrongRequest` if it cannot hold a certified model."""
+        """Return the folder that the user named. Raises `InvalidRequest` if it cannot hold a certified model."""
         if certify is None:
             return cls()
         if not isinstance(certify, str | os.PathLike) or certify == "":
-            raise WrongRequest(f"`certify` is {certify!r}; it must be the path of a folder")
+            raise InvalidRequest(f"`certify` is {certify!r}; it must be the path of a folder")
         path = expand_home(Path(certify)).absolute()  # a callback may change the working directory
         try:
             validate_destination(path)
         except ArtifactError as error:
-            raise WrongRequest(f"`certify`: {error}. Nothing was paid") from None
+            raise InvalidRequest(f"`certify`: {error}. Nothing was paid") from None
         if EarlierResult.read(path) is None and any((path / name).exists() for name in WEIGHTS_FILES):
-            raise WrongRequest(f"`certify`: {path} holds another model. Nothing was paid; choose a new or empty folder")
+            raise InvalidRequest(
+                f"`certify`: {path} holds another model. Nothing was paid; choose a new or empty folder"
+            )
         output = _find_checkpoint_folder(trainer)
         if output is not None and output.resolve().is_relative_to(path.resolve()):
-            raise WrongRequest(
+            raise InvalidRequest(
                 f"`certify`: the trainer saves its checkpoints in {output}, and a folder with those does not verify. "
                 f"Nothing was paid; choose another folder, such as {str(output / 'certified')!r}"
             )
         return cls(path)
 
     def validate_owner(self, own_tasks: Collection[bytes], start: Origin, advances: bool) -> None:
-        """Raise `WrongRequest` if the folder holds the certified model of another training.
+        """Raise `InvalidRequest` if the folder holds the certified model of another training.
 
         :param own_tasks: the tasks that an earlier call of this training submitted.
         :param start: where the model's weights come from.
@@ -79,7 +81,7 @@ class CertifiedFolder:
             return
         if advances and (earlier.task_id in start.tasks or not _list_lineage(earlier).isdisjoint(own_tasks)):
             return
-        raise WrongRequest(
+        raise InvalidRequest(
             f"`certify`: {self.path} holds {earlier.describe()}, which is not this training. Nothing was paid; choose "
             "another folder, or delete that one"
         )

@@ -25,7 +25,7 @@ from solvent.ml.progress import transferring
 from solvent.ml.submitter.engine.budget import price_demand
 from solvent.ml.submitter.engine.retry import Waiting, is_transient
 from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.private_tasks import restore_keys
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import kept_bundle
@@ -130,7 +130,7 @@ class Delivery:
         )
         try:
             if not seed or bundle is None:
-                raise WrongRequest("run `solvent task watch` with --suri on the machine that submitted it")
+                raise InvalidRequest("run `solvent task watch` with --suri on the machine that submitted it")
             state = fetch_start(client, bundle.with_halves(find_halves(_read_start(client, task.spec))), task.spec)
             with transferring("uploading the base model", sum(array.nbytes for array in state.values())):
                 for array in state.values():

@@ -19,7 +19,7 @@ from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.errors import DoesNotFit, NoResult
+from solvent.ml.submitter.errors import IncompatibleStart, NoResult
 from solvent.ml.submitter.inputs.private_tasks import readable_blobs
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.runtime.pallets import groups, proofs, tasks
@@ -67,7 +67,7 @@ class Trained:
     def load_into(self, module: Module) -> Module:
         """Copy the trained weights into ``module``, which keeps its dtypes, and return it.
 
-        :raises DoesNotFit: if names or shapes differ.
+        :raises IncompatibleStart: if names or shapes differ.
         """
         import torch
 
@@ -77,7 +77,7 @@ class Trained:
         for name in sorted({*own, *trained}):
             here, there = tuple(own[name].shape) if name in own else None, shapes.get(name)
             if here != there:
-                raise DoesNotFit(
+                raise IncompatibleStart(
                     f"{name!r} is {_describe(here)} in this {type(module).__name__}, and {_describe(there)} in the "
                     f"model of task 0x{self.name.hex()}; build the module as its task file does"
                 )

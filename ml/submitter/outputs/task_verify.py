@@ -16,12 +16,12 @@ from typing import ClassVar
 
 from solvent.amounts import show_amount
 from solvent.client import Client
-from solvent.errors import TooPoor
+from solvent.errors import InsufficientBalance
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine.retry import Waiting, repeat
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.results import keep_end
 from solvent.ml.training.hashing import compute_state_root
@@ -93,8 +93,8 @@ def verify_task(
     It waits for the proof, and for the challenge window if it needs one. ``say`` receives a sentence for each step.
 
     :raises NoResult: if the task has no proof to check, and will get none.
-    :raises WrongRequest: if the account is the task's solver.
-    :raises SolventError: such as `TooPoor`, or `FolderInUse` if another process checks the task.
+    :raises InvalidRequest: if the account is the task's solver.
+    :raises SolventError: such as `InsufficientBalance`, or `FolderInUse` if another process checks the task.
     """
     take_snapshot(client, name)
     folder, journal = data_path("verify") / name.hex(), _Narration(say)
@@ -194,7 +194,7 @@ class Verification(Whistleblower):
                 raise NoResult(f"the task is {task.status}, so there is nothing to verify")
             return False
         if self.session.account in (task.solver, *task.excluded):
-            raise WrongRequest("this account solved the task; verify it with another one")
+            raise InvalidRequest("this account solved the task; verify it with another one")
         self._attempt, self._solver = proof.attempt, proof.solver
         self.notebook.write(self.name, ATTEMPT, proof.attempt.to_bytes(4) + proof.solver)
         return True
@@ -231,7 +231,7 @@ class Verification(Whistleblower):
             )
         try:
             require_bond(self.session, self.name)
-        except TooPoor as error:
+        except InsufficientBalance as error:
             return f"Cannot post a dispute's bond: {error}. Add tokens, and repeat this command before the window ends."
         return ""
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.amounts import format_amount, show_amount
 from solvent.certificates.pools import show_percent
 from solvent.client import Client
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.market import find_knowing
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.runtime.codec import replace
@@ -118,7 +118,7 @@ def choose_cheapest(
     client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools
 ) -> tuple[TaskSpec, Options]:
     """Return the cheapest alternative whose stake half of the solvers could lock, or else any of them. Only workers
-    on a private task's allowlist count. Raises `WrongRequest` with what would work.
+    on a private task's allowlist count. Raises `InvalidRequest` with what would work.
 
     A task of one step, such as the last merge of shards, costs next to nothing, so its price limit is raised instead.
     """
@@ -134,13 +134,13 @@ def choose_cheapest(
     best = min(choices, key=lambda one: one.stake)
     if spec.steps == 1 and best.stake <= max(rooms):
         return replace(best.spec, price_limit=_enough_limit(best)), best.options
-    raise WrongRequest(_explain_refusal(value, choices, best, max(rooms)))
+    raise InvalidRequest(_explain_refusal(value, choices, best, max(rooms)))
 
 
 def _list_choices(
     client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools
 ) -> list[Choice]:
-    """Price the alternatives whose pool can deter anything. Raises `WrongRequest` if every pool is too narrow."""
+    """Price the alternatives whose pool can deter anything. Raises `InvalidRequest` if every pool is too narrow."""
     staffed = []
     for spec, options in alternatives:
         drawn = pools.estimate(spec, options)
@@ -156,7 +156,7 @@ def _list_choices(
             choices.append(_price(client, bundle, spec, options, catch_chance))
     if not choices:
         widest = show_percent(max(share for _, _, share in staffed))
-        raise WrongRequest(
+        raise InvalidRequest(
             f"no stake can deter `value` {show_amount(alternatives[0][1].deterred, 'up')}: verifiers with {widest} of "
             "all verifier stake could be drawn, and none of them can be relied on. Without `value`, the estimate "
             "says why"

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.errors import TooLarge
+from solvent.ml.submitter.errors import TaskTooLarge
 from solvent.ml.submitter.pricing.detection_guarantee import Promise, make_promise
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.ml.training.precision.int8_programs import estimate_saving
@@ -271,10 +271,13 @@ def describe_refusals(load: Load) -> str:
 
 
 def require_room(client: Client, submission: tasks.Submit, options: Options = NO_OPTIONS) -> None:
-    """Raise `TooLarge` if a submission fits no block. Runtime version 1 counts differently, and refuses it itself."""
+    """Raise `TaskTooLarge` if a submission fits no block.
+
+    Runtime version 1 counts differently, and refuses it itself.
+    """
     if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
         return
     parameters = client.read(system.PARAMETERS)
     excess = load_of(submission, tasks.count_distinct(submission, parameters.market), options).excess(parameters.block)
     if excess:
-        raise TooLarge(f"this network cannot take the task: {excess}; {ADVICE}")
+        raise TaskTooLarge(f"this network cannot take the task: {excess}; {ADVICE}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.market import wants_recomputation
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import system, tasks
@@ -28,7 +28,7 @@ def count_training_blocks(client: Client, bundle: Bundle, spec: TaskSpec, option
 def choose_pace(client: Client, bundle: Bundle, spec: TaskSpec, gflops: float | None) -> Options:
     """Return the options for a minimum speed of ``gflops``. Without one, it is the least that the task needs.
 
-    :raises WrongRequest: The training does not fit the network's longest deadline. The message names what would.
+    :raises InvalidRequest: The training does not fit the network's longest deadline. The message names what would.
     """
     network, has_speeds = client.read(system.PARAMETERS), client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE
     plain = Options(recompute=wants_recomputation(client, bundle, spec))
@@ -41,7 +41,9 @@ def choose_pace(client: Client, bundle: Bundle, spec: TaskSpec, gflops: float | 
         return count_training_blocks(client, bundle, spec, at(speed)) <= longest
 
     if gflops and not has_speeds:
-        raise WrongRequest(f"`min_speed` needs runtime version {tasks.OPTIONS_SINCE}; wait for this network's upgrade")
+        raise InvalidRequest(
+            f"`min_speed` needs runtime version {tasks.OPTIONS_SINCE}; wait for this network's upgrade"
+        )
     if fits(gflops or 0):
         return at(gflops or 0)
     least = next(filter(fits, (2**power for power in range(MOST_GFLOPS.bit_length()))), None) if has_speeds else None
@@ -51,7 +53,7 @@ def choose_pace(client: Client, bundle: Bundle, spec: TaskSpec, gflops: float | 
     steps = spec.steps * (longest - network.market.minimum_training_blocks) // needed
     remedies = [f"raise `min_speed` to {least:,}"] if least else []
     remedies += [f"train at most {steps:,} steps per task, with `until` or `task train`"] if steps else []
-    raise WrongRequest(
+    raise InvalidRequest(
         f"{spec.steps:,} steps need a deadline of {needed:,} blocks, and this network allows {longest:,}: "
         + ", or ".join(remedies or ["use a smaller batch or shorter rows"])
     )

@@ -27,7 +27,7 @@ from solvent.ml.submitter.compat.shuffled_loaders import find_released_base, res
 from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.engine.retry import Waiting
 from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.errors import DoesNotFit, NoResult, PartFailed, WrongRequest
+from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import Display, TaskProgress
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
@@ -90,7 +90,7 @@ class TrainingCall:
     def __post_init__(self) -> None:
         payer = self.payer
         if self.advances and payer.request.start != FRESH:
-            raise WrongRequest(
+            raise InvalidRequest(
                 "this call starts from the model and the optimizer as they are: leave `start` out of the request, and "
                 "load an earlier task's weights with `Trained.load_into`"
             )
@@ -160,7 +160,7 @@ class TrainingCall:
     def _want(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Wanted:
         payer, config = self.payer, setup.config
         if self.advances and config.mapped:
-            raise WrongRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
+            raise InvalidRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
         self.carried = read_carried(unwrap(self.model), setup.trainer.optimizer) if self.advances else {}
         optimizer, account = digest_carried(self.carried), account_of(payer.seed)
         start, given = self._compile(setup, self.origin.find_whole(optimizer) if self.advances else None)
@@ -184,7 +184,7 @@ class TrainingCall:
         if whole is not None:
             counts = {name: Carried(one.updates) for name, one in self.carried.items()}
             given, continued = self._compile_carrying(inheriting, counts), Start(continues=whole, first_step=0)
-            with suppress(DoesNotFit):  # such as after a layer was unfrozen
+            with suppress(IncompatibleStart):  # such as after a layer was unfrozen
                 chosen = choose_start(self.payer.client, given, continued)
                 if check_bytes(chosen.record.train).root != self.payer.client.read(tasks.TASKS, whole).spec.program:
                     self._compare(inheriting)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from solvent.amounts import format_amount, show_amount
 from solvent.ml.submitter.compat.submitter import limit_of
 from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, stays_at_home
 from solvent.ml.submitter.pricing.detection_guarantee import describe_promises
 from solvent.ml.submitter.request import Offer
@@ -36,12 +36,14 @@ def describe_cost(run: Run) -> str:
 
 def agree(run: Run, cap: Cap, public_name: str, chosen: Chosen | None) -> tuple[int, bool]:
     """Show the price, and ask for confirmation if there is no cap. Return the limit for `Run.start`, and whether it
-    covers fees. Raises `TooDear` or `WrongRequest`."""
+    covers fees. Raises `BudgetExceeded` or `InvalidRequest`."""
     offers = [prices[0].offer for prices in run.quote.rounds]
     work = _describe_work(offers)
     most = quote_maximum(run, public_name)
     if cap.max_fee is not None and (needed := limit_of(run, None)[0]) > cap.max_fee:
-        raise TooDear(f"{work} may cost {show_amount(needed, 'up')}, more than `limit` {format_amount(cap.max_fee)}")
+        raise BudgetExceeded(
+            f"{work} may cost {show_amount(needed, 'up')}, more than `limit` {format_amount(cap.max_fee)}"
+        )
     limit, covers_fees = cap.choose_limit(run, most)
 
     offer = offers[0]
@@ -72,12 +74,15 @@ def _describe_obstacle(offer: Offer) -> str:
 
 
 def _confirm(most: int) -> None:
-    """Ask whether to pay up to ``most`` nano-SOLV. Raises `TooDear`, or `WrongRequest` if nobody can be asked."""
+    """Ask whether to pay up to ``most`` nano-SOLV.
+
+    Raises `BudgetExceeded`, or `InvalidRequest` if nobody can be asked.
+    """
     try:
         answer = input("Train? [y/N] ")
     except (EOFError, OSError, RuntimeError):
         cents = -(-most * 100 // TOKEN)
         suggested = f"{cents // 100}.{cents % 100:02}"
-        raise WrongRequest(f"cannot ask for confirmation here; `budget={suggested}` trains without asking") from None
+        raise InvalidRequest(f"cannot ask for confirmation here; `budget={suggested}` trains without asking") from None
     if answer.strip().lower() not in ("y", "yes"):
-        raise TooDear("nothing was submitted")
+        raise BudgetExceeded("nothing was submitted")

@@ -22,7 +22,7 @@ from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.engine.journal import Journal, find_run
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import Note, is_public, read_notes, read_record
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, starts_alike
 from solvent.ml.submitter.inputs.private_tasks import find_chosen
 from solvent.ml.submitter.inputs.start_state import FRESH, with_init
@@ -241,8 +241,11 @@ class Wanted:
 
     @cached_property
     def known(self) -> Known | None:
-        """The task that an earlier call submitted. Raises `WrongRequest` if its name belongs to another training, or if
-        it is undecidable whether a paid task is this training."""
+        """The task that an earlier call submitted.
+
+        Raises `InvalidRequest` if its name belongs to another training, or if
+        it is undecidable whether a paid task is this training.
+        """
         chain = self.client.genesis_hash().hex()
         notes = {task: _name_by_run(task, note) for task, note in read_notes() if note.chain == chain}
         if self.is_named:
@@ -257,13 +260,13 @@ class Wanted:
             return min(same, key=lambda one: (not one.begins_alike, not self._find_alive(one.task)))
         for task, verdict in verdicts.items():
             if verdict is Verdict.UNKNOWN and self._find_alive(task):
-                raise WrongRequest(
+                raise InvalidRequest(
                     f"{notes[task].name!r} has the same data and terms, but another release of Solvent or PyTorch "
                     "compiled it, so it may or may not be this training. Nothing was paid: "
                     f"name='0x{task.hex()}' confirms that it is, and a new `name` trains again"
                 )
             if verdict is Verdict.DIFFERENT and self.is_named:
-                raise WrongRequest(
+                raise InvalidRequest(
                     f"`name` {self.name!r} belongs to another training, task 0x{task.hex()}: model, data, steps or "
                     "terms differ. Give this one another name"
                 )
@@ -291,7 +294,7 @@ class Wanted:
             return None
         task, note, begins_alike = self.known
         if not begins_alike and note.model and not self.is_named:
-            raise WrongRequest(
+            raise InvalidRequest(
                 f"{note.name!r} was this training, from other initial weights: name={note.name!r} loads its result, "
                 "and another `name` trains again from the current weights"
             )

@@ -18,7 +18,7 @@ from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
@@ -45,7 +45,9 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
     """Train as a library's loop does, and return what that returns. Raises as `solvent.train`."""
     given = {name: value for name, value in settings.items() if value is not None}
     if others := [name for name in given if name not in OF_THE_TASK]:
-        raise WrongRequest(f"`{others[0]}` is for a plain model; a trainer or a LightningModule has its own: remove it")
+        raise InvalidRequest(
+            f"`{others[0]}` is for a plain model; a trainer or a LightningModule has its own: remove it"
+        )
     checkpoint = loop.find_checkpoint()
     if checkpoint is None:
         setup = Setup(loop.record(call.seed.value, call.seed.first, **given))

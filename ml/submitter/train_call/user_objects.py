@@ -29,7 +29,7 @@ from solvent.ml.capture.trace.wrappers import Seen, seeing_through, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.short_batches import list_shorter
 from solvent.ml.progress import stage
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.task_files import ROOT
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.train_call.deduplication import Fingerprint, describe_terms, digest_compiled
@@ -66,11 +66,11 @@ class Setup:
 
     @classmethod
     def of(cls, *objects: Any, **settings: Any) -> Setup:
-        """Build a setup from the arguments of `from_objects`. Raises `WrongRequest`, or as `from_objects`."""
+        """Build a setup from the arguments of `from_objects`. Raises `InvalidRequest`, or as `from_objects`."""
         try:
             return cls(from_objects(*objects, **settings), settings.get("is_released", False))
         except WrongLength as error:
-            raise WrongRequest(str(error)) from None
+            raise InvalidRequest(str(error)) from None
 
     @property
     def trainer(self) -> Supervised:

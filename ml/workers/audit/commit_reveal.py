@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from itertools import product
 
-from solvent.errors import TooPoor
+from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_means
 from solvent.ml.workers.audit.magnitude_checks import Misstated
 from solvent.ml.workers.common.result_cache import ResultCache
@@ -39,7 +39,7 @@ def require_bond(session: Session, task_id: bytes, least: int = 0) -> None:
     the bond to its balance, and win it. The smallest bond is kept free for fees.
 
     :param least: the bond in units, if that may be more than a dispute's.
-    :raises TooPoor: if it cannot.
+    :raises InsufficientBalance: if it cannot.
     """
     task: Task = session.chain.read(tasks.TASKS, task_id)
     network = session.chain.read(system.PARAMETERS)
@@ -138,7 +138,7 @@ def contest_passes(session: Session, notebook: ResultCache, task_id: bytes, spec
             require_bond(session, task_id)
             session.call("jackpot", jackpot.ContestPass(task_id, audit.verifier, disputed.segment))
             session.journal.event("pass_contested", **fields)
-        except (CallFailed, TooPoor) as error:
+        except (CallFailed, InsufficientBalance) as error:
             session.journal.event("pass_not_contested", **fields, reason=str(error))
         notebook.write(task_id, note, b"")
         return True

@@ -17,6 +17,7 @@ from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
 from solvent.ml.workers.common.compute import NoGpuMemory
 from solvent.ml.workers.common.demand_costs import Unaffordable, require_affordable
+from solvent.ml.workers.common.event_log import format_error
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.runtime.errors import SolventError
@@ -83,6 +84,6 @@ def prepare_or_decline(
         if should_retry or not can_decline:
             raise
         session.call(pallet, decline)
-        session.journal.event("declined", task=decline.task.hex(), reason=f"{type(error).__name__}: {error}")
+        session.journal.event("declined", task=decline.task.hex(), reason=format_error(error))
         return False
     return True

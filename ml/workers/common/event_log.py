@@ -14,6 +14,7 @@ import time
 from collections import deque
 from typing import IO
 
+from solvent.errors import InsufficientBalance
 from solvent.ml.workers.common.messages import describe
 from solvent.terminal import printable_json, printable_message
 
@@ -62,6 +63,13 @@ class EventLog:
     def names(self) -> list[str]:
         """Return the names of the recent events, oldest first."""
         return [name for name, _ in self.recent]
+
+
+def format_error(error: BaseException) -> str:
+    """Return an exception's class name and message, for a field of an event."""
+    # Operators' alerts match these fields, so a renamed class is logged under its released name.
+    class_name = "TooPoor" if type(error) is InsufficientBalance else type(error).__name__
+    return f"{class_name}: {error}"
 
 
 def _finite(value: Field) -> Field:

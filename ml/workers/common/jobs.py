@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from solvent.client import NodeUnreachable
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.common.event_log import EventLog, format_error
 from solvent.ml.workers.common.wakeups import WakeTimer
 from solvent.runtime.errors import SolventError
 
@@ -147,7 +147,7 @@ class ThreadedJobs:
             # Whatever it is, it concerns one task. Else the submitter of an odd one could end the worker, which would
             # be punished for all its others.
             source_line = "" if isinstance(error, EXPECTED) else f" ({traceback.extract_tb(error.__traceback__)[-1]})"
-            self._note(task_id, f"{type(error).__name__}: {error}{source_line}")
+            self._note(task_id, format_error(error) + source_line)
         except BaseException as error:
             self._crash = error
             done = True

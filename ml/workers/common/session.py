@@ -25,7 +25,7 @@ from solvent.errors import WouldFail
 from solvent.extrinsics.sending import send
 from solvent.keys import account_of
 from solvent.ml.workers.common.compute import Compute
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.common.event_log import EventLog, format_error
 from solvent.ml.workers.common.gpus import open_compute
 from solvent.ml.workers.common.jobs import Jobs, ThreadedJobs
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Reservations
@@ -320,7 +320,7 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
         except SolventError as error:
             # A refusal's message has amounts that keep changing, so repeats are recognised by its reason.
             reason = error.reason if isinstance(error, SubmissionRefused) else ""
-            session.figures.refusal = f"{type(error).__name__}: {error}"
+            session.figures.refusal = format_error(error)
             new_complaint = reason or str(error)
             if new_complaint != complaint:
                 complaint = new_complaint

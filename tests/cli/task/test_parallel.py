@@ -19,7 +19,7 @@ from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.snapshots import find_tasks
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.request import paid_for
 from solvent.ml.workloads.released import Division, Round, train_together
@@ -71,7 +71,7 @@ def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: 
         assert len(find_tasks(me.client)) == len(tasks), "nothing is trained or paid for twice"
         assert (trained.name, rounds) == (tasks[0][0], []), "the same from a program"
         assert f"test accuracy {trained.accuracy():.2%}" in said.split("Finished round 2")[1].split("Submitted")[0]
-        with pytest.raises(TooDear, match="more than `max_fee`"):
+        with pytest.raises(BudgetExceeded, match="more than `max_fee`"):
             train_together(me, file, division, request=REQUEST, max_fee=10)
         assert len(find_tasks(me.client)) == len(tasks)
         gc.collect()
@@ -89,7 +89,7 @@ def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_pa
         with pytest.raises(KeyboardInterrupt):
             train_together(me, file, division, request=closed, max_fee=50 * TOKEN, tell=interrupt)
         bare = replace(REQUEST, start=Start(continues=find_tasks(me.client)[0][0]))
-        with pytest.raises(WrongRequest, match="2 rounds, and cannot resume with 3"):
+        with pytest.raises(InvalidRequest, match="2 rounds, and cannot resume with 3"):
             train_together(me, file, Division(rounds=3), request=bare)
         trained = train_together(me, file, request=bare)
         assert [run.limit for run in list_runs().values()] == [50 * TOKEN]

@@ -19,7 +19,7 @@ from solvent.cli.task.options import in_options
 from solvent.cli.task.report import describe_part
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import submit_bundle
-from solvent.ml.submitter.errors import DoesNotFit
+from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.start_state import Start, choose_part, choose_start, fetch_start
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.request import Request, spec_of
@@ -106,7 +106,7 @@ def test_a_file_in_parts_ends_in_the_state_of_one_task(market: Market, bundle: B
     over = choose_part(client, bundle, Start(continues=last))
     assert over == (last, second.final_root, 0, 6, None), "the schedule is over: it begins anew"
 
-    with pytest.raises(DoesNotFit, match=r"'mean.0.bias' is missing here, and f32\[4\] there"):
+    with pytest.raises(IncompatibleStart, match=r"'mean.0.bias' is missing here, and f32\[4\] there"):
         choose_start(client, with_another_state(bundle), Start(continues=last))
 
 
@@ -118,7 +118,7 @@ def test_a_model_is_fine_tuned_with_another_head_and_a_fresh_optimizer(
     other, client = capture(tmp_path / "model.py", tmp_path / "out"), cast(Client, market.chain)
     first = settle(market, bundle, Start(until=2))
     base = task_id(first.spec)
-    with pytest.raises(DoesNotFit, match=r"'mean.3.bias' is f32\[5\] here, and f32\[3\] there"):
+    with pytest.raises(IncompatibleStart, match=r"'mean.3.bias' is f32\[5\] here, and f32\[3\] there"):
         choose_start(client, other, Start(continues=base))
     tuned = settle(market, other, Start(fine_tunes=base))
     proof = market.chain.read(proofs.PROOFS, task_id(tuned.spec))
@@ -208,7 +208,7 @@ def test_a_run_here_starts_from_a_task_or_a_state_and_ends_where_the_next_task_w
         ("--fine-tune", "no weight"),
     ):
         refused = CliRunner().invoke(command, ["run", str(bundle.folder), option, str(strange)])
-        assert isinstance(refused.exception, DoesNotFit)
+        assert isinstance(refused.exception, IncompatibleStart)
         assert reason in str(refused.exception)
 
 

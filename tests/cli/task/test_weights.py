@@ -14,7 +14,7 @@ from solvent.bench.market.shard_faults import InTurns
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.downloads.url_policy import Reach
-from solvent.ml.submitter.errors import DoesNotFit, WrongRequest
+from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start, choose_start
 from solvent.ml.submitter.inputs.task_files import capture, fetch_bundle
 from solvent.ml.submitter.request import make_offer
@@ -85,7 +85,7 @@ def test_a_task_trains_from_the_weights_that_its_file_brings_and_others_go_on_fr
     assert (taken["model.0.weight"] == market.final_state(base)["model.0.weight"]).all(), "not the file's own"
 
     other = compiled(tmp_path / "wider", SOURCE.replace("10, 6, 30", "10, 6, 60"))
-    with pytest.raises(DoesNotFit, match=r"fixed values for 0\.bias, 0\.weight, .* INITIAL"):
+    with pytest.raises(IncompatibleStart, match=r"fixed values for 0\.bias, 0\.weight, .* INITIAL"):
         choose_start(client, other, Start(fine_tunes=base))
 
 
@@ -117,7 +117,7 @@ def test_a_network_under_the_first_rules_takes_no_weights_yet(
     read = market.chain.read
     old = {system.RUNTIME_VERSION: system.FIRST_RULES}
     monkeypatch.setattr(market.chain, "read", lambda one, *key: old.get(one) or read(one, *key))
-    with pytest.raises(WrongRequest, match=r"\(0\.bias and others\).* this network runs 1\. .* INITIAL"):
+    with pytest.raises(InvalidRequest, match=r"\(0\.bias and others\).* this network runs 1\. .* INITIAL"):
         make_offer(cast(Client, market.chain), bundle)
 
 

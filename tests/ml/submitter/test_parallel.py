@@ -15,7 +15,7 @@ from solvent import Run, Shards, Sweep
 from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.engine.snapshots import find_tasks
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
 from tests.ml.submitter.compat.test_submitter import SOURCE
@@ -132,5 +132,5 @@ def test_choices_are_combined() -> None:
         ("lr=1", "BATCH_SIZE=8"), ("lr=1", "BATCH_SIZE=16"), ("lr=2", "BATCH_SIZE=8"), ("lr=2", "BATCH_SIZE=16"),
     ]  # fmt: skip
     for wrong, said in ((["lr"], "'lr' is not of the form NAME=VALUE,VALUE"), (["lr=1"], "1 variants: 2 to 64")):
-        with pytest.raises(WrongRequest, match=said):
+        with pytest.raises(InvalidRequest, match=said):
             Sweep.parse(wrong)

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from solvent import Parts, Rule, Shards, Single, Sweep
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Score
 
 
@@ -56,5 +56,5 @@ def test_a_sweep_takes_arrays_and_any_literal_and_comes_back_from_a_journal() ->
     [(Sweep, {"lr": 0.1}, "give a list"), (Sweep, {"lr": "0.1"}, "give a list"), (Shards, 0, "at least 2")],
 )
 def test_a_wrong_plan_is_refused_when_it_is_made(kind: Any, argument: object, message: str) -> None:
-    with pytest.raises(WrongRequest, match=message):
+    with pytest.raises(InvalidRequest, match=message):
         kind(argument)

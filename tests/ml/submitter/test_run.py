@@ -30,7 +30,7 @@ from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.journal import Journal
 from solvent.ml.submitter.engine.retry import Waiting
 from solvent.ml.submitter.engine.task_names import find_task
-from solvent.ml.submitter.errors import PartFailed, RunBusy, TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed, RunBusy
 from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.plan import Plan
@@ -231,7 +231,7 @@ def test_a_window_for_a_replay_outlasts_a_slow_training_and_is_in_the_quote(comp
     priced = client.read(tasks.TASKS, patient.submit_round()[0]).estimate
     assert priced == patient.quote.rounds[0][0].offer.estimate
     assert priced.challenge_blocks > priced.training_blocks + usual.quote.rounds[0][0].offer.estimate.challenge_blocks
-    with pytest.raises(WrongRequest, match="1 or more, or 'replay'"):
+    with pytest.raises(InvalidRequest, match="1 or more, or 'replay'"):
         replace(SEEDED, challenge_blocks="soon")
 
 
@@ -263,7 +263,7 @@ def test_no_more_leaves_the_submitter_than_the_budget(
     client = open_market(tmp_path, has_holders)
     run = Run.create(seed(SUBMITTER), client, compiled, PLANS[name], SEEDED)
     run.start(escrows := sum(one.offer.estimate.escrow for one in run.quote.rounds[0]))
-    with pytest.raises(TooDear, match="the next task may cost"):
+    with pytest.raises(BudgetExceeded, match="the next task may cost"):
         run.result()
     assert len(run.journal.entries) < len(run.quote.rounds[0]), "the escrows alone would have fitted"
     assert count_gone(client) <= escrows
@@ -278,14 +278,14 @@ def test_no_more_leaves_the_submitter_than_the_budget(
 def test_submit_returns_a_run_that_opens_by_its_name(compiled: Compile, tmp_path: Path) -> None:
     client, bundle = open_market(tmp_path), compiled(tmp_path / "digits", 1, ())
     where: dict[str, Any] = {"account": SUBMITTER, "node": client}
-    with pytest.raises(TooDear, match=r"more than `budget` 0\.001 SOLV"):
+    with pytest.raises(BudgetExceeded, match=r"more than `budget` 0\.001 SOLV"):
         solvent.submit(bundle.folder, budget="0.001 SOLV", **where)
     plan = Parts(4, until=Rule(accuracy=0))
     first = solvent.submit(bundle.folder, budget="50 SOLV", plan=plan, request=SEEDED, **where)
     assert (first.name, len(client.items(tasks.TASKS))) == ("digits", 1)
-    with pytest.raises(WrongRequest, match="is paid by"):
+    with pytest.raises(InvalidRequest, match="is paid by"):
         Run.open("digits", "//Alice", client)
-    with pytest.raises(WrongRequest, match="no run on this machine is called 'letters'"):
+    with pytest.raises(InvalidRequest, match="no run on this machine is called 'letters'"):
         Run.open("letters", **where)
     events = iter(Run.open("digits", **where))
     assert isinstance(next(events), TaskProgress)
@@ -304,7 +304,7 @@ def test_live_objects_are_trained_in_shards(tmp_path: Path) -> None:
     parts = model, torch.nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1)
     config = from_objects(*parts, (x, (x[:, 0] > 0.5).long()), steps=4, batch_size=8)
     where: dict[str, Any] = {"budget": 50, "request": SEEDED, "account": SUBMITTER, "node": open_market(tmp_path)}
-    with pytest.raises(WrongRequest, match="give a file, not a TrainingConfig"):
+    with pytest.raises(InvalidRequest, match="give a file, not a TrainingConfig"):
         solvent.submit(config, plan=PLANS["sweep"], **where)
     before = model.weight.detach().clone()
     assert not torch.equal(solvent.submit(config, plan=Shards(2), **where).result().load_into(model).weight, before)
@@ -313,9 +313,9 @@ def test_live_objects_are_trained_in_shards(tmp_path: Path) -> None:
 def test_wrong_arguments_are_named_before_anything_is_compiled(tmp_path: Path) -> None:
     client, accuracy = open_market(tmp_path), cast(Any, 0.9)
     for plan in (cast(Any, Single), Parts(8, until=accuracy)):
-        with pytest.raises(WrongRequest, match="`plan` is"):
+        with pytest.raises(InvalidRequest, match="`plan` is"):
             solvent.submit("missing.py", budget=1, plan=plan, account=SUBMITTER, node=client)
-    with pytest.raises(WrongRequest, match="`seed` is -1"):
+    with pytest.raises(InvalidRequest, match="`seed` is -1"):
         replace(REQUEST, seed=-1)
 
 

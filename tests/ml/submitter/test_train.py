@@ -22,7 +22,7 @@ from solvent.errors import NodeUnreachable
 from solvent.ml.submitter import Request, Submitter, run
 from solvent.ml.submitter.engine import snapshots
 from solvent.ml.submitter.engine.task_names import find_task
-from solvent.ml.submitter.errors import NothingTrained, TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NothingTrained
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import groups, tasks
@@ -73,7 +73,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     assert same(again, model)
     assert "'halves' was submitted before, and is settled" in capsys.readouterr().out
     assert len(me.tasks()) == 1
-    with pytest.raises(WrongRequest, match="another training"):
+    with pytest.raises(InvalidRequest, match="another training"):
         solvent.train(*setup(), (X, Y), steps=5, limit=2, name="halves")
 
 
@@ -121,7 +121,7 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
     model = call()
     with pytest.warns(NothingTrained):
         call(model)
-    with pytest.raises(WrongRequest, match="other initial weights: name='Linear'"):
+    with pytest.raises(InvalidRequest, match="other initial weights: name='Linear'"):
         call()
     assert len(me.tasks()) == before + 1
     lineage = CliRunner().invoke(command, ["lineage", "Linear", "--url", url]).output
@@ -155,14 +155,14 @@ def test_a_mistake_is_told_without_the_frames_that_led_to_it(me: Submitter) -> N
 def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch: pytest.MonkeyPatch) -> None:
     before = len(me.tasks())
     call = (*setup(), (X, Y))
-    with pytest.raises(WrongRequest, match="no argument `epoch`"):
+    with pytest.raises(InvalidRequest, match="no argument `epoch`"):
         solvent.train(*call, epoch=3, limit=2)
-    with pytest.raises(TooDear, match=r"more than `limit` 0\.0001 SOLV"):
+    with pytest.raises(BudgetExceeded, match=r"more than `limit` 0\.0001 SOLV"):
         solvent.train(*call, steps=7, limit=0.0001)
-    with pytest.raises(WrongRequest, match=r"`budget=0\.1\d`"):
+    with pytest.raises(InvalidRequest, match=r"`budget=0\.1\d`"):
         solvent.train(*call, steps=7)
     monkeypatch.setattr("builtins.input", lambda question: "n")
-    with pytest.raises(TooDear, match="nothing was submitted"):
+    with pytest.raises(BudgetExceeded, match="nothing was submitted"):
         solvent.train(*call, steps=7)
     monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{reserve_port()}")
     with pytest.raises(NodeUnreachable, match="`solvent dev`"):

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from solvent.client import NodeUnreachable, SubmissionRefused
-from solvent.errors import TooPoor
+from solvent.errors import InsufficientBalance
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common import training
@@ -111,7 +111,7 @@ def test_no_fee_is_paid_for_a_bond_that_the_chain_would_refuse() -> None:
     before = session.chain.read(balances.ACCOUNTS, session.account)
     with pytest.raises(BondNotPossible, match="minimum of 10 SOLV"):
         ensure_registered(session, "solver", Offer(1, 5))
-    with pytest.raises(TooPoor, match=r"plus fees: send it 0\.05 SOLV or more"):
+    with pytest.raises(InsufficientBalance, match=r"plus fees: send it 0\.05 SOLV or more"):
         ensure_registered(session, "solver", Offer(1, before.free))
     assert session.chain.read(balances.ACCOUNTS, session.account) == before
     assert ensure_registered(session, "solver", Offer(1, before.free // 2)).bond == before.free // 2

@@ -10,7 +10,7 @@ import pytest
 
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.engine.builder import make_builder
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.request import USUAL
 from solvent.ml.training.bundle import Bundle
@@ -141,7 +141,7 @@ def test_a_training_goes_on_as_it_was_begun(whole: Bundle, tmp_path: Path) -> No
 
     begun = plan_course(compile_for, tmp_path, 2, 2, "mean")
     assert begun.scheme == Scheme(2, 2)
-    with pytest.raises(WrongRequest, match="`merging` is 'median'; it must be mean or momentum"):
+    with pytest.raises(InvalidRequest, match="`merging` is 'median'; it must be mean or momentum"):
         plan_course(compile_for, tmp_path / "other", 2, 2, cast(Any, "median"))
 
 
@@ -160,7 +160,7 @@ def test_momentum_is_for_few_passes_with_optimizers_that_divide_by_the_size_of_g
         (tmp_path / "sgd.py").write_text(SOURCE.replace("optim.Adam(model.parameters(), lr=0.05)", sgd))
         plain = capture(tmp_path / "sgd.py", tmp_path / str(momentum), 20, shards=2)
         assert suited_merging(plain, 2) == "mean"
-    with pytest.raises(WrongRequest, match="per-weight state"):
+    with pytest.raises(InvalidRequest, match="per-weight state"):
         Course(plain, Scheme(2, 2, 2, momentum=0.5), tmp_path)
 
 
@@ -172,11 +172,11 @@ def test_shards_begin_with_the_same_weights_and_then_draw_numbers_of_their_own()
 
 
 def test_a_division_that_makes_no_sense_is_refused_with_the_figures(whole: Bundle, tmp_path: Path) -> None:
-    with pytest.raises(WrongRequest, match="40 steps in 41 rounds"):
+    with pytest.raises(InvalidRequest, match="40 steps in 41 rounds"):
         Course(whole, Scheme(2, 41), tmp_path)
-    with pytest.raises(WrongRequest, match="40 samples in 10 parts leave 4 for each, and a batch has 5"):
+    with pytest.raises(InvalidRequest, match="40 samples in 10 parts leave 4 for each, and a batch has 5"):
         Course(whole, Scheme(10, 2), tmp_path).bundle(0, 0, {})
-    with pytest.raises(WrongRequest, match="1 shards in 1 rounds"):
+    with pytest.raises(InvalidRequest, match="1 shards in 1 rounds"):
         Scheme(1, 1)
 
 
@@ -202,5 +202,5 @@ def test_frozen_weights_are_read_once_and_keep_their_bits(tmp_path: Path) -> Non
 def test_a_sweep_knows_the_learning_rate_by_its_name_and_pays_for_no_training_twice(whole: Bundle) -> None:
     plan = Sweep.parse(["learning_rate=1e-3,3e-3"])
     assert list(plan.variants.values()) == [("lr=1e-3",), ("lr=3e-3",)]
-    with pytest.raises(WrongRequest, match="lr=1e-3 and lr=3e-3 are the same training"):
+    with pytest.raises(InvalidRequest, match="lr=1e-3 and lr=3e-3 are the same training"):
         make_builder(plan, None, whole.folder, USUAL, lambda *_: whole)

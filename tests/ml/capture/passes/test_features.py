@@ -14,7 +14,7 @@ from solvent.client import Client
 from solvent.ml.capture.file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.engine.builder import make_builder
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import stays_at_home
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
@@ -81,7 +81,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
     assert not bundle.is_whole
     with pytest.raises(ArtifactError, match=r"ran locally, .* in home\.safetensors"):
         Trained(bytes(32), state, bundle).model()
-    with pytest.raises(WrongRequest, match="the compiled folder, not its URL"):
+    with pytest.raises(InvalidRequest, match="the compiled folder, not its URL"):
         make_builder(Parts(), cast(Client, None), bundle.folder, USUAL, lambda *_: bundle)
     assert accuracy is not None
     assert accuracy > 0.7, "the first layers are random here, and do not learn"

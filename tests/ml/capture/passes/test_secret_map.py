@@ -11,7 +11,7 @@ from torch import nn
 
 from solvent.ml.capture.file import capture_names
 from solvent.ml.capture.passes.secret_map import draw_map, orthogonal
-from solvent.ml.submitter.errors import DoesNotFit
+from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.start_state import require_same_map
 from solvent.ml.submitter.inputs.task_files import keep_bundle
 from solvent.ml.submitter.outputs.results import Trained
@@ -171,7 +171,7 @@ def test_a_training_goes_on_with_the_same_map_only(tmp_path: Path) -> None:
         (plain, first, "reads samples of another map, and this task would give it plain ones"),
         (first, plain, "reads plain samples, and this task would give it mapped ones"),
     ):
-        with pytest.raises(DoesNotFit, match=why):
+        with pytest.raises(IncompatibleStart, match=why):
             require_same_map(bundle, tasks[before.folder], make_spec(before))
 
 

@@ -16,13 +16,13 @@ from solvent.errors import FetchFailed, UnknownTask, WaitTimedOut
 from solvent.ml.submitter import Hosting, Request, Rule, Start, Submitter
 from solvent.ml.submitter.errors import (
     AlreadyCompiled,
+    BudgetExceeded,
     CaptureFailed,
     ChainRefused,
-    DoesNotFit,
+    IncompatibleStart,
+    InvalidRequest,
     NoResult,
     NotMeasurable,
-    TooDear,
-    WrongRequest,
 )
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import DATA_FILE, SCALARS_FILE, Bundle
@@ -74,7 +74,7 @@ def test_a_model_comes_back_into_the_module_that_it_was_made_of(
     me: Submitter, file: Path, bundle: Bundle, capfd: pytest.CaptureFixture[str]
 ) -> None:
     fee = me.price(file, Request(audits=2)).estimate.escrow
-    with pytest.raises(TooDear, match=r"more than `max_fee` 0\.000000001 SOLV"):
+    with pytest.raises(BudgetExceeded, match=r"more than `max_fee` 0\.000000001 SOLV"):
         me.submit(bundle, max_fee=1)
     assert me.tasks() == []
     task = me.submit(bundle, Request(audits=2), max_fee=fee)
@@ -88,7 +88,7 @@ def test_a_model_comes_back_into_the_module_that_it_was_made_of(
     assert right.float().mean() > 0.7
     assert model[1].num_batches_tracked == 60
     assert trained.model().keys() == build().state_dict().keys()
-    with pytest.raises(DoesNotFit, match=r"'3.bias' is of shape \[3\] in this Sequential, and of shape \[2\]"):
+    with pytest.raises(IncompatibleStart, match=r"'3.bias' is of shape \[3\] in this Sequential, and of shape \[2\]"):
         trained.load_into(build(classes=3))
     assert capfd.readouterr() == ("", "")
 
@@ -163,9 +163,9 @@ def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bun
         assert (str(task.look()), me.task(task.name.hex())) == ("waiting for a solver", task)
         with pytest.raises(WaitTimedOut, match="not ended after 0 seconds: waiting for a solver"):
             task.wait(timeout=0)
-        with pytest.raises(DoesNotFit, match="is pooled; it can be continued once it is settled"):
+        with pytest.raises(IncompatibleStart, match="is pooled; it can be continued once it is settled"):
             me.price(bundle, Request(start=Start(continues=task.name)))
-        with pytest.raises(WrongRequest, match="not from a file such as"):
+        with pytest.raises(InvalidRequest, match="not from a file such as"):
             me.price(bundle, Request(start=Start(continues=tmp_path / "state")))
         assert 0 < task.cancel() < task.look().task.estimate.escrow
         with pytest.raises(ChainRefused, match=r"tasks\.WrongStatus"):
@@ -177,7 +177,7 @@ def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bun
         assert me.tasks("settled") == []
         later = [me.submit(bundle) for _ in range(2)]
         assert me.tasks() == [later[1], later[0], task], "the latest first"
-        with pytest.raises(WrongRequest, match="`status` is 'setled'; it must be one of profiling, pooled, "):
+        with pytest.raises(InvalidRequest, match="`status` is 'setled'; it must be one of profiling, pooled, "):
             me.tasks("setled")
         with pytest.raises(AlreadyCompiled):
             me.compile(bundle, steps=5)
@@ -215,5 +215,5 @@ def test_a_compiled_folder_behind_a_url_is_submitted_and_nothing_uploaded(
     ],
 )
 def test_a_request_that_makes_no_sense_is_refused_where_it_is_made(kind: Any, said: dict[str, Any], words: str) -> None:
-    with pytest.raises(WrongRequest, match=re.escape(words)):
+    with pytest.raises(InvalidRequest, match=re.escape(words)):
         kind(**said)

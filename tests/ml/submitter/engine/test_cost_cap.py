@@ -12,7 +12,7 @@ import solvent
 from solvent.cli.task.main import command
 from solvent.keys import account_of
 from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.runtime.pallets import balances
 from solvent.runtime.parameters import TOKEN
 
@@ -53,7 +53,7 @@ def _node(url, monkeypatch):
 
 def test_a_call_stays_within_its_quote_which_suffices_as_its_budget(me, capsys):
     before = read_free(me)
-    with pytest.raises(TooDear, match=r"with transaction fees, more than `budget` 0\.001 SOLV") as refusal:
+    with pytest.raises(BudgetExceeded, match=r"with transaction fees, more than `budget` 0\.001 SOLV") as refusal:
         train(6, budget=0.001, name="quoted")
     quoted = re.search(r"may cost ([\d.]+) SOLV", str(refusal.value))[1]
     assert read_free(me) == before
@@ -67,12 +67,12 @@ def test_a_call_stays_within_its_quote_which_suffices_as_its_budget(me, capsys):
 
 
 def test_limit_still_bounds_only_the_escrow_of_one_task(me, capsys):
-    with pytest.raises(TooDear, match="more than `limit`") as refusal:
+    with pytest.raises(BudgetExceeded, match="more than `limit`") as refusal:
         train(7, limit=0.001)
     escrow = Decimal(re.search(r"may cost ([\d.]+) SOLV", str(refusal.value))[1])
-    with pytest.raises(TooDear, match="more than `budget`"):
+    with pytest.raises(BudgetExceeded, match="more than `budget`"):
         train(7, budget=str(escrow))
-    with pytest.raises(WrongRequest, match="give only `budget`"):
+    with pytest.raises(InvalidRequest, match="give only `budget`"):
         train(7, budget=1, limit=1)
 
     train(7, limit=str(escrow), name="limited")

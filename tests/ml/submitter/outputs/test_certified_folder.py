@@ -23,7 +23,7 @@ from solvent.cli.root import solvent as command_line
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import find_task
-from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.training.saved_models import model_folder
 from solvent.ml.training.tensors import ArtifactError
@@ -117,7 +117,7 @@ def test_an_unusable_folder_is_refused_before_anything_is_paid(notebook: Noteboo
         tmp_path / "taken": "which is not this training",
     }
     for certify, reason in reasons.items():
-        with pytest.raises(WrongRequest, match=reason):
+        with pytest.raises(InvalidRequest, match=reason):
             train(notebook, *build(rate=0.1), certify=certify)
     assert (len(notebook.tasks), len(list_runs())) == (1, 1)
     assert read_files(tmp_path / "taken") == before

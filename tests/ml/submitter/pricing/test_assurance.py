@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 
 from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.request import make_offer
 from solvent.ml.training.bundle import Bundle
@@ -55,7 +55,7 @@ def run(url: str, *arguments: object) -> Result:
     ],
 )
 def test_an_impossible_request_is_refused_by_name(fields: dict[str, object], words: str) -> None:
-    with pytest.raises(WrongRequest, match=words):
+    with pytest.raises(InvalidRequest, match=words):
         Request(**fields)
 
 
@@ -69,7 +69,7 @@ def test_a_higher_value_buys_more_stake_then_more_audits_then_a_full_audit(me: S
     staked, audited, full = offers
     assert (staked.estimate.escrow, staked.spec.audits) == (plain.estimate.escrow, 3)
     assert (audited.spec.audits > 3, audited.assurance.level, full.assurance.level) == (True, "sampled", "full")
-    with pytest.raises(WrongRequest, match="needs a stake of"):
+    with pytest.raises(InvalidRequest, match="needs a stake of"):
         me.price(bundle, Request(value=least * 200, audits=audited.spec.audits - 1, **HUNDRED))
     encoded = (encode(full.spec), bundle.record.train, bundle.record.init, encode(full.options))
     answer = me.client.call("tasks_estimate", *("0x" + one.hex() for one in encoded))
@@ -85,7 +85,7 @@ def test_a_value_that_nobody_could_stake_for_is_refused_with_what_works(
 ) -> None:
     bond = me.client.read(workers.WORKERS, (account("//Solver"), "solver")).bond // TOKEN
     value = bond // 10 if limit == 10**5 else bond
-    with pytest.raises(WrongRequest, match=r"`value` .* needs a stake of") as refusal:
+    with pytest.raises(InvalidRequest, match=r"`value` .* needs a stake of") as refusal:
         me.price(bundle, Request(value=value, price_limit=limit))
     lower = re.search(r"Lower `value` to ([\d,.]+) SOLV", str(refusal.value))[1].replace(",", "")
     assert me.price(bundle, Request(value=lower, price_limit=limit)).estimate.solver_lock <= bond * TOKEN
@@ -117,7 +117,7 @@ def test_an_earlier_runtime_is_named_and_still_gives_its_assurance(
     monkeypatch.setattr(me.client, "read", lambda item, *key: 2 if item is system.RUNTIME_VERSION else read(item, *key))
     assert "probability 30%" in make_offer(me.client, bundle).assurance.text
     for request in (Request(assurance="full"), Request(value=1)):
-        with pytest.raises(WrongRequest, match="needs runtime version 4, and this network runs version 2"):
+        with pytest.raises(InvalidRequest, match="needs runtime version 4, and this network runs version 2"):
             make_offer(me.client, bundle, request)
 
 

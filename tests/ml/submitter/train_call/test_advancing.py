@@ -19,7 +19,7 @@ import solvent
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.initial_state import carrying
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.errors import NothingTrained, WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call.deduplication import FINGERPRINT_FILE
@@ -212,9 +212,9 @@ def test_without_the_option_a_repeated_call_warns_and_names_it(
     assert (warned[0].filename, len(notebook.tasks), len(optimizer.state)) == (__file__, 1, 0)
     train(name="further")
     assert "the optimizer's moments and the schedule did not continue: advance=True" in capsys.readouterr().out
-    with pytest.raises(WrongRequest, match="leave `start` out"):
+    with pytest.raises(InvalidRequest, match="leave `start` out"):
         train(advance=True, request=Request(start=Start(until=1)))
-    with pytest.raises(WrongRequest, match="`advance` cannot be combined with `mapped`"):
+    with pytest.raises(InvalidRequest, match="`advance` cannot be combined with `mapped`"):
         train(advance=True, mapped=True)
 
 
@@ -268,6 +268,6 @@ def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: N
         ].weight
 
     assert torch.equal(train(1), train(2))
-    with pytest.raises(WrongRequest, match="from other initial weights"):
+    with pytest.raises(InvalidRequest, match="from other initial weights"):
         train(1, is_fresh=False)
     assert len(notebook.tasks) == 1

@@ -16,7 +16,7 @@ import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.submitter import Hosting, Request, Start, Submitter, train
 from solvent.ml.submitter.engine.task_names import NOTE_FILE, read_note
-from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs import equivalence
 from solvent.ml.submitter.inputs.start_state import resumes
 from solvent.ml.submitter.inputs.task_files import kept_bundle, tasks_folder
@@ -195,7 +195,7 @@ def test_without_a_fingerprint_the_programs_decide(submit: Submit, monkeypatch: 
     change_compiler(monkeypatch)
     others = [submit(Notebook(between=lambda x: 9 * x)), submit(Notebook(gamma=0.91)), submit(request=Request(seed=3))]
     assert first not in others
-    with pytest.raises(WrongRequest, match="may or may not be"):
+    with pytest.raises(InvalidRequest, match="may or may not be"):
         submit(Notebook(optimizer=lambda weights: optim.Adam(weights, eps=1e-7)))
     assert submit(request=LaterRequest()) == first
 
@@ -211,7 +211,7 @@ def test_what_cannot_be_told_is_not_paid_until_the_user_decides(
     if is_long:
         monkeypatch.setattr(equivalence, "MOST_OPERATIONS", 0)
     (change_compiler if is_long else round_otherwise)(monkeypatch)
-    with pytest.raises(WrongRequest, match=f"Nothing was paid: name='0x{first.hex()}' confirms"):
+    with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='0x{first.hex()}' confirms"):
         submit()
     assert submit(name=f"0x{first.hex()}") == first == submit()
     assert len(payer.tasks()) == count
@@ -240,5 +240,5 @@ def test_a_schedule_is_resumed_after_a_change_of_the_compiler(submit: Submit, mo
     assert same.record.train != kept_bundle(first).record.train
     assert resumes(same, first, spec)
     assert not resumes(other, first, spec)
-    with pytest.raises(WrongRequest, match="It ended at step 4 of 6: give that as `first_step`"):
+    with pytest.raises(InvalidRequest, match="It ended at step 4 of 6: give that as `first_step`"):
         resumes(same, bytes(32), spec)  # submitted from another machine
