@@ -1,6 +1,6 @@
 """The base class of network hosts: peer scores, the inbox, and argument checks.
 
-`solvent.p2p.host.SocketHost` and `solvent.p2p.memory_host.MemoryHost` add the transport.
+`solvent.p2p.host.SocketHost` adds the transport, as does the simulated host of the tests.
 """
 
 from __future__ import annotations

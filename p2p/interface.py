@@ -1,6 +1,6 @@
 """The network interface that a node uses, independent of the transport.
 
-Two hosts satisfy `Host`: `solvent.p2p.host.SocketHost` on real sockets and `solvent.p2p.memory_host.MemoryHost` on a
+Two hosts satisfy `Host`: `solvent.p2p.host.SocketHost` on real sockets and the tests' ``MemoryHost`` on a
 simulated network; one suite of tests runs on both. A *peer* is another node, known by its id (a hash or encoding of its
 public key). A *topic* is flooded to everybody through gossip; a *protocol* is asked of one peer. Gossip is not relayed
 before the application has validated it: `Host.receive` hands out an `Incoming`, and `Host.answer` gives the *verdict*.

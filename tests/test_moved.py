@@ -20,6 +20,8 @@ RELEASED = ROOT / "tests" / "compat" / "data" / "0.1.0" / "modules.txt"
 """Every module of that release, but its examples: py-libp2p installs a package of that name."""
 NAMES_OF_0_2_0 = RELEASED.parents[1] / "0.2.0" / "names.txt"
 """In each line a module of that release, and the public names that it defined."""
+DELETED = ("chain.grandpa.verify", "p2p.memory_host")
+"""Modules of that release that only tests used, and that no document offered."""
 EVERY_NAME = f"""
 import warnings
 from importlib import import_module
@@ -27,6 +29,8 @@ from pathlib import Path
 from solvent.moved import new_name
 warnings.simplefilter("ignore")
 for old in Path({str(RELEASED)!r}).read_text().split():
+    if old in {DELETED!r}:
+        continue
     found = import_module(old)
     assert found is import_module(new_name(old)) or hasattr(found, "__path__"), old
 from ml import capture

@@ -8,5 +8,5 @@
 - `effects`: the actions that a voter requests from its node;
 - `rounds` and `ballot`: the voting rules, and this voter's signed votes;
 - `voter`: the state machine that validates messages and drives the rounds;
-- `justify` and `verify`: building justifications, and verifying them and equivocations without a voter.
+- `justify`: building justifications. The runtime verifies them (`solvent.runtime.finality`).
 """

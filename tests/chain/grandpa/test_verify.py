@@ -1,4 +1,4 @@
-"""Justifications and equivocations, judged without a block tree: what proves, and everything that almost does."""
+"""Justifications, judged without a block tree: what proves, and everything that almost does."""
 
 from __future__ import annotations
 
@@ -9,13 +9,11 @@ import pytest
 from solvent.chain.grandpa.justify import build_justification
 from solvent.chain.grandpa.messages import MAX_GOSSIP_BYTES, decode_gossip
 from solvent.chain.grandpa.round import Round
-from solvent.chain.grandpa.verify import InvalidEquivocation, verify_equivocation
 from solvent.runtime import crypto
 from solvent.runtime.block import Authority
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import CodecError
 from solvent.runtime.finality import InvalidJustification, Justification, decode_justification, verify_justification
-from solvent.runtime.pallets.offences import VoteEquivocation
 from solvent.runtime.voters import VoterSet
 from solvent.runtime.votes import Vote, sign_vote, verify_vote
 from tests.chain.grandpa.world import GENESIS_HASH, Blocks, KnownTree, authorities, key, verify_hash, vote
@@ -155,20 +153,3 @@ def test_real_signatures_verify_too() -> None:
     swapped = replace(votes[0], signature=votes[1].signature)
     with pytest.raises(InvalidJustification, match="signature"):
         verify_justification(replace(justification, precommits=(swapped, *votes[1:])), voters, 7, GENESIS_HASH)
-
-
-def test_two_votes_convict_only_who_signed_both_in_one_stage() -> None:
-    left, right = vote(1, "prevote", 3, b"x" * 32, 5), vote(1, "prevote", 3, b"y" * 32, 5)
-    verify_equivocation(VoteEquivocation(left, right), VOTERS, 0, GENESIS_HASH, verify_hash)
-    innocent = {
-        "the same": (left, left),
-        "different voters": (left, vote(2, "prevote", 3, b"y" * 32, 5)),
-        "stages": (left, vote(1, "precommit", 3, b"y" * 32, 5)),
-        "rounds": (left, vote(1, "prevote", 4, b"y" * 32, 5)),
-        "sets or rounds": (left, vote(1, "prevote", 3, b"y" * 32, 5, set_id=1)),
-        "not a voter in set": (vote(8, "prevote", 3, b"x" * 32, 5), vote(8, "prevote", 3, b"y" * 32, 5)),
-        "signature": (left, replace(right, signature=bytes(64))),
-    }
-    for message, (first, second) in innocent.items():
-        with pytest.raises(InvalidEquivocation, match=message):
-            verify_equivocation(VoteEquivocation(first, second), VOTERS, 0, GENESIS_HASH, verify_hash)
