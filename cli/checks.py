@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.cli.output import Styled, print_json, say
+from solvent.machine.sizes import measure_size
 from solvent.runtime.errors import SolventError
 
 
@@ -46,11 +47,6 @@ def find_disk(folder: Path) -> Path:
     return next(one for one in (folder, *folder.absolute().parents) if one.exists())
 
 
-def size_of(folder: Path) -> int:
-    """Return the bytes of all files in a folder, which need not exist."""
-    return sum(one.stat().st_size for one in folder.rglob("*") if one.is_file()) if folder.is_dir() else 0
-
-
 def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
     """Print checks as they complete, then suggest ``command`` if all passed. Exits with 1 if any failed."""
     found = []
@@ -67,3 +63,7 @@ def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
         say(f"No problems found. Start `{command}` with the same options.")
     if not is_good:
         sys.exit(1)
+
+
+size_of = measure_size
+"""The name in releases up to 0.4.0."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from solvent.client import Client, Submitted
+from solvent.connection.pages import iterate_items
 from solvent.errors import BlobFailed, NodeUnreachable, ProxyFailed, SubscriptionEnded, UnknownTask, WaitTimedOut
 from solvent.outcomes import Outcome
 from solvent.runtime.pallets import tasks
@@ -75,13 +76,7 @@ def timeline(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
     :returns: An iterator over entries as the RPC method ``tasks_timeline`` returns them.
     :raises RpcFailed: The node keeps no index, or the id is malformed.
     """
-    cursor = None
-    while True:
-        page = client.call("tasks_timeline", name_of(task), PAGE, cursor)
-        yield from page["items"]
-        cursor = page["next"]
-        if cursor is None:
-            return
+    yield from iterate_items(client, "tasks_timeline", name_of(task), PAGE)
 
 
 def follow_task(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:

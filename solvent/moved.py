@@ -341,6 +341,7 @@ SINCE_0_2 = {
     "solvent.ml.submitter.room": "solvent.ml.submitter.pricing.market",
     "solvent.ml.submitter.stacking": "solvent.ml.submitter.inputs.start_state",
     "solvent.ml.submitter.wanted": "solvent.ml.submitter.train_call.deduplication",
+    "solvent.rpc.views.rewards": "solvent.rpc.methods.account",
     "solvent.ml.workloads.kept": "solvent.ml.workloads.storage",
     "solvent.ml.workloads.plan": "solvent.ml.workloads.round_schedule",
     **{
@@ -418,8 +419,8 @@ class MovedModules(MetaPathFinder, Loader):
         if len(modules) == 1:
             sys.modules[old] = modules[0]
             return
-        for one in reversed(modules):
-            vars(module).update({name: value for name, value in vars(one).items() if not name.startswith("__")})
+        for source in reversed(modules):
+            vars(module).update({name: value for name, value in vars(source).items() if not name.startswith("__")})
 
 
 def install() -> None:

@@ -13,15 +13,11 @@ from solvent.chain.storage.db import Batch, Database, DatabaseError, DatabaseLoc
 from solvent.cli.chains import PINNED, chain_options, data_of, miss_chain
 from solvent.cli.output import fail, say
 from solvent.cli.prompts import confirm
+from solvent.machine.sizes import measure_size
 
 GOES = ("db", "index", "blobs")
 GOES_WITH_NETWORK = (PINNED, "network/peers.json")
 STAYS = ("keystore", "network", "account", "password")
-
-
-def size_of(folder: Path) -> int:
-    """Return the bytes of a file, or of all files in a folder."""
-    return sum(path.lstat().st_size for path in (folder, *folder.rglob("*")) if not path.is_dir())
 
 
 def rescue_memory(database: Path) -> Batch | None:
@@ -60,7 +56,7 @@ def command(chain: str | None, base_path: Path | None, yes: bool, leave_network:
     try:
         memory = rescue_memory(folder / "db") if (folder / "db").is_dir() else {}
         for path in doomed:
-            say(f"Deletes  {path} ({size_of(path) / 2**20:.1f} MiB)")
+            say(f"Deletes  {path} ({measure_size(path) / 2**20:.1f} MiB)")
         if leave_network:
             if memory:
                 say(f"Deletes  the validator's signing history ({len(memory)} records)")
@@ -90,3 +86,7 @@ def command(chain: str | None, base_path: Path | None, yes: bool, leave_network:
     except (DatabaseError, OSError) as error:
         fail(str(error))
     say("Deleted.")
+
+
+size_of = measure_size
+"""The name in releases up to 0.4.0."""

@@ -27,6 +27,7 @@ from solvent.cli.demo.environment import (
 )
 from solvent.cli.output import Styled, show_amount
 from solvent.client import Client
+from solvent.following import timeline
 from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.training.bundle import Bundle
 from solvent.node.config import development_genesis
@@ -172,21 +173,13 @@ class Chronicle:
 
     def go_on(self) -> None:
         """Print the new entries."""
-        for entry in self._read()[len(self.entries) :]:
+        entries = list(timeline(self._client, self._task))
+        for entry in entries[len(self.entries) :]:
             self.entries.append(entry)
             line = LINES.get(f"{entry['pallet']}.{entry['name']}")
             if line is not None and entry["fields"].get("winners") != []:
                 said = line.format_map({name: tell_field(name, value) for name, value in entry["fields"].items()})
                 self._stage.printer.narrate((Styled(f"block {int(entry['block'], 16):>4}", "dim"), f"  {said}"))
-
-    def _read(self) -> list[dict[str, Any]]:
-        entries, cursor = list[dict[str, Any]](), None
-        while True:
-            page = self._client.call("tasks_timeline", "0x" + self._task.hex(), None, cursor)
-            entries += page["items"]
-            cursor = page["next"]
-            if cursor is None:
-                return entries
 
     def holds(self, event: str, fields: Mapping[str, Any]) -> bool:
         """Return whether an event happened with these fields; keys stand for their accounts."""

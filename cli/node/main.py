@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import time
 from pathlib import Path
@@ -9,23 +10,28 @@ from typing import Any
 
 import click
 
+from solvent.chain.ledger import Ledger
+from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
 from solvent.cli.chains import CHAIN_HELP, load_chain, load_chain_for, pin_genesis
 from solvent.cli.checks import tell
 from solvent.cli.node.dev import base_path_of, run_development
 from solvent.cli.node.invitation import Invitation, load_invited
 from solvent.cli.node.joining import Joining, joining_options
 from solvent.cli.node.logs import configure_logging
-from solvent.cli.node.outdated import warn_of_outdated_runtime
 from solvent.cli.options import combine
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.service import ServiceGroup
+from solvent.connection.outdated_runtime import describe_outdated_runtime
 from solvent.node.config import has_one_author, http_url
 from solvent.node.genesis_check import validate_startable
 from solvent.node.networks import LATEST, NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import system
+
+logger = logging.getLogger("solvent.node")
 
 STATUS_SECONDS = 5.0
 
@@ -191,3 +197,13 @@ def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
             say("Warp sync: no blocks are executed until a finalized state is downloaded.")
 
     run_node(node, welcome)
+
+
+def warn_of_outdated_runtime(ledger: Ledger) -> None:
+    """Warn if the runtime is outdated, and will still be after all scheduled upgrades."""
+    state = ledger.state()
+    scheduled = [upgrade.version for upgrade in upgrades_to_come(state, ledger.head_number, ledger.upgrades)]
+    warning = describe_outdated_runtime(max([system.RUNTIME_VERSION.get(state), *scheduled]))
+    if warning:
+        # The node has not synced yet, so it cannot know of a later vote.
+        logger.warning("unless a vote after block %d has upgraded this chain, its %s", ledger.head_number, warning)

@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from solvent.chain.consensus.slots import SlotClock
-from solvent.cli.checks import Check, find_disk, refused, size_of
+from solvent.cli.checks import Check, find_disk, refused
 from solvent.cli.node.joining import Joining
 from solvent.client import Client, ClientError
+from solvent.machine.sizes import measure_size
 from solvent.node.config import BLOB_CAPACITY, local_url
 from solvent.node.network_probe import Heard, visit
 from solvent.node.networks import compute_genesis_hash, load_peers, read_bootnodes
@@ -86,7 +87,7 @@ def _check_disk(folder: Path, blobs: int) -> Check:
     there = find_disk(folder)
     if not os.access(there, os.W_OK | os.X_OK):
         return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --base-path")
-    free, used = shutil.disk_usage(there).free, size_of(folder / "blobs")
+    free, used = shutil.disk_usage(there).free, measure_size(folder / "blobs")
     needed, gib = LEAST_DISK + max(blobs - used, 0), 2**30
     found = f"{free / gib:,.0f} GiB are free at {there}, and the node may use {needed / gib:,.0f} GiB"
     if free >= needed:

@@ -10,6 +10,7 @@ from typing import Any
 
 from solvent.cli.output import print_table, say, show_amount
 from solvent.client import Client
+from solvent.connection.pages import iterate_items
 from solvent.rpc.index.earnings import STORAGE
 from solvent.runtime.crypto import to_ss58
 
@@ -59,12 +60,12 @@ class Earnings:
         tasks = [
             {
                 "task": task,
-                "block": one.block,
-                "time": one.time or None,
-                "earned": _texts(one.earned),
-                "penalties": str(one.penalties),
+                "block": earnings.block,
+                "time": earnings.time or None,
+                "earned": _texts(earnings.earned),
+                "penalties": str(earnings.penalties),
             }
-            for task, one in self._newest_first()
+            for task, earnings in self._newest_first()
         ]
         return {
             "account": to_ss58(self.account),
@@ -84,14 +85,14 @@ class Earnings:
         """Return one table row per task."""
         return [
             [
-                one.date,
+                earnings.date,
                 task,
-                ", ".join(sorted(one.earned)),
-                show_amount(one.earned.total()),
-                show_amount(one.penalties),
-                show_amount(one.earned.total() - one.penalties),
+                ", ".join(sorted(earnings.earned)),
+                show_amount(earnings.earned.total()),
+                show_amount(earnings.penalties),
+                show_amount(earnings.earned.total() - earnings.penalties),
             ]
-            for task, one in self._newest_first()
+            for task, earnings in self._newest_first()
         ]
 
 
@@ -103,26 +104,16 @@ def collect_earnings(client: Client, account: bytes) -> Earnings:
     """Add up an account's history. Raises `RpcFailed` where the node has no index."""
     report, address = Earnings(account), to_ss58(account)
     bonds: set[tuple[str, str, int]] = set()
-    for item in _pages(client, "explorer_accountHistory", address):
+    for item in iterate_items(client, "explorer_accountHistory", address, PAGE):
         if item["signed"] and item["extrinsic"] is not None:
             report.fees[f"{item['extrinsic']['pallet']}.{item['extrinsic']['call']}"] += int(item["extrinsic"]["fee"])
-        for one in _bonds_of_disputes(item, address):
-            _count(report, one)
-            bonds.add((one["block"], one["task"], one["amount"]))
-    for one in _pages(client, "workers_earnings", address):
-        if (one["block"], one["task"], int(one["amount"])) not in bonds:
-            _count(report, one)
+        for bond in _bonds_of_disputes(item, address):
+            _count(report, bond)
+            bonds.add((bond["block"], bond["task"], bond["amount"]))
+    for earning in iterate_items(client, "workers_earnings", address, PAGE):
+        if (earning["block"], earning["task"], int(earning["amount"])) not in bonds:
+            _count(report, earning)
     return report
-
-
-def _pages(client: Client, method: str, address: str) -> Iterator[dict[str, Any]]:
-    cursor: str | None = None
-    while True:
-        page = client.call(method, address, PAGE, cursor)
-        yield from page["items"]
-        cursor = page["next"]
-        if cursor is None:
-            return
 
 
 def _bonds_of_disputes(item: dict[str, Any], address: str) -> Iterator[dict[str, Any]]:

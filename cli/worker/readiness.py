@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from solvent.cli.checks import Check, find_disk, refused, size_of
+from solvent.cli.checks import Check, find_disk, refused
 from solvent.cli.output import format_amount, show_amount
 from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
@@ -21,6 +21,7 @@ from solvent.errors import BadArgument, InsufficientBalance, ProxyFailed
 from solvent.extrinsics.balance_checks import require_means
 from solvent.keys import account_of
 from solvent.machine.resources import available_memory
+from solvent.machine.sizes import measure_size
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
 from solvent.proxies import find_proxy
 from solvent.runtime.crypto import from_ss58, to_ss58
@@ -200,7 +201,7 @@ def _check_disk(folder: Path, limit: int) -> Check:
     there = find_disk(folder)
     if not os.access(there, os.W_OK | os.X_OK):
         return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --work-dir")
-    free = shutil.disk_usage(there).free + size_of(folder)
+    free = shutil.disk_usage(there).free + measure_size(folder)
     found = f"{free / GIB:,.0f} GiB are free at {there}"
     if limit < LEAST_DISK:
         return Check("disk", f"{found}, but few tasks fit into --max-disk {limit / 2**20:,.0f}MiB", is_known=False)

@@ -15,6 +15,7 @@ from solvent.rpc.answers.explorer import (
     HistoryItemJson,
     HoldJson,
     StakeJson,
+    ValidatorEarningsJson,
     ValidatorJson,
     ValidatorsJson,
 )
@@ -26,7 +27,6 @@ from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.pages import CURSOR, LIMIT, require_index, rows_page
 from solvent.rpc.views.render import hex_of
-from solvent.rpc.views.rewards import render_earnings
 from solvent.rpc.views.workers import workers_of
 from solvent.runtime.block import Slot
 from solvent.runtime.crypto import to_ss58
@@ -188,3 +188,17 @@ def _waiting_candidates(state: State) -> list[CandidateJson]:
     stakes = {candidate: staking.stake_of(state, candidate) for candidate in waiting}
     ranked = staking.elect(stakes.items(), len(stakes))
     return [{"account": to_ss58(candidate), "stake": str(stakes[candidate])} for candidate in ranked]
+
+
+def render_earnings(state: State, account: bytes) -> ValidatorEarningsJson | None:
+    """Return what a validator has earned, or None if the chain has counted no block of it."""
+    earned = staking.EARNINGS.get(state, account)
+    if earned is None:
+        return None
+    return {
+        "blocks": earned.blocks,
+        "taskFees": str(earned.task_fees),
+        "transactionFees": str(earned.transaction_fees),
+        "unpaidBlocks": earned.unpaid_blocks,
+        "pending": str(staking.pending_rewards(state).get(account, 0)),
+    }

@@ -1,9 +1,11 @@
-"""Parse sizes of memory and disk, such as ``20GiB``, ``2 GB`` and ``1.5g``."""
+"""Sizes of memory and disk: parsing texts such as ``20GiB``, ``2 GB`` and ``1.5g``, and measuring folders."""
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from fractions import Fraction
+from pathlib import Path
 
 from solvent.runtime.errors import SolventError
 
@@ -39,3 +41,25 @@ def _bytes_of_unit(unit: str) -> int:
         return 1
     base: int = 1000 if unit[1:] == "b" else 1024
     return int(base ** (_PREFIXES.index(unit[0]) + 1))
+
+
+def measure_size(path: Path) -> int:
+    """Return the bytes of a file, or of all files below a folder. A link to a file counts with its own size.
+
+    A missing path counts as 0, as does a file that another process renames or deletes meanwhile.
+    """
+    if not path.is_dir():
+        return _measure_file(path)
+    size = 0
+    with suppress(FileNotFoundError):
+        for entry in path.rglob("*"):
+            if not entry.is_dir():
+                size += _measure_file(entry)
+    return size
+
+
+def _measure_file(path: Path) -> int:
+    try:
+        return path.lstat().st_size
+    except (FileNotFoundError, NotADirectoryError):
+        return 0

@@ -16,7 +16,7 @@ from solvent.chain.consensus.signing_memory import signing_memory
 from solvent.chain.consensus.slot_author import AUTHORED
 from solvent.chain.storage.db import Database
 from solvent.cli.chains import PINNED, load_chain, load_chain_for, pin_genesis
-from solvent.cli.node.outdated import warn_of_outdated_runtime
+from solvent.cli.node.main import warn_of_outdated_runtime
 from solvent.cli.root import solvent
 from solvent.client import Client
 from solvent.connection import outdated_runtime
