@@ -183,9 +183,8 @@ class Verifier(HasStrategy):
 
     def _accept_or_decline(self, task_id: bytes, task: Task, audit: Audit, secret: bytes) -> None:
         prepare = partial(self._prepare, task_id, task)
-        if not prepare_or_decline(
-            self.session, ACCEPT_AUDIT, audit.deadline, prepare, "proofs", proofs.Decline(task_id)
-        ):
+        decline = proofs.Decline(task_id)
+        if not prepare_or_decline(self.session, ACCEPT_AUDIT, audit.deadline, prepare, "proofs", decline):
             return
         commitment = proofs.draw_commitment(secret, self.session.account, task_id)
         forcing = forcing_secret(self.session, task_id, task.attempt)

@@ -3,7 +3,7 @@
 It visits tasks in their challenge window, in its own order, and replays the audited segments and some others. It
 commits to a challenge in the window, and reveals it afterwards. It needs no registration: the bond of a dispute is all
 that it stakes. It also checks verifiers' profiles of tolerant tasks. It joins and leaves by its own estimate of income
-(`income`), and logs why. It logs its earnings from a task when the task leaves its solver.
+(`expected_reward`), and logs why. It logs its earnings from a task when the task leaves its solver.
 
 From runtime version 4 on it demands only the states of audited segments, which cost it nothing. It skips any other
 state that the solver does not serve.
@@ -129,10 +129,8 @@ class Whistleblower(HasStrategy):
     def _note_finished(self, task_id: bytes, task: Task) -> None:
         """Tell a development node on the same disk that this worker needs no more of a challenge window."""
         note = finished_note(task)
-        if (
-            self.session.chain.read(system.PARAMETERS).block.instant_finality
-            and self.notebook.read(task_id, note) is None
-        ):
+        is_development_chain = self.session.chain.read(system.PARAMETERS).block.instant_finality
+        if is_development_chain and self.notebook.read(task_id, note) is None:
             self.notebook.write(task_id, note, b"")
 
     def _is_due(self, task_id: bytes, task: Task, board: Board) -> bool:

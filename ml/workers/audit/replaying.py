@@ -132,9 +132,8 @@ class Replayer:
         """Return a task's programs and data, fetched once."""
         if task_id not in self._materials:
             self._materials[task_id] = fetch_materials(self.session, task_id, spec)
-            self.session.room.keep(
-                task_id, _kept_bytes(self._materials[task_id]), is_taken=True
-            )  # from before a restart
+            bytes_before_restart = _kept_bytes(self._materials[task_id])
+            self.session.room.keep(task_id, bytes_before_restart, is_taken=True)
         return self._materials[task_id]
 
     def runner(self, task_id: bytes, spec: TaskSpec, segment: int) -> StepRunner:

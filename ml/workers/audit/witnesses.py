@@ -113,9 +113,9 @@ class ShareWitness(Witness):
         return by_segment
 
     def _tree(self, roots: Sequence[bytes]) -> Tree:
-        return Tree(
-            [proofs.witness_root(self.session.account, segment_roots) for segment_roots in self._split(roots).values()]
-        )
+        by_segment = self._split(roots)
+        leaves = [proofs.witness_root(self.session.account, segment_roots) for segment_roots in by_segment.values()]
+        return Tree(leaves)
 
 
 def secret_of(session: Session, task_id: bytes, attempt: int, label: bytes) -> bytes:

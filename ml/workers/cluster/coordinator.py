@@ -76,7 +76,8 @@ class Cluster(Compute):
         """The Dask resource of the machines that have passed this worker's test."""
         self.is_storage_failing = False
         self.machines: dict[str, Machine] = {}
-        self.changed_at = self._answered_at = time.monotonic()
+        self.changed_at = time.monotonic()
+        self._answered_at = self.changed_at
         self.client: Any = None
         self._speeds: dict[str, float] = {}
         self._unfit: dict[str, tuple[str, float]] = {}

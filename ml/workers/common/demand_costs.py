@@ -38,7 +38,7 @@ def require_affordable(session: Session) -> None:
     if not session.checks_fees or session.chain.read(system.RUNTIME_VERSION) != UNPAID_ANSWERS_VERSION:
         return
     solver: workers.Worker | None = session.chain.read(workers.WORKERS, (session.account, workers.SOLVER))
-    needed = sum(compute_worst_cost(session, name) for name in solver.jobs) if solver else 0
+    needed = sum(compute_worst_cost(session, task_id) for task_id in solver.jobs) if solver else 0
     if not needed:
         return
     risk = f"demands could cost this solver {show_amount(needed, 'up')} in fees, and its stake if it cannot pay them"
@@ -47,34 +47,37 @@ def require_affordable(session: Session) -> None:
     if spendable < needed:
         raise Unaffordable(f"{risk}; it can spend {show_amount(spendable, 'down')}: send tokens to {session.address}")
     proxy = find_proxy(session.chain, session.seed)
-    if proxy is not None and (headroom := _read_headroom(session, proxy)) < needed:
+    if proxy is None:
+        return
+    headroom = _read_headroom(session, proxy)
+    if headroom < needed:
         left = show_amount(headroom, "down")
         raise Unaffordable(f"{risk}; {left} of its proxy's cap is left: raise the cap with `solvent proxy add`")
 
 
-def compute_worst_cost(session: Session, name: bytes) -> int:
+def compute_worst_cost(session: Session, task_id: bytes) -> int:
     """Return the units that a task's solver pays if every state is demanded that can be for free."""
-    task: tasks.Task = session.chain.read(tasks.TASKS, name)
+    task: tasks.Task = session.chain.read(tasks.TASKS, task_id)
     network = session.chain.read(system.PARAMETERS)
-    segments = task.spec.verifiers * count_audited(task.spec, network.market, read_options(session, name))
+    segments = task.spec.verifiers * count_audited(task.spec, network.market, read_options(session, task_id))
     states_per_segment = 2 if task.spec.mode == tasks.TOLERANT else 1
     states = min(segments * states_per_segment, tasks.segment_count(task.spec))
     answers_per_state = 2 if network.blobs.receipts else 1  # a state that holders have can be appealed to validators
-    holders_pay = (session.chain.read(RESERVES, name) or NO_RESERVES).demands
-    return (states * answers_per_state + SPARE_CALLS) * compute_answer_fee(session.chain, name) + holders_pay
+    holders_pay = (session.chain.read(RESERVES, task_id) or NO_RESERVES).demands
+    return (states * answers_per_state + SPARE_CALLS) * compute_answer_fee(session.chain, task_id) + holders_pay
 
 
-def compute_answer_fee(chain: Reader, name: bytes) -> int:
+def compute_answer_fee(chain: Reader, task_id: bytes) -> int:
     """Return the fee of one answer to a demand for a task's state, at the current multiplier, in units."""
     version = chain.read(system.RUNTIME_VERSION)
-    root = chain.read(tasks.TASKS, name).spec.program
+    root = chain.read(tasks.TASKS, task_id).spec.program
     program = chain.read(tasks.PROGRAMS, root)
     tensors = len(programs.check_bytes(program).state)
     distinct = chain.read(DISTINCT, root) or bound_distinct(program)
     call_weight = as_of(version, weigh_answer)([b""] * tensors)
     call_weight += as_of(version, programs.check_weight)(len(program), distinct)
     call_weight += CALLS["blobs.holder"] * _count_validators(chain)
-    roots = tensors if chain.read(groups.READERS, name) is None else 2 * tensors
+    roots = tensors if chain.read(groups.READERS, task_id) is None else 2 * tensors
     return _compute_duty_fee(chain, ROOT_BYTES * roots, call_weight)
 
 

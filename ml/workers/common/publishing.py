@@ -34,7 +34,8 @@ class Publisher:
         self._is_kept = is_kept
         self._name = name
         self._waiting = SimpleQueue[tuple[int, Path, bytes | None] | None]()
-        self._has_failed = self._is_stopped = False
+        self._has_failed = False
+        self._is_stopped = False
         self.roots: dict[int, bytes] = {}
         """The blobs' roots, by step."""
         self._thread = Thread(target=self._run, name="publishing", daemon=True)
