@@ -26,5 +26,7 @@ def warn_if_torch_is_untested() -> None:
         logging.getLogger(__name__).warning(
             "Warning: Solvent is tested with PyTorch up to %s, and this is %s; "
             "if a model is refused, try `pip install 'torch==%s.*'`.",
-            tested, installed, tested,
-        )  # fmt: skip
+            tested,
+            installed,
+            tested,
+        )

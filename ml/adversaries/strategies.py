@@ -61,15 +61,31 @@ SENTENCES: dict[str, dict[str, str]] = {
 
 STAGES: dict[str, tuple[str, ...]] = {
     SOLVER: (
-        "segment-root", "accept", "register-proof", "place-state", "reveal", "step-root", "post-chunk", "trace-root",
-        "post-group", "open-operand", "open-value", "contest",
+        "segment-root",
+        "accept",
+        "register-proof",
+        "place-state",
+        "reveal",
+        "step-root",
+        "post-chunk",
+        "trace-root",
+        "post-group",
+        "open-operand",
+        "open-value",
+        "contest",
     ),
     VERIFIER: (
-        "submit-verdict", "accept-audit", "open-witness", "expose", "open", "select", "select-element",
+        "submit-verdict",
+        "accept-audit",
+        "open-witness",
+        "expose",
+        "open",
+        "select",
+        "select-element",
         "select-operand",
     ),
     WHISTLEBLOWER: ("reveal", "select", "select-element", "select-operand"),
-}  # fmt: skip
+}
 """The stages at which each role can go silent, the default first. `silence.stage_of` names calls and moves so."""
 
 

@@ -90,9 +90,12 @@ class Executor:
     """
 
     def __init__(
-        self, checked: CheckedProgram, threads: int = 1, backend: Backend | None = None,
+        self,
+        checked: CheckedProgram,
+        threads: int = 1,
+        backend: Backend | None = None,
         recompute: Schedule | bool | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.checked = checked
         wanted = prefers_recomputation(checked) if recompute is None else recompute
         self.schedule = find_schedule(checked) if wanted is True else wanted or None

@@ -24,9 +24,12 @@ from solvent.runtime.vm.types import CANONICAL_NAN_F32, Kind, TensorType
 
 Shape = tuple[int, ...]
 INTEGER_OPERATIONS = {
-    "add": Opcode.ADD_I32, "sub": Opcode.SUB_I32, "mul": Opcode.MUL_I32, "equal": Opcode.EQUAL_I32,
+    "add": Opcode.ADD_I32,
+    "sub": Opcode.SUB_I32,
+    "mul": Opcode.MUL_I32,
+    "equal": Opcode.EQUAL_I32,
     "less": Opcode.LESS_I32,
-}  # fmt: skip
+}
 BINARY = ("add", "sub", "mul", "div", "maximum", "minimum", "equal", "less", "less_equal", "relu_backward")
 UNARY_WORK = {"neg": 0.3, "abs": 0.3, "sqrt": 0.5, "exp": 4.0, "log": 6.0, "relu": 0.3}
 """Nanoseconds per element, one core: only to decide whether a second thread is worth waking."""
@@ -198,10 +201,10 @@ def _map(op: str, node: Application) -> Instruction:
 def _batch_matmul(op: str, node: Application) -> Instruction:
     first, second, rows, columns, inner = sizes = node.attributes[:5]
     views = node.attributes[5:10], node.attributes[10:15]
-    return _make(
-        op, node, sizes, first * second * rows * columns * inner / 50, scalars=node.attributes[15:],
-        strides=tuple(view[1:] for view in views), offsets=tuple(view[0] for view in views),
-    )  # fmt: skip
+    work = first * second * rows * columns * inner / 50
+    offsets = tuple(view[0] for view in views)
+    strides = tuple(view[1:] for view in views)
+    return _make(op, node, sizes, work, scalars=node.attributes[15:], strides=strides, offsets=offsets)
 
 
 def _row_shape(tensor: TensorType) -> tuple[int, int]:
@@ -350,8 +353,12 @@ ELEMENT_OPERATORS = tuple(op for op in OPERATORS if op not in _BUILDERS and op n
 _CASTS = ("u8_to_f32", "i32_to_f32", "u32_to_f32", "f32_to_i32", "u8_to_i32")
 _RENAMED = ("cast", "reshape", "transpose", "broadcast_to", "strided")
 KERNELS = (
-    *BINARY, *(op for op in _BUILDERS if op not in _RENAMED), "select_word", *_CASTS, *dict.fromkeys(_MOVES.values()),
+    *BINARY,
+    *(op for op in _BUILDERS if op not in _RENAMED),
+    "select_word",
+    *_CASTS,
+    *dict.fromkeys(_MOVES.values()),
     *ELEMENT_OPERATORS,
-)  # fmt: skip
+)
 """All instruction names. The kernels use each name's index here (``ml/exact/csrc/operators.h``)."""
 NUMBERS = {name: number for number, name in enumerate(KERNELS)}

@@ -14,9 +14,15 @@ from typing import Any
 REBUILD = "python setup.py build_ext --inplace"
 """Compiles the kernels of a source checkout, in its folder."""
 SOURCES = (
-    "exact.c", "pool.c", "dispatch.c", "isa_baseline.c", "isa_avx2.c", "isa_avx512.c", "isa_avx512_vnni.c",
+    "exact.c",
+    "pool.c",
+    "dispatch.c",
+    "isa_baseline.c",
+    "isa_avx2.c",
+    "isa_avx512.c",
+    "isa_avx512_vnni.c",
     "isa_neon_dot.c",
-)  # fmt: skip
+)
 FLAGS = (
     "-std=c11",
     "-O3",

@@ -120,11 +120,20 @@ CASES: tuple[Instruction, ...] = (
     *(_step(code, WILD, WILDER, LABELS) for code in range(COVERED)),
     *(_step(code, TAME) for code in range(COVERED) if OPCODES[CODES[code]].sources == (Kind.F32,)),
     Instruction(
-        "map", (80, 120), (TAME, RATE, TAMER), (OUT2, OUT), strides=((120, 1), (0, 0), (0, 1)),
+        "map",
+        (80, 120),
+        (TAME, RATE, TAMER),
+        (OUT2, OUT),
+        strides=((120, 1), (0, 0), (0, 1)),
         code=(7, 1, 3, 0x3F8CCCCD, 5, 1, 6, 1, 2, 4, 0, 1, 0, 0, 5, 4, 2, 0, 16, 6, 5, 0, 0),
     ),
     Instruction(
-        "batch_matmul", (3, 2, 20, 17, 70), (TAME, TAMER), (OUT,), (1,), offsets=(3, 5),
+        "batch_matmul",
+        (3, 2, 20, 17, 70),
+        (TAME, TAMER),
+        (OUT,),
+        (1,),
+        offsets=(3, 5),
         strides=((1400, 0, 70, 1), (1190, 17, 1, 70)),
     ),
     _flat("block_square_sum", TAME),
@@ -148,7 +157,10 @@ CASES: tuple[Instruction, ...] = (
     ),
     *(
         Instruction(
-            "conv2d", (2, 6, 7, 9), (tensor, TAMER), (OUT,),
+            "conv2d",
+            (2, 6, 7, 9),
+            (tensor, TAMER),
+            (OUT,),
             strides=((2, 8, 15, 10), (4, 3, 2, 2), (2, 1, 1, 1), (1, 0, 1, 1)),
         )
         for tensor in (TAME, WILD)
@@ -160,7 +172,7 @@ CASES: tuple[Instruction, ...] = (
     Instruction(
         "max_pool_backward", (20, 3, 5), (TAME, LABELS), (OUT,), strides=((2, 3), (), (2, 1, 3, 1), (2, 1, 2, 1))
     ),
-)  # fmt: skip
+)
 
 INT8_CASES: tuple[Instruction, ...] = (
     *(
@@ -187,8 +199,13 @@ AWKWARD_PRODUCTS = (
 """Matmul sizes (rows, columns, inner) around tile and block boundaries, for tests and `solvent bench card`."""
 
 AWKWARD_BROADCASTS = (
-    ((3, 17), (3, 17)), ((2, 1, 5), (4, 1)), ((), (3, 7)), ((1,), (1,)), ((5, 1), (1, 6)), ((4, 3), (3,)),
-)  # fmt: skip
+    ((3, 17), (3, 17)),
+    ((2, 1, 5), (4, 1)),
+    ((), (3, 7)),
+    ((1,), (1,)),
+    ((5, 1), (1, 6)),
+    ((4, 3), (3,)),
+)
 """Shapes of two operands, for tests and `solvent bench card`."""
 
 

@@ -480,9 +480,13 @@ def save_comparison(folder: Path, steps: int, note: str = "", padding: float = 0
 
 
 def save_bundle(
-    folder: Path, record: BundleRecord, data: Mapping[str, np.ndarray], test: Mapping[str, np.ndarray], scalars: bytes,
+    folder: Path,
+    record: BundleRecord,
+    data: Mapping[str, np.ndarray],
+    test: Mapping[str, np.ndarray],
+    scalars: bytes,
     start: Mapping[str, np.ndarray] | None = None,
-) -> None:  # fmt: skip
+) -> None:
     """Write a bundle. The record is written last, so a folder that has one is complete."""
     write_tensors(folder / DATA_FILE, data)
     write_tensors(folder / TEST_FILE, test)
@@ -492,9 +496,12 @@ def save_bundle(
 
 
 def predict(
-    evaluation: CheckedProgram, state: Mapping[str, np.ndarray], record: BundleRecord, given: Mapping[str, np.ndarray],
+    evaluation: CheckedProgram,
+    state: Mapping[str, np.ndarray],
+    record: BundleRecord,
+    given: Mapping[str, np.ndarray],
     threads: int,
-) -> Iterator[np.ndarray]:  # fmt: skip
+) -> Iterator[np.ndarray]:
     """Compute the model's outputs in batches with the exact kernels. ``given`` has its inputs by field."""
     size = record.evaluation_batch
     job = standalone_job(evaluation)

@@ -68,9 +68,14 @@ def state_layout(checked: CheckedProgram) -> dict[str, tuple[str, tuple[int, ...
 
 
 def upload_proof(
-    blobs: Blobs, seed: bytes, task: bytes, spec: TaskSpec, store: CheckpointStore, last_alone: bool = False,
+    blobs: Blobs,
+    seed: bytes,
+    task: bytes,
+    spec: TaskSpec,
+    store: CheckpointStore,
+    last_alone: bool = False,
     known: Mapping[int, bytes] = MappingProxyType({}),
-) -> Manifest:  # fmt: skip
+) -> Manifest:
     """Upload the checkpoints of a finished training, and return their manifest.
 
     With ``last_alone``, only the last is uploaded: it is the model, and outlives the task. ``known`` has already

@@ -52,9 +52,14 @@ SUITED = Division()
 
 
 def train_together(
-    me: Submitter, source: Path | str, division: Division = SUITED, rule: Rule = NEVER, request: Request = USUAL,
-    max_fee: int | None = None, tell: Callable[[Round], None] = lambda _: None,
-) -> Trained:  # fmt: skip
+    me: Submitter,
+    source: Path | str,
+    division: Division = SUITED,
+    rule: Rule = NEVER,
+    request: Request = USUAL,
+    max_fee: int | None = None,
+    tell: Callable[[Round], None] = lambda _: None,
+) -> Trained:
     """Train with `Shards` for at most ``max_fee`` nano-SOLV, fees included; call ``tell`` after each merged round.
 
     To resume, give any of its tasks as `Start.continues`. Raises `SubmitterError`.
@@ -126,10 +131,16 @@ def _read_workload(path: Path, client: Client, account: bytes, request: Request,
     request = replace(request, start=FRESH, readers=tuple(agreed["readers"]), price_limit=agreed["price_limit"])
     name = note.name.partition(".")[0] if (note := read_note(task)) else "shards"
     journal = Journal(
-        free_name(name, client), client.genesis_hash(), account, client.url, describe_plan(shards),
-        describe_request(request), int(notes["seed"]["first"]), None, agreed["most"],
+        name=free_name(name, client),
+        chain=client.genesis_hash(),
+        account=account,
+        url=client.url,
+        plan=describe_plan(shards),
+        request=describe_request(request),
+        seed=int(notes["seed"]["first"]),
+        limit=agreed["most"],
         fees=int(notes.get("fees", {}).get("0", 0)),
-    )  # fmt: skip
+    )
     count = sum(part.isdecimal() and bool(notes[part]) for part in notes)
     listed = [(n, str(int(shard) + 1), one) for n in range(count) for shard, one in notes[str(n)].items()]
     listed += [(count, MERGED, one) for one in notes.get(MERGED, {}).values()]

@@ -66,12 +66,19 @@ _ROWS = {
     **{
         op: op
         for op in (
-            "row_sum", "row_max", "log_softmax", "log_softmax_backward", "softmax", "softmax_backward", "layer_norm",
-            "layer_norm_backward", "block_sum",
+            "row_sum",
+            "row_max",
+            "log_softmax",
+            "log_softmax_backward",
+            "softmax",
+            "softmax_backward",
+            "layer_norm",
+            "layer_norm_backward",
+            "block_sum",
         )
     },
     "block_square_sum": "block_sum",
-}  # fmt: skip
+}
 
 _THREADS: dict[str, Callable[[Instruction], int]] = {
     **dict.fromkeys(("pad", "max_pool", "max_pool_backward", "fill", "sgd"), lambda one: prod(one.sizes)),

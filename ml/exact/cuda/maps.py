@@ -21,9 +21,20 @@ from solvent.runtime.vm.operators_map import CODES
 
 Shape = tuple[int, ...]
 OPERATORS = (
-    *BINARY, *UNARY_WORK, "u8_to_f32", "i32_to_f32", "u32_to_f32", "f32_to_i32", "u8_to_i32", "select", "select_word",
-    "move_f32", "move_word", "move_byte", "map",
-)  # fmt: skip
+    *BINARY,
+    *UNARY_WORK,
+    "u8_to_f32",
+    "i32_to_f32",
+    "u32_to_f32",
+    "f32_to_i32",
+    "u8_to_i32",
+    "select",
+    "select_word",
+    "move_f32",
+    "move_word",
+    "move_byte",
+    "map",
+)
 
 
 class _Map(NamedTuple):

@@ -96,11 +96,21 @@ def map_line(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
 
 
 _ALONE = {
-    "add": Opcode.ADD_F32, "sub": Opcode.SUB_F32, "mul": Opcode.MUL_F32, "div": Opcode.DIV_F32,
-    "maximum": Opcode.MAX_F32, "minimum": Opcode.MIN_F32, "equal": Opcode.EQUAL_F32, "less": Opcode.LESS_F32,
-    "less_equal": Opcode.LESS_EQUAL_F32, "neg": Opcode.NEG_F32, "abs": Opcode.ABS_F32, "sqrt": Opcode.SQRT_F32,
-    "exp": Opcode.EXP_F32, "log": Opcode.LOG_F32,
-}  # fmt: skip
+    "add": Opcode.ADD_F32,
+    "sub": Opcode.SUB_F32,
+    "mul": Opcode.MUL_F32,
+    "div": Opcode.DIV_F32,
+    "maximum": Opcode.MAX_F32,
+    "minimum": Opcode.MIN_F32,
+    "equal": Opcode.EQUAL_F32,
+    "less": Opcode.LESS_F32,
+    "less_equal": Opcode.LESS_EQUAL_F32,
+    "neg": Opcode.NEG_F32,
+    "abs": Opcode.ABS_F32,
+    "sqrt": Opcode.SQRT_F32,
+    "exp": Opcode.EXP_F32,
+    "log": Opcode.LOG_F32,
+}
 """Operators that are one step."""
 
 
