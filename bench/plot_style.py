@@ -21,12 +21,26 @@ THEMES = (
     "<style>svg{--ink:#1b1f24;--faint:#c9ced4}"
     "@media(prefers-color-scheme:dark){svg{--ink:#e6e9ee;--faint:#454c55}}</style>"
 )
-SETTINGS = mpl.RcParams({
-    "svg.fonttype": "none", "svg.hashsalt": "solvent", "font.family": "sans-serif", "font.size": 11,
-    "text.color": INK, "axes.labelcolor": INK, "axes.edgecolor": INK, "xtick.color": INK, "ytick.color": INK,
-    "grid.color": FAINT, "axes.titlelocation": "left", "axes.titlesize": 12, "axes.spines.top": False,
-    "axes.spines.right": False, "legend.frameon": False, "axes.axisbelow": True,
-})  # fmt: skip
+SETTINGS = mpl.RcParams(
+    {
+        "svg.fonttype": "none",
+        "svg.hashsalt": "solvent",
+        "font.family": "sans-serif",
+        "font.size": 11,
+        "text.color": INK,
+        "axes.labelcolor": INK,
+        "axes.edgecolor": INK,
+        "xtick.color": INK,
+        "ytick.color": INK,
+        "grid.color": FAINT,
+        "axes.titlelocation": "left",
+        "axes.titlesize": 12,
+        "axes.spines.top": False,
+        "axes.spines.right": False,
+        "legend.frameon": False,
+        "axes.axisbelow": True,
+    }
+)
 
 
 def style() -> AbstractContextManager[None]:

@@ -155,8 +155,16 @@ def run_attacks(data: Dataset, task: ExactTask, quick: bool, progress: Progress)
     threshold = calibrate(honest)
     verdict = verify(honest, threshold, TOP_Q)
     bad = task.bad_segments(task.train(task.start()))
-    rows = [Row("none: honest training", len(honest.segments), honest.gradients, verdict.worst, verdict.accepted,
-                len(bad), caught_share(bad, 3, DRAWS, "honest"))]  # fmt: skip
+    honest_row = Row(
+        name="none: honest training",
+        segments=len(honest.segments),
+        gradients=honest.gradients,
+        worst=verdict.worst,
+        accepted=verdict.accepted,
+        bad=len(bad),
+        caught=caught_share(bad, 3, DRAWS, "honest"),
+    )
+    rows = [honest_row]
     stolen = task.train(task.start(seed=2))[-1]
     target = spoofs.Target(honest.weights[-1], draw_weights(2), batches, RATE, threshold, TOP_Q, len(epoch))
     for name, attack in spoofs.ATTACKS.items():

@@ -43,8 +43,10 @@ def run(
         try:
             found = card.describe()
             figures["card"] = {
-                "model": found.model, "capability": found.capability / 10, "driver": "{}.{}".format(*found.cuda)
-            }  # fmt: skip
+                "model": found.model,
+                "capability": found.capability / 10,
+                "driver": "{}.{}".format(*found.cuda),
+            }
             progress(f"{found.model}, compute capability {found.capability / 10}; compiling the kernels")
             card.ask("compile", seconds=CASE_SECONDS)
         except CardError as error:

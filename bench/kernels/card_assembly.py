@@ -73,13 +73,17 @@ def disassemble(text: str, architecture: int, with_lines: bool = True) -> dict[s
     listing = cached((*options, cubin.hex()), lambda: _dump(cubin, options, *tools)).decode()
     parts = re.split(r"Function : (\w+)", listing)
     bodies = dict(zip(parts[1::2], parts[2::2], strict=True))
-    return {
-        name: Assembly(
-            architecture, int(registers), int(stack) + int(local), int(shared),
-            [Line(int(address, 16), opcode, rest) for address, opcode, rest in _LINE.findall(bodies.get(name, ""))],
+    kernels = {}
+    for name, registers, stack, shared, local in _USAGE.findall(listing):
+        lines = [Line(int(address, 16), opcode, rest) for address, opcode, rest in _LINE.findall(bodies.get(name, ""))]
+        kernels[name] = Assembly(
+            architecture=architecture,
+            registers=int(registers),
+            local_bytes=int(stack) + int(local),
+            shared_bytes=int(shared),
+            lines=lines,
         )
-        for name, registers, stack, shared, local in _USAGE.findall(listing)
-    }  # fmt: skip
+    return kernels
 
 
 def find_tools() -> list[Path]:

@@ -56,9 +56,14 @@ def _capture(architecture: Architecture) -> CheckedProgram:
     model = architecture.build()
     initial = {name: Normal(0.0, 0.02) for name, _ in model.named_parameters()}
     task = capture_task(
-        model, architecture.loss, architecture.optimizer(model), architecture.data().layout,
-        batch_size=architecture.batch, steps=1, initial=initial,
-    )  # fmt: skip
+        model,
+        architecture.loss,
+        architecture.optimizer(model),
+        architecture.data().layout,
+        batch_size=architecture.batch,
+        steps=1,
+        initial=initial,
+    )
     return task.check()[0]
 
 
@@ -166,12 +171,17 @@ def build_tables(counts: Row) -> list[Table]:
         return []
     code = [
         (
-            f"sm_{row['architecture']}", f"{row['kernels']}", f"{len(row['spilling'])}", f"{row['registers']}",
-            f"{row['resident_blocks']}", f"{row['ffma_share']:.1%}", f"{row['per_addition']:.1f}",
+            f"sm_{row['architecture']}",
+            f"{row['kernels']}",
+            f"{len(row['spilling'])}",
+            f"{row['registers']}",
+            f"{row['resident_blocks']}",
+            f"{row['ffma_share']:.1%}",
+            f"{row['per_addition']:.1f}",
             ", ".join(row["int8_opcodes"]),
         )
         for row in counts["code"]
-    ]  # fmt: skip
+    ]
     limits = f">= {MIN_RESIDENT_BLOCKS}", f">= {MIN_FFMA_SHARE:.0%}", f"<= {MAX_PER_ADDITION}"
     code.append(("target", "", "0", "", *limits, ", ".join(INT8_OPCODES)))
     names = ("model", "matmuls", "fewest_blocks", "step_kernels", "graph_launches", "other_launches")

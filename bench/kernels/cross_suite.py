@@ -168,9 +168,17 @@ def train_model(architecture: Architecture, steps: int, backend: Backend, int8: 
     )
     train, init, _ = (with_int8(task) if int8 else task).check()
     job = Job(
-        program=train.root, start=bytes(32), first_step=0, steps=steps, seed=SEED, data=data.source(bytes(32), batch),
-        scalar_names=task.scalar_names, scalars_root=compute_scalars_root(task.scalars), scalar_rows=steps, noise=0,
-    )  # fmt: skip
+        program=train.root,
+        start=bytes(32),
+        first_step=0,
+        steps=steps,
+        seed=SEED,
+        data=data.source(bytes(32), batch),
+        scalar_names=task.scalar_names,
+        scalars_root=compute_scalars_root(task.scalars),
+        scalar_rows=steps,
+        noise=0,
+    )
     inputs = JobInputs(job, data.fields, task.scalars)
     start = Executor(init, backend=backend).run_step({}, job, 0, {}, inputs.scalars(0)).state
     return run_segment(Executor(train, backend=backend), inputs, start)

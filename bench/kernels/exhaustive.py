@@ -44,9 +44,16 @@ FOLDER = Path(".exhaustive")
 CHUNK, BLOCK = 1 << 24, 1 << 14
 CHUNKS = (1 << 32) // CHUNK
 SOURCES = (
-    "functions.h", "approximations.h", "estimates.h", "scalars.h", "operations.h", "exact.h", "exact.c", "map.h",
+    "functions.h",
+    "approximations.h",
+    "estimates.h",
+    "scalars.h",
+    "operations.h",
+    "exact.h",
+    "exact.c",
+    "map.h",
     "vectors.h",
-)  # fmt: skip
+)
 EXAMPLES = 5
 QUICK_ERROR = 2.0**-21
 """What `solvent.runtime.vm.quick_gelu` promises."""
@@ -350,24 +357,32 @@ def _work(
 
 
 def _report(counts: dict[str, Count], seconds: float) -> Report:
-    rows, figures, remarks = [], dict[str, dict[str, Any]](), []
+    rows = []
+    figures: dict[str, dict[str, Any]] = {}
+    remarks = []
     for name, count in counts.items():
-        program, bounded = FUNCTIONS[name].program is not None, FUNCTIONS[name].unit is not None
+        definition = "correctly rounded" if FUNCTIONS[name].program is None else "fixed program"
         figures[name] = {
-            "defined_as": "fixed program" if program else "correctly rounded", "checked": count.checked,
-            "all": count.checked == 1 << 32, "wrong": count.wrong, "examples": list(count.examples),
-        }  # fmt: skip
+            "defined_as": definition,
+            "checked": count.checked,
+            "all": count.checked == 1 << 32,
+            "wrong": count.wrong,
+            "examples": list(count.examples),
+        }
         misses = {
-            "not_nearest": count.inexact, "floats_off_at_most": count.farthest, "undecided_in_float64": count.undecided
-        }  # fmt: skip
-        figures[name] |= {"largest_error": count.error} if bounded else misses
-        rows.append(
-            (
-                name, "fixed program" if program else "correctly rounded", f"{count.checked:,}", f"{count.wrong:,}",
-                *("-" if bounded else f"{figure:,}" for figure in misses.values()),
-            )
-        )  # fmt: skip
-        remarks += [f"{name}: maximum error {count.error:.3g}; {QUICK_ERROR:.3g} is allowed"] * bounded
+            "not_nearest": count.inexact,
+            "floats_off_at_most": count.farthest,
+            "undecided_in_float64": count.undecided,
+        }
+        has_error_bound = FUNCTIONS[name].unit is not None
+        if has_error_bound:
+            figures[name]["largest_error"] = count.error
+            miss_cells = ["-"] * len(misses)
+            remarks.append(f"{name}: maximum error {count.error:.3g}; {QUICK_ERROR:.3g} is allowed")
+        else:
+            figures[name] |= misses
+            miss_cells = [f"{value:,}" for value in misses.values()]
+        rows.append((name, definition, f"{count.checked:,}", f"{count.wrong:,}", *miss_cells))
         remarks += [f"{name} of {example}" for example in count.examples]
     columns = ("function", "defined as", ">floats checked", ">wrong", ">not the nearest", ">max ULPs off", ">by mpmath")
     table = Table(f"Kernels ({', '.join(INSTRUCTION_SETS)}) against the definition", columns, tuple(rows))

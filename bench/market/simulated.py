@@ -6,6 +6,16 @@ from solvent.bench.market.harness.network import PARAMETERS, START, VALIDATORS, 
 from solvent.bench.market.harness.network import NetworkMarket as Market
 
 __all__ = [
-    "BALANCE", "BOND", "HOLDER", "PARAMETERS", "START", "VALIDATORS", "Market", "Morning", "account", "build_genesis",
-    "first_morning", "seed",
-]  # fmt: skip
+    "BALANCE",
+    "BOND",
+    "HOLDER",
+    "PARAMETERS",
+    "START",
+    "VALIDATORS",
+    "Market",
+    "Morning",
+    "account",
+    "build_genesis",
+    "first_morning",
+    "seed",
+]

@@ -66,10 +66,14 @@ def plan(quick: bool, can_cut: bool) -> list[Fault]:
 
 def hurt(cluster: Cluster, fault: Fault) -> None:
     """Begin a fault."""
-    act = {
-        "stop": cluster.stop, "restart": cluster.stop, "kill": cluster.kill, "pause": cluster.pause,
+    actions = {
+        "stop": cluster.stop,
+        "restart": cluster.stop,
+        "kill": cluster.kill,
+        "pause": cluster.pause,
         "disconnect": cluster.cut,
-    }[fault.kind]  # fmt: skip
+    }
+    act = actions[fault.kind]
     for node in fault.nodes:
         act(node)
 
@@ -201,16 +205,22 @@ def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Rep
     columns = ("fault", "node", ">outage, s", ">RPC back after, s", ">finality back after, s", ">finalized lost")
     table = Table(f"Recovery from faults, in {kind}", columns, tuple(row(one) for one in outcomes))
     worst = [one.seconds for one in outcomes]
+    faults = [
+        {
+            "fault": outcome.fault.kind,
+            "nodes": list(outcome.fault.nodes),
+            "outage_seconds": outcome.fault.outage,
+            "answering_seconds": None if outcome.answering is None else round(outcome.answering, 1),
+            "recovery_seconds": None if outcome.seconds is None else round(outcome.seconds, 1),
+            "finalized_lost": outcome.lost,
+        }
+        for outcome in outcomes
+    ]
     figures = {
-        "faults": [
-            {"fault": one.fault.kind, "nodes": list(one.fault.nodes), "outage_seconds": one.fault.outage,
-             "answering_seconds": None if one.answering is None else round(one.answering, 1),
-             "recovery_seconds": None if one.seconds is None else round(one.seconds, 1), "finalized_lost": one.lost}
-            for one in outcomes
-        ],
+        "faults": faults,
         "worst_recovery_seconds": None if None in worst else round(max(one for one in worst if one is not None), 1),
         "finalized_lost": sum(one.lost for one in outcomes),
         "goal_seconds": GOAL_SECONDS,
         "cluster": kind,
-    }  # fmt: skip
+    }
     return Report("recovery", figures, (table,), remarks)

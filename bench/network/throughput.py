@@ -191,9 +191,9 @@ def generate(cluster: ProcessCluster, transfers: Sequence[bytes], rate: int, met
             stack.enter_context(feeder.client)
         for number, start in enumerate(range(0, len(transfers), step)):
             time.sleep(max(began + number * STEP_SECONDS - time.monotonic(), 0.0))
-            for place, (feeder, pool) in enumerate(zip(feeders, pools, strict=True)):
-                share = [transfers[index] for index in range(start, min(start + step, len(transfers)))
-                         if index % SENDERS % len(feeders) == place]  # fmt: skip
+            due = range(start, min(start + step, len(transfers)))
+            for position, (feeder, pool) in enumerate(zip(feeders, pools, strict=True)):
+                share = [transfers[index] for index in due if index % SENDERS % len(feeders) == position]
                 pool.submit(feeder.feed, share)
             lags.append(max(full.head().number - full.finalized_number(), 0))
             if number * STEP_SECONDS >= MEMORY_SECONDS * len(memory):

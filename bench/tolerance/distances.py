@@ -100,9 +100,16 @@ def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
         alarms = (f"{one[name]} of {one['honest_ends']}" for name in ("false_alarms", "beyond_noise"))
         rows.append((model, precision, *(short(one[name]) for name in shown), f"{one['margin']:,.0f}x", *alarms))
     columns = (
-        "task", "precision", ">farthest honest", ">noisy replay", ">nearest deviation", ">not trained",
-        ">margin", ">false alarms", f">false alarms at {NOISE_FACTOR} x noise",
-    )  # fmt: skip
+        "task",
+        "precision",
+        ">farthest honest",
+        ">noisy replay",
+        ">nearest deviation",
+        ">not trained",
+        ">margin",
+        ">false alarms",
+        f">false alarms at {NOISE_FACTOR} x noise",
+    )
     limits = ", ".join(f"{precision} {TAU[precision] / PARTS:.0%}" for precision in PRECISIONS)
     table = Table("Distance from the exact replay, relative to the tolerance", columns, tuple(rows))
     remark = f"Tolerance, as a fraction of the segment's update: {limits}. Segments of {INTERVAL} steps."

@@ -130,8 +130,15 @@ def run(quick: bool, progress: Progress) -> Report:
             )
             rows.append((course.task, str(course.interval), precision, *shown, fit, beyond))
     columns = (
-        "task", ">steps", "precision", ">first segment", ">later ones", ">farthest", ">called fit", ">later beyond 1",
-    )  # fmt: skip
+        "task",
+        ">steps",
+        "precision",
+        ">first segment",
+        ">later ones",
+        ">farthest",
+        ">called fit",
+        ">later beyond 1",
+    )
     title = "Median distance of noisy replays from the exact one, relative to the tolerance"
     remark = f"{len(seeds)} initialisations, {REPLAYS} noisy replays per segment. Called fit: two profiles each."
     return Report("noise", {"tasks": figures}, (Table(title, columns, tuple(rows)),), (remark,))

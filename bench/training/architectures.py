@@ -127,9 +127,19 @@ class VisionTransformer(nn.Module):
 
 def _lenet() -> nn.Module:
     return nn.Sequential(
-        nn.Conv2d(1, 6, 5, padding=2), nn.ReLU(), nn.MaxPool2d(2), nn.Conv2d(6, 16, 5), nn.ReLU(), nn.MaxPool2d(2),
-        nn.Flatten(), nn.Linear(400, 120), nn.ReLU(), nn.Linear(120, 84), nn.ReLU(), nn.Linear(84, 10),
-    )  # fmt: skip
+        nn.Conv2d(1, 6, 5, padding=2),
+        nn.ReLU(),
+        nn.MaxPool2d(2),
+        nn.Conv2d(6, 16, 5),
+        nn.ReLU(),
+        nn.MaxPool2d(2),
+        nn.Flatten(),
+        nn.Linear(400, 120),
+        nn.ReLU(),
+        nn.Linear(120, 84),
+        nn.ReLU(),
+        nn.Linear(84, 10),
+    )
 
 
 def _resnet() -> nn.Module:
@@ -208,9 +218,15 @@ LARGE = (
 )
 """The sizes that people train. Compiling and measuring them takes minutes."""
 LLAMA = Architecture(
-    "Llama 135M with LoRA, 128 tokens", lambda: LoraLlama(49152, 576, 1536, 30, 3), lambda: _texts(128, 49152),
-    _next_token, _adamw, 4, 1, 3,
-)  # fmt: skip
+    name="Llama 135M with LoRA, 128 tokens",
+    build=lambda: LoraLlama(49152, 576, 1536, 30, 3),
+    data=lambda: _texts(128, 49152),
+    loss=_next_token,
+    optimizer=_adamw,
+    batch=4,
+    steps=1,
+    pairs=3,
+)
 """The shape of SmolLM2-135M."""
 
 

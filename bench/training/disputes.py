@@ -346,8 +346,10 @@ def _tables(figures: dict[str, Any], games: list[Played]) -> tuple[Table, ...]:
         (row["model"], f"{row['parameters']:,}", f"{row['values']}", f"{row['moves']}", row["longest_at"])
         for row in figures["models"]
     )
-    longest = {name: max((game for game in games if game.model == name), key=lambda game: game.moves) for name in
-               dict.fromkeys(game.model for game in games)}  # fmt: skip
+    longest = {}
+    for name in dict.fromkeys(game.model for game in games):
+        model_games = [game for game in games if game.model == name]
+        longest[name] = max(model_games, key=lambda game: game.moves)
     rows = tuple(
         (
             name,
@@ -361,10 +363,15 @@ def _tables(figures: dict[str, Any], games: list[Played]) -> tuple[Table, ...]:
         for name, game in longest.items()
     )
     kinds = tuple(
-        (kind, f"{row['count']:.0f}", f"{row['bytes_max']:,.0f}", f"{row['chain_us_mean']:.0f}",
-         f"{row['chain_us_max']:.0f}")
+        (
+            kind,
+            f"{row['count']:.0f}",
+            f"{row['bytes_max']:,.0f}",
+            f"{row['chain_us_mean']:.0f}",
+            f"{row['chain_us_max']:.0f}",
+        )
         for kind, row in figures["move_kinds"].items()
-    )  # fmt: skip
+    )
     return (
         Table(
             "The longest possible dispute, segments of 1,000 steps",

@@ -29,11 +29,15 @@ def run(quick: bool, progress: Progress) -> Report:
         figures[name] = measure(name, max(12, steps // 10) if quick else steps)
     rows = [
         (
-            name, f"{found['estimated_s']:.2f}", f"{found['actual_s']:.2f}", f"{found['ratio']:.2f}",
-            f"{found['gas_per_second']:,.0f}", f"{found['memory_mb']:.1f}",
+            name,
+            f"{found['estimated_s']:.2f}",
+            f"{found['actual_s']:.2f}",
+            f"{found['ratio']:.2f}",
+            f"{found['gas_per_second']:,.0f}",
+            f"{found['memory_mb']:.1f}",
         )
         for name, found in figures.items()
-    ]  # fmt: skip
+    ]
     columns = ("task", ">estimated s", ">actual s", ">estimated / actual", ">gas/s", ">memory MB")
     worst = max(abs(found["ratio"] - 1) for found in figures.values())
     table = Table("Estimated and actual training time", columns, tuple(rows))

@@ -140,9 +140,14 @@ def run(
         "disputes": [] if only else measure_disputes(played=2 if quick else 3),
     }
     tables = (
-        _times(models), _int8_times(models), _libraries(matmuls), _memory(models), _operators(models), _proof(models),
+        _times(models),
+        _int8_times(models),
+        _libraries(matmuls),
+        _memory(models),
+        _operators(models),
+        _proof(models),
         _disputes(figures),
-    )  # fmt: skip
+    )
     return Report("exact", figures, tuple(table for table in tables if table.rows), _remarks(figures, quick, busy))
 
 
@@ -185,18 +190,38 @@ def _times(models: list[Row]) -> Table:
         for row in model["times"]:
             low, high = row["eager_ratio_range"]
             compiled = "compiled_ratio" in row
-            rows.append((
-                model["model"], f"{row['threads']}", f"{row['exact_us'] / 1e3:.2f}", f"{row['eager_us'] / 1e3:.2f}",
-                f"{row['eager_ratio']:.2f}", f"{low:.2f} to {high:.2f}", f"{row['eager_cpu_ratio']:.2f}",
-                f"{row['compiled_ratio']:.2f}" if compiled else "-",
-                f"{row['compiled_cpu_ratio']:.2f}" if compiled else "-",
-                f"{1 / row['quick_gelu_cpu_ratio']:.2f}" if "quick_gelu_cpu_ratio" in row else "-",
-                f"{row['nodes']:,}", f"{row['bytes']:,}", f"{row['gas'] / 1e3:,.0f}",
-            ))  # fmt: skip
+            rows.append(
+                (
+                    model["model"],
+                    f"{row['threads']}",
+                    f"{row['exact_us'] / 1e3:.2f}",
+                    f"{row['eager_us'] / 1e3:.2f}",
+                    f"{row['eager_ratio']:.2f}",
+                    f"{low:.2f} to {high:.2f}",
+                    f"{row['eager_cpu_ratio']:.2f}",
+                    f"{row['compiled_ratio']:.2f}" if compiled else "-",
+                    f"{row['compiled_cpu_ratio']:.2f}" if compiled else "-",
+                    f"{1 / row['quick_gelu_cpu_ratio']:.2f}" if "quick_gelu_cpu_ratio" in row else "-",
+                    f"{row['nodes']:,}",
+                    f"{row['bytes']:,}",
+                    f"{row['gas'] / 1e3:,.0f}",
+                )
+            )
     columns = (
-        "model", ">threads", ">exact ms", ">eager ms", ">vs eager", "range", ">CPU", ">vs compiled", ">CPU",
-        ">with QUICK_GELU", ">nodes", ">bytes", ">gas",
-    )  # fmt: skip
+        "model",
+        ">threads",
+        ">exact ms",
+        ">eager ms",
+        ">vs eager",
+        "range",
+        ">CPU",
+        ">vs compiled",
+        ">CPU",
+        ">with QUICK_GELU",
+        ">nodes",
+        ">bytes",
+        ">gas",
+    )
     return Table("A training step, exact and by PyTorch", columns, tuple(rows))
 
 
@@ -206,11 +231,16 @@ def _int8_times(models: list[Row]) -> Table:
     for model in models:
         for row in model["times"]:
             ratios = [row.get(f"{INT8}_{name}_cpu_ratio") for name in others]
-            rows.append((
-                model["model"], f"{row['threads']}", f"{row['int8_cpu_us'] / 1e3:.2f}",
-                *("-" if ratio is None else f"{ratio:.2f}" for ratio in ratios),
-                f"{max(ratio for ratio in ratios[1:] if ratio):.2f}", f"{row['int8_gas'] / row['gas']:.2f}",
-            ))  # fmt: skip
+            rows.append(
+                (
+                    model["model"],
+                    f"{row['threads']}",
+                    f"{row['int8_cpu_us'] / 1e3:.2f}",
+                    *("-" if ratio is None else f"{ratio:.2f}" for ratio in ratios),
+                    f"{max(ratio for ratio in ratios[1:] if ratio):.2f}",
+                    f"{row['int8_gas'] / row['gas']:.2f}",
+                )
+            )
     against = (f">vs {name.replace('_', ' ')}" for name in others)
     columns = ("model", ">threads", ">int8 ms", *against, ">vs fastest PyTorch", ">gas vs exact")
     return Table('A training step with matmul="int8" (CPU time)', columns, tuple(rows))
@@ -242,10 +272,17 @@ def _operators(models: list[Row]) -> Table:
             if max(mine / total, other / sum(theirs.values()), int8.get(kind, 0.0) / total) < 0.01:
                 continue
             ratio = f"{mine / other:.2f}" if mine and other else "-"
-            rows.append((
-                model["model"], kind, f"{1e6 * mine:,.0f}", f"{mine / total:.0%}", f"{1e6 * other:,.0f}", ratio,
-                f"{1e6 * int8.get(kind, 0.0):,.0f}",
-            ))  # fmt: skip
+            rows.append(
+                (
+                    model["model"],
+                    kind,
+                    f"{1e6 * mine:,.0f}",
+                    f"{mine / total:.0%}",
+                    f"{1e6 * other:,.0f}",
+                    ratio,
+                    f"{1e6 * int8.get(kind, 0.0):,.0f}",
+                )
+            )
     columns = ("model", "operators", ">exact us", ">share", ">eager us", ">ratio", ">int8 us")
     return Table("Where a step's time goes, one thread", columns, tuple(rows))
 
@@ -253,26 +290,39 @@ def _operators(models: list[Row]) -> Table:
 def _proof(models: list[Row]) -> Table:
     rows = tuple(
         (
-            model["model"], f"{row['state_bytes'] / 1e6:.2f}", f"{row['hash_us'] / 1e3:.2f}",
-            f"{row['hash_us'] / row['step_us'] / 100:.2%}", f"{row['value_bytes'] / 1e6:.1f}",
-            f"{row['trace_us'] / 1e3:.1f}", f"{row['trace_us'] / row['step_us']:.1f}",
+            model["model"],
+            f"{row['state_bytes'] / 1e6:.2f}",
+            f"{row['hash_us'] / 1e3:.2f}",
+            f"{row['hash_us'] / row['step_us'] / 100:.2%}",
+            f"{row['value_bytes'] / 1e6:.1f}",
+            f"{row['trace_us'] / 1e3:.1f}",
+            f"{row['trace_us'] / row['step_us']:.1f}",
         )
         for model in models
         if (row := model["proof"]) is not None
-    )  # fmt: skip
+    )
     columns = (
-        "model", ">state MB", ">root ms", ">of training, one root in 100 steps", ">values MB", ">trace ms", ">in steps",
-    )  # fmt: skip
+        "model",
+        ">state MB",
+        ">root ms",
+        ">of training, one root in 100 steps",
+        ">values MB",
+        ">trace ms",
+        ">in steps",
+    )
     return Table("Checkpoints, and the trace of one step on demand (CPU time, one thread)", columns, rows)
 
 
 def _disputes(figures: Row) -> Table:
     rows = tuple(
         (
-            row["model"], f"{row['parameters']:,}", f"{row['moves']}",
-            f"{row['played_bytes']:,}" if row["played_bytes"] else "-", f"{row['most_bytes']:,}",
+            row["model"],
+            f"{row['parameters']:,}",
+            f"{row['moves']}",
+            f"{row['played_bytes']:,}" if row["played_bytes"] else "-",
+            f"{row['most_bytes']:,}",
         )
         for row in figures["disputes"]
-    )  # fmt: skip
+    )
     columns = ("model", ">parameters", ">max moves", ">bytes of a game played", ">max bytes")
     return Table("Disputes by size of the model, segments of 1,000 steps", columns, rows)

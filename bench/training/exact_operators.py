@@ -42,14 +42,23 @@ _TORCH_KINDS = (
     ("sums", ("aten::sum", "aten::mean")),
     (
         "indexing and copies",
-        ("aten::copy_", "aten::index", "aten::embedding", "aten::cat", "aten::fill_", "aten::zero_", "aten::clone",
-         "aten::arange", "aten::contiguous"),
+        (
+            "aten::copy_",
+            "aten::index",
+            "aten::embedding",
+            "aten::cat",
+            "aten::fill_",
+            "aten::zero_",
+            "aten::clone",
+            "aten::arange",
+            "aten::contiguous",
+        ),
     ),
     (
         "element-wise",
         ("aten::add", "aten::mul", "aten::div", "aten::sub", "relu", "threshold", "gelu", "batch_norm", "aten::neg"),
     ),
-)  # fmt: skip
+)
 
 
 def torch_kind(name: str) -> str:

@@ -172,10 +172,17 @@ def _optimize(model: nn.Module) -> torch.optim.Optimizer:
 def _compile(workload: Workload) -> tuple[BundleRecord, np.ndarray]:
     model, samples = workload.build(), workload.load()[0]
     config = from_objects(
-        model, None, _optimize(model), {name: field[: workload.batch_size] for name, field in samples.items()},
-        steps=workload.steps, batch_size=workload.batch_size, learning_rates=workload.list_rates(), clip_norm=CLIP_NORM,
-        matmul="int8", compare=False,
-    )  # fmt: skip
+        model,
+        None,
+        _optimize(model),
+        {name: field[: workload.batch_size] for name, field in samples.items()},
+        steps=workload.steps,
+        batch_size=workload.batch_size,
+        learning_rates=workload.list_rates(),
+        clip_norm=CLIP_NORM,
+        matmul="int8",
+        compare=False,
+    )
     with TemporaryDirectory(prefix="solvent-int8-") as folder:
         bundle = compile_task(config, Path(folder))
         return bundle.record, np.frombuffer(bundle.scalars, "<f4").reshape(workload.steps, -1)

@@ -37,9 +37,13 @@ def build():
 
 
 def run(
-    quick: bool, progress: Progress, models: Sequence[str] = (), lengths: Sequence[int] = (), steps: int = STEPS,
+    quick: bool,
+    progress: Progress,
+    models: Sequence[str] = (),
+    lengths: Sequence[int] = (),
+    steps: int = STEPS,
     cheat: bool = False,
-) -> Report:  # fmt: skip
+) -> Report:
     """Measure each model at each length. With ``cheat``, the solver lies in attention's backward pass."""
     require_libraries("transformers", "peft")
     figures = []

@@ -17,9 +17,14 @@ CONFIGURATIONS = {
     "1.1B": (32_000, 2_048, 5_632, 22, 32, 4, False),  # TinyLlama
 }
 FIELDS = (
-    "vocab_size", "hidden_size", "intermediate_size", "num_hidden_layers", "num_attention_heads", "num_key_value_heads",
+    "vocab_size",
+    "hidden_size",
+    "intermediate_size",
+    "num_hidden_layers",
+    "num_attention_heads",
+    "num_key_value_heads",
     "tie_word_embeddings",
-)  # fmt: skip
+)
 SAMPLES = 8
 
 

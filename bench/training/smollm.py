@@ -34,9 +34,16 @@ def build_trainer(name: str, dtype: str, steps: int, batch_size: int, tokens: in
     base = transformers.AutoModelForCausalLM.from_pretrained(name, dtype=dtype)
     model = peft.get_peft_model(base, peft.LoraConfig(task_type="CAUSAL_LM", r=8, target_modules="all-linear"))
     arguments = transformers.TrainingArguments(
-        folder, max_steps=steps, per_device_train_batch_size=batch_size, learning_rate=2e-4, logging_steps=1,
-        save_strategy="no", report_to="none", use_cpu=True, disable_tqdm=True,
-    )  # fmt: skip
+        folder,
+        max_steps=steps,
+        per_device_train_batch_size=batch_size,
+        learning_rate=2e-4,
+        logging_steps=1,
+        save_strategy="no",
+        report_to="none",
+        use_cpu=True,
+        disable_tqdm=True,
+    )
     return transformers.Trainer(model, arguments, train_dataset=[{"input_ids": row, "labels": row} for row in rows])
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 from solvent.bench.weights import fat_task as fat
 from solvent.bench.weights.blobs import keeping
@@ -138,8 +139,7 @@ def market_tasks(world: World) -> Iterator[Case]:
     yield Case("tasks.schedule.softmax", lambda _: compute_schedule(loops), parts=SOFTMAXES)
     names = dict[str, bytes]()
     for salt, status in enumerate(("assigned", "training", "pooled"), 1):
-        world.write(lambda state, salt=salt, status=status: names.update(  # type: ignore[misc]
-            {status: fat.put_task(state, small, status, salt)}))  # fmt: skip
+        names[status] = _write_task(world, small, status, salt)
     yield Case("tasks.accept", call(fat.SOLVER, tasks.Accept(names["assigned"])))
     yield Case("tasks.decline", call(fat.SOLVER, tasks.Decline(names["assigned"])))
     yield Case("tasks.heartbeat", call(fat.SOLVER, tasks.Heartbeat(names["training"], 5, 7)))
@@ -191,11 +191,9 @@ def market_proofs(world: World) -> Iterator[Case]:
     """Yield the proofs pallet's cases: boards with 64 audits of 64 segments, and proofs with 1,024 checkpoints."""
     small = fat.wide_program(fat.SMALL_NODES)
     for name, segments in (("proofs.register", 64), ("proofs.register.long", fat.SEGMENTS)):
-        found = list[bytes]()
-        world.write(lambda state, segments=segments, found=found: found.append(  # type: ignore[misc]
-            fat.put_task(state, small, "training", 100 + segments, segments)))  # fmt: skip
+        task_id = _write_task(world, small, "training", 100 + segments, segments)
         roots = tuple(hash_tagged(b"bench:root", number.to_bytes(4, "big")) for number in range(segments + 1))
-        registering = call(fat.SOLVER, proofs.RegisterProof(found[0], roots, (), fat.MANIFEST))
+        registering = call(fat.SOLVER, proofs.RegisterProof(task_id, roots, (), fat.MANIFEST))
         yield Case(name, registering, unit="proofs.register.checkpoint", units=len(roots))
     audited = fat.put_audited(world, 50, "auditing", ("passed",) * 7 + ("drawn",))
     last = fat.verifier(fat.BOARD - 1)
@@ -301,3 +299,10 @@ def all_cases(world: World, only: str = "") -> Iterator[Case]:
         for case in group(world):
             if case.name.startswith(only):
                 yield case
+
+
+def _write_task(world: World, *arguments: Any) -> bytes:
+    """Commit the task that `fat.put_task` makes of the arguments, and return its id."""
+    task_ids: list[bytes] = []
+    world.write(lambda state: task_ids.append(fat.put_task(state, *arguments)))
+    return task_ids[0]

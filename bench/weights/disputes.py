@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 
 from solvent.bench.weights import fat_task as fat
 from solvent.bench.weights.weighing import (
@@ -101,8 +102,7 @@ def moves(world: World) -> Iterator[Case]:
     """Yield ``disputes.play.*``: one case for each kind of move."""
     name = put_disputed_task(world)
     for number, (kind, position) in enumerate(heaviest_positions().items(), 1):
-        world.write(lambda state, number=number, position=position: put_dispute(  # type: ignore[misc]
-            state, name, number, position))  # fmt: skip
+        world.write(partial(put_dispute, name=name, number=number, position=position))
         mover = fat.SOLVER if position.mover is Party.DEFENDER else fat.CHALLENGER
         played = disputes.Play(number, position.number, position.move)
         executes = int(weigh_play(played) > CALLS["disputes.play"])

@@ -105,13 +105,15 @@ def sweep(rounds: int, progress: Progress, names: Sequence[str] = tuple(SWEPT)) 
             changes: dict[str, Any] = {name: value}
             market: MarketParameters = replace(MARKET, **changes)
             found = judge(settle(Job(market), SEED, rounds))
-            rows.append({
-                "parameter": name,
-                "factor": factor,
-                "value": value,
-                "broken": [promise for promise, (holds, _) in found.items() if not holds],
-                "figures": {promise: figure for promise, (_, figure) in found.items()},
-            })  # fmt: skip
+            rows.append(
+                {
+                    "parameter": name,
+                    "factor": factor,
+                    "value": value,
+                    "broken": [promise for promise, (holds, _) in found.items() if not holds],
+                    "figures": {promise: figure for promise, (_, figure) in found.items()},
+                }
+            )
     return rows
 
 
@@ -165,9 +167,12 @@ def _remarks(bad: int, loss: float) -> tuple[str, ...]:
 
 
 def _tables(
-    outcome: Outcome, judged: dict[str, tuple[bool, float]], split: list[dict[str, float]],
-    swept: list[dict[str, Any]], collusion: float,
-) -> tuple[Table, ...]:  # fmt: skip
+    outcome: Outcome,
+    judged: dict[str, tuple[bool, float]],
+    split: list[dict[str, float]],
+    swept: list[dict[str, Any]],
+    collusion: float,
+) -> tuple[Table, ...]:
     settled = (
         ("tasks with a cheating solver", f"{outcome.cheated:.1%}"),
         ("audits passed without a replay", f"{outcome.stamped:.1%}"),

@@ -98,18 +98,32 @@ class Market(Books):
         return AtOnce()
 
     def solver(
-        self, name: str, strategy: str = HONEST, price: int | None = None, step: int | None = None,
-        limits: Limits = UNLIKELY_REACHED, *, bond: int = BOND, capacity: int = CAPACITY,
-    ) -> Solver:  # fmt: skip
+        self,
+        name: str,
+        strategy: str = HONEST,
+        price: int | None = None,
+        step: int | None = None,
+        limits: Limits = UNLIKELY_REACHED,
+        *,
+        bond: int = BOND,
+        capacity: int = CAPACITY,
+    ) -> Solver:
         """Enrol a solver. ``step`` is where a ``corrupt`` one errs."""
         offer = Offer(self.price if price is None else price, bond, capacity)
         build = partial(Solver, offer=offer, strategy=solver_strategy(strategy, step))
         return self.enrol(name, SOLVER, build, limits=limits, strategy=strategy)
 
     def verifier(
-        self, name: str, strategy: str = HONEST, price: int | None = None, *, bond: int = BOND,
-        capacity: int = CAPACITY, silent_at: str = "", friend: str = "",
-    ) -> Verifier:  # fmt: skip
+        self,
+        name: str,
+        strategy: str = HONEST,
+        price: int | None = None,
+        *,
+        bond: int = BOND,
+        capacity: int = CAPACITY,
+        silent_at: str = "",
+        friend: str = "",
+    ) -> Verifier:
         """Enrol a verifier. An ``accomplice`` passes the proofs of its ``friend``."""
         offer = Offer(self.price if price is None else price, bond, capacity)
         build = partial(Verifier, offer=offer, strategy=verifier_strategy(strategy, account(friend) if friend else b""))

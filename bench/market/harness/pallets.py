@@ -53,9 +53,14 @@ class PalletMarket(Market):
     run_until = Market.run_to_status
 
     def __init__(
-        self, rules: Rules, preset: str, balances: Mapping[str, int], seed: int = 1, faster: int = 1,
+        self,
+        rules: Rules,
+        preset: str,
+        balances: Mapping[str, int],
+        seed: int = 1,
+        faster: int = 1,
         parameters: Overrides | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """See `Rules.genesis`. ``seed`` decides every beacon."""
         self.rules = rules
         self.names = {account(name): name for name in (*VALIDATORS, *balances)}

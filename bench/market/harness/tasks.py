@@ -231,9 +231,14 @@ def price_successor(rules: Rules, state: State, plan: TaskPlan) -> int:
 
 
 def build_order(
-    rules: Rules, state: State, submitter: str, tiny: Tiny, start: Tensors, readers: Sequence[str] = (),
+    rules: Rules,
+    state: State,
+    submitter: str,
+    tiny: Tiny,
+    start: Tensors,
+    readers: Sequence[str] = (),
     options: tasks.Options = tasks.NO_OPTIONS,
-) -> Order:  # fmt: skip
+) -> Order:
     """Return the order for a task that begins in the state ``start``. ``readers`` and ``options`` are `TaskPlan`'s."""
     if readers and start:
         raise ValueError("the harness submits no private task that starts from a state: leave out one of the two")
