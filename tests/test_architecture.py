@@ -29,10 +29,16 @@ SHARED = ("solvent.amounts", "solvent.moved", "solvent.terminal", "solvent.text_
 ON_DEMAND = {
     ("solvent/__init__.py", f"ml.{name}")
     for name in (
-        "submitter.train.train", "submitter.plan.Parts", "submitter.plan.Rule", "submitter.plan.Single",
-        "submitter.run.Run", "submitter.run.submit", "workloads.shards.Shards", "workloads.sweep.Sweep",
+        "submitter.train.train",
+        "submitter.plan.Parts",
+        "submitter.plan.Rule",
+        "submitter.plan.Single",
+        "submitter.run.Run",
+        "submitter.run.submit",
+        "workloads.shards.Shards",
+        "workloads.sweep.Sweep",
     )
-}  # fmt: skip
+}
 """Imports for types alone, of what a package loads only when somebody asks for it by name."""
 
 HOMES: dict[str, set[str]] = {
@@ -70,20 +76,45 @@ HOMES: dict[str, set[str]] = {
 
 ROOMS: dict[str, tuple[str, ...]] = {
     "ml": (
-        "exact", "training", "privacy", "samples", "capture", "tolerant", "dispute", "workers", "submitter",
-        "workloads", "certificates", "adversaries",
+        "exact",
+        "training",
+        "privacy",
+        "samples",
+        "capture",
+        "tolerant",
+        "dispute",
+        "workers",
+        "submitter",
+        "workloads",
+        "certificates",
+        "adversaries",
     ),
     "rpc": ("answers", "index", "views", "methods", "transport"),
     "node": ("blobs", "simulation"),
     "cli": ("node", "chain", "client", "task", "worker", "demo"),
     "bench": ("training", "tolerance", "kernels", "market", "network", "weights", "comparison", "privacy"),
-}  # fmt: skip
+}
 """Package -> its rooms; a room imports only those before it, and what lies beside them."""
 
 RUNTIME_MODULES = {
-    "__future__", "abc", "bisect", "collections", "contextlib", "dataclasses", "enum", "functools", "hashlib",
-    "heapq", "hmac", "inspect", "itertools", "json", "math", "types", "typing",
-}  # fmt: skip
+    "__future__",
+    "abc",
+    "bisect",
+    "collections",
+    "contextlib",
+    "dataclasses",
+    "enum",
+    "functools",
+    "hashlib",
+    "heapq",
+    "hmac",
+    "inspect",
+    "itertools",
+    "json",
+    "math",
+    "types",
+    "typing",
+}
 """What the deterministic runtime may use of the standard library: nothing with a clock, a socket, a disk or entropy."""
 
 

@@ -109,10 +109,15 @@ def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> 
 @pytest.mark.story
 def test_it_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tmp_path: Path) -> None:
     project = tmp_path / "project"
-    for name, source in {
-        "ml/__init__.py": "", "ml/model.py": MODEL, "runtime/__init__.py": "MINE = True", "cli.py": "MINE = True",
-        "task.py": TASK, "program.py": PROGRAM,
-    }.items():  # fmt: skip
+    sources = {
+        "ml/__init__.py": "",
+        "ml/model.py": MODEL,
+        "runtime/__init__.py": "MINE = True",
+        "cli.py": "MINE = True",
+        "task.py": TASK,
+        "program.py": PROGRAM,
+    }
+    for name, source in sources.items():
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(source)
     run(site, project, "-m", "solvent.cli.main", "task", "compile", "task.py", "--out", "compiled")

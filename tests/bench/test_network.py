@@ -73,9 +73,14 @@ def observe(sights: dict[str, list[Sight | None]]) -> Observer:
 
 @pytest.mark.parametrize(
     ("kind", "hurt", "healed"),
-    [("stop", "stop", "start"), ("restart", "stop", "start"), ("kill", "kill", "start"), ("pause", "pause", "resume"),
-     ("disconnect", "cut", "mend")],
-)  # fmt: skip
+    [
+        ("stop", "stop", "start"),
+        ("restart", "stop", "start"),
+        ("kill", "kill", "start"),
+        ("pause", "pause", "resume"),
+        ("disconnect", "cut", "mend"),
+    ],
+)
 def test_every_fault_is_healed_by_its_opposite(kind: str, hurt: str, healed: str) -> None:
     cluster = ScriptedCluster({})
     fault = Fault(kind, ("validator-1", "validator-2"), 0.0)

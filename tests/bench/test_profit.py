@@ -168,9 +168,13 @@ def test_honest_work_on_every_kind_of_task_is_no_gain_and_no_loss(version: int) 
 @pytest.mark.extended
 def test_a_lazy_verifier_is_judged_when_its_audit_of_a_void_proof_is_repaid() -> None:
     setting = Setting(
-        tasks=("exact", "tolerant", "shard"), roles=("verifier", "holder"), accounts=8, undercuts=True, holder_bond=100,
+        tasks=("exact", "tolerant", "shard"),
+        roles=("verifier", "holder"),
+        accounts=8,
+        undercuts=True,
+        holder_bond=100,
         outage=True,
-    )  # fmt: skip
+    )
     strategy = Strategy(477827965, setting, (Tactic("cheat", how="half of the replays"),))
     assert not Game(Rules.of(RULES_VERSION), strategy).play().faults
 

@@ -21,9 +21,14 @@ from tests.scenarios.tiny import tiny_task
 TINY = tiny_task()
 PRICED = estimate(TINY.spec, TINY.program, TINY.init_program, LIVE_MARKET)
 RUN = MarketRun(
-    TINY.spec, PRICED, dict(zip(ROLES, (40.0, 4.0, 3.0, 3.0), strict=True)), dict.fromkeys(ROLES, 0.01), 90.0,
-    {"training": 60.0, "proof": 5.0, "audit": 6.0}, 1,
-)  # fmt: skip
+    spec=TINY.spec,
+    estimate=PRICED,
+    cpu=dict(zip(ROLES, (40.0, 4.0, 3.0, 3.0), strict=True)),
+    idle=dict.fromkeys(ROLES, 0.01),
+    wall=90.0,
+    phases={"training": 60.0, "proof": 5.0, "audit": 6.0},
+    replayed=1,
+)
 
 
 @pytest.mark.extended

@@ -192,10 +192,8 @@ def test_keys_are_made_inspected_and_kept(tmp_path: Path) -> None:
     assert run_json("key", "inspect", made["address"])["publicKey"] == made["publicKey"]
     assert run_json("key", "inspect", "//Bob")["address"] == BOB
     (tmp_path / "password").write_text("secret\n")
-    kept = run_json(
-        "key", "insert", "--suri", made["seed"], "--keystore", str(tmp_path / "keys"),
-        "--password-file", str(tmp_path / "password"),
-    )  # fmt: skip
+    keystore_options = ("--keystore", str(tmp_path / "keys"), "--password-file", str(tmp_path / "password"))
+    kept = run_json("key", "insert", "--suri", made["seed"], *keystore_options)
     assert Path(kept["file"]).stat().st_mode & 0o777 == 0o600
     assert solvent("key", "inspect", "5nonsense").returncode == 1
 

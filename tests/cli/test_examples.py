@@ -41,8 +41,10 @@ def test_an_edited_file_is_kept_unless_replacing_is_forced() -> None:
     examples("mnist.py", "cnn.py", "--out", "a/b")
     Path("a/b/mnist.py").write_text("mine")
     assert statuses("mnist.py", "cnn.py", "gan.py", "--out", "a/b") == {
-        "a/b/mnist.py": "kept", "a/b/cnn.py": "unchanged", "a/b/gan.py": "copied",
-    }  # fmt: skip
+        "a/b/mnist.py": "kept",
+        "a/b/cnn.py": "unchanged",
+        "a/b/gan.py": "copied",
+    }
     assert "--force replaces them" in examples("--out", "a/b").stdout
     assert Path("a/b/mnist.py").read_text() == "mine"
     assert statuses("mnist.py", "--out", "a/b", "--force") == {"a/b/mnist.py": "replaced"}

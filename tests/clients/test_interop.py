@@ -83,8 +83,12 @@ def test_open_rpc_client_js_speaks_to_a_node_over_http_and_websocket(client: Cli
         shutil.copy(CLIENTS / name, tmp_path)
     installed = subprocess.run(
         [npm, "ci", "--no-audit", "--no-fund", "--ignore-scripts"],
-        cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False,
-    )  # fmt: skip
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
     assert installed.returncode == 0, installed.stderr
     (tmp_path / "try.mjs").write_text(SCRIPT, encoding="utf-8")
     host = client.url.removeprefix("http://")

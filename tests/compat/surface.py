@@ -46,9 +46,14 @@ DATA = Path(__file__).parent / "data"
 """A folder for each release, named by its version."""
 SURFACE_FILE = "surface.json.xz"
 ENCODING = (
-    "runtime.registry", "runtime.vm.program", "chain.messages", "chain.store", "chain.warp", "ml.bundle",
+    "runtime.registry",
+    "runtime.vm.program",
+    "chain.messages",
+    "chain.store",
+    "chain.warp",
+    "ml.bundle",
     "ml.artifacts",
-)  # fmt: skip
+)
 """Modules that bring all records with them."""
 OF_THE_MACHINE = "solvent simulate --jobs"
 """The one option whose default is the number of cores."""
@@ -276,9 +281,15 @@ def read_javascript() -> Iterator[Fact]:
 
 
 READERS = (
-    read_commands, read_methods, read_genesis, read_records, read_pallets, read_metrics, read_task_files,
+    read_commands,
+    read_methods,
+    read_genesis,
+    read_records,
+    read_pallets,
+    read_metrics,
+    read_task_files,
     read_javascript,
-)  # fmt: skip
+)
 
 
 # --- recorded surfaces

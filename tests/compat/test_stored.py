@@ -137,9 +137,9 @@ def test_the_blocks_of_a_folder_execute_again_to_the_same_results(file: Path, tm
     known = expected(file)[folder.name]
     heights = f"{known['first with state']}..{known['height']}"
     last = json.loads(solvent("check-block", "--base-path", folder, heights, "--invariants", "--json"))[-1]
-    assert (last["number"], last["hash"], last["stateRoot"]) == (
-        known["height"], "0x" + known["hash"], "0x" + known["state root"],
-    )  # fmt: skip
+    assert last["number"] == known["height"]
+    assert last["hash"] == "0x" + known["hash"]
+    assert last["stateRoot"] == "0x" + known["state root"]
 
 
 @each_chain

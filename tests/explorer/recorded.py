@@ -108,10 +108,23 @@ class RecordedNode:
 
 
 INDEXED = {
-    "explorer_search", "explorer_extrinsic", "explorer_extrinsics", "explorer_events", "explorer_accountHistory",
-    "tasks_list", "tasks_timeline", "tasks_progress", "disputes_get", "disputes_demands", "workers_earnings",
-    "blobs_placements", "blobs_placement", "blobs_receipts", "jackpot_open", "governance_income",
-}  # fmt: skip
+    "explorer_search",
+    "explorer_extrinsic",
+    "explorer_extrinsics",
+    "explorer_events",
+    "explorer_accountHistory",
+    "tasks_list",
+    "tasks_timeline",
+    "tasks_progress",
+    "disputes_get",
+    "disputes_demands",
+    "workers_earnings",
+    "blobs_placements",
+    "blobs_placement",
+    "blobs_receipts",
+    "jackpot_open",
+    "governance_income",
+}
 
 
 def record(result: Callable[..., Any]) -> dict[str, Any]:

@@ -113,10 +113,17 @@ def test_a_failed_extrinsic_says_why(chain: Chain, window: Browser) -> None:
 def test_a_task_is_told_as_a_story(chain: Chain, window: Browser, task: str) -> None:
     window.open(f"task/{task}")
     window.wait_for(
-        "//Submitter submitted the task", "//Eve was drawn as solver from 1 candidate", "//Eve posted the proof",
-        "found a mismatch in segment", "opened dispute #0", "The proof is void", "Attempt 2",
-        "matches bit for bit", "Settled with final state", "replayed, matches",
-    )  # fmt: skip
+        "//Submitter submitted the task",
+        "//Eve was drawn as solver from 1 candidate",
+        "//Eve posted the proof",
+        "found a mismatch in segment",
+        "opened dispute #0",
+        "The proof is void",
+        "Attempt 2",
+        "matches bit for bit",
+        "Settled with final state",
+        "replayed, matches",
+    )
     proof = chain.result("tasks_get", task)["proof"]
     assert len(window.all(".segments svg g")) == len(proof["segments"])
     assert len(window.all(".chart .line")) == 2

@@ -283,11 +283,17 @@ def test_a_tolerant_task_shows_how_far_off_each_segment_is(recorded: RecordedNod
     verifier = recorded.answers["tasks_get"]["submitter"]
     recorded.answers["proofs_reports"] = [
         {
-            "verifier": verifier, "segment": segment, "passed": distance < 30_000, "tensor": "model.0.weight",
-            "distance": str(distance), "threshold": "30000", "until": "0", "contested": 0,
+            "verifier": verifier,
+            "segment": segment,
+            "passed": distance < 30_000,
+            "tensor": "model.0.weight",
+            "distance": str(distance),
+            "threshold": "30000",
+            "until": "0",
+            "contested": 0,
         }
         for segment, distance in enumerate((9_000, 0, 40_000_000, 12_000), 1)
-    ]  # fmt: skip
+    ]
     window.open("task/0x00")
     window.wait_for("Distance from exact replay", "relative error of a segment")
     assert len(window.all(".chart svg .allowed")) == 4
@@ -372,9 +378,11 @@ def test_a_model_that_many_have_trained_shows_who_trained_what(recorded: Recorde
     ]
     window.open(f"task/{task['task']}")
     window.wait_for(
-        "Data-parallel training", "4 tasks by 1 solver", "A single solver trained the first 20 steps",
+        "Data-parallel training",
+        "4 tasks by 1 solver",
+        "A single solver trained the first 20 steps",
         "is proven once all source tasks have settled",
-    )  # fmt: skip
+    )
     assert len(window.all(".weave a")) == 4
     assert "its submitter uploaded" not in window.one("main").text
     assert window.errors(*EXPECTED) == []

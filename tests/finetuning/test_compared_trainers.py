@@ -21,9 +21,15 @@ from tests.finetuning.tiny import build_bert, build_llama, build_tokenizer, list
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 USUAL: dict[str, Any] = {
-    "max_steps": 3, "warmup_steps": 1, "per_device_train_batch_size": 2, "gradient_accumulation_steps": 2,
-    "learning_rate": 1e-3, "report_to": "none", "use_cpu": True, "save_strategy": "no",
-}  # fmt: skip
+    "max_steps": 3,
+    "warmup_steps": 1,
+    "per_device_train_batch_size": 2,
+    "gradient_accumulation_steps": 2,
+    "learning_rate": 1e-3,
+    "report_to": "none",
+    "use_cpu": True,
+    "save_strategy": "no",
+}
 
 
 def classifier(folder: Path) -> Any:

@@ -20,9 +20,13 @@ from solvent.ml.capture.init.provenance import noting_origins
 from tests.ml.capture.by_hand import assert_trains_as, compiled, first_tensors
 
 SIZES: dict[str, Any] = {
-    "vocab_size": 20, "hidden_size": 16, "intermediate_size": 32, "num_hidden_layers": 1, "num_attention_heads": 2,
+    "vocab_size": 20,
+    "hidden_size": 16,
+    "intermediate_size": 32,
+    "num_hidden_layers": 1,
+    "num_attention_heads": 2,
     "initializer_range": 0.3,
-}  # fmt: skip
+}
 BERT = BertConfig(**SIZES, hidden_dropout_prob=0.0, attention_probs_dropout_prob=0.0)
 RANDOM = torch.Generator().manual_seed(0)
 TOKENS = torch.randint(1, 20, (16, 8), generator=RANDOM)

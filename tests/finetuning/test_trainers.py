@@ -84,9 +84,17 @@ def test_a_subclass_trains_with_its_own_loss_and_teacher() -> None:
 def test_sft_has_the_losses_of_trl(options: dict[str, Any]) -> None:
     def build() -> Any:
         wanted = trl.SFTConfig(
-            "out", use_cpu=True, bf16=False, per_device_train_batch_size=2, gradient_accumulation_steps=2, max_steps=4,
-            learning_rate=1e-3, logging_steps=1, activation_checkpointing=True, **options,
-        )  # fmt: skip
+            "out",
+            use_cpu=True,
+            bf16=False,
+            per_device_train_batch_size=2,
+            gradient_accumulation_steps=2,
+            max_steps=4,
+            learning_rate=1e-3,
+            logging_steps=1,
+            activation_checkpointing=True,
+            **options,
+        )
         chats, tokenizer = Dataset.from_list(tiny.list_rows("chats", 11)), tiny.build_tokenizer()
         lora = LoraConfig(task_type="CAUSAL_LM")
         return trl.SFTTrainer(tiny.build_llama(), wanted, None, chats, processing_class=tokenizer, peft_config=lora)

@@ -166,15 +166,25 @@ def test_views_and_unaligned_blocks_are_read_in_place(
         *(
             Instruction("move_f32", sizes, (WILD,), (OUT,), strides=(strides,), offsets=(offset,))
             for sizes, strides, offset in (
-                ((5, 6, 44), (-264, -44, -1), 1319), ((1301,), (-2,), 2600), ((30, 40), (80, 1), 3),
-                ((30, 40), (80, 1), 4), ((30, 40), (41, 1), 0), ((6, 7, 30), (1, 0, 6), 0), ((40, 32), (1, 0), 0),
+                ((5, 6, 44), (-264, -44, -1), 1319),
+                ((1301,), (-2,), 2600),
+                ((30, 40), (80, 1), 3),
+                ((30, 40), (80, 1), 4),
+                ((30, 40), (41, 1), 0),
+                ((6, 7, 30), (1, 0, 6), 0),
+                ((40, 32), (1, 0), 0),
             )
         ),
         *(Instruction("move_byte", (size,), (WILD,), (OUT,), strides=((1,),)) for size in (4096, 4100, 4099)),
         Instruction(
-            "batch_matmul", (2, 1, 9, 35, 21), (TAME, TAMER), (OUT,), (0,), ((1, 0, 50, 2), (0, 0, 3, 70)),
+            "batch_matmul",
+            (2, 1, 9, 35, 21),
+            (TAME, TAMER),
+            (OUT,),
+            (0,),
+            ((1, 0, 50, 2), (0, 0, 3, 70)),
             offsets=(1, 2),
         ),
         next(case for case in selftest.CASES if case.op == "conv2d"),
-    ]  # fmt: skip
+    ]
     assert_same_cases(backend, cases)

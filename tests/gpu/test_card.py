@@ -88,9 +88,14 @@ def test_a_product_is_measured_beside_cublas(gpu: StandIn, tmp_path: Path, monke
 def test_a_training_step_is_measured_and_compared(monkeypatch: pytest.MonkeyPatch) -> None:
     samples = {"x": np.ones((8, 5), np.float32), "label": np.zeros(8, np.int32)}
     small = Architecture(
-        "small", lambda: nn.Linear(5, 3), lambda: Dataset(samples), nn.functional.cross_entropy,
-        architectures.ARCHITECTURES[0].optimizer, 4, 1,
-    )  # fmt: skip
+        name="small",
+        build=lambda: nn.Linear(5, 3),
+        data=lambda: Dataset(samples),
+        loss=nn.functional.cross_entropy,
+        optimizer=architectures.ARCHITECTURES[0].optimizer,
+        batch=4,
+        steps=1,
+    )
     monkeypatch.setattr(architectures, "ARCHITECTURES", (small,))
     found = CardWorker().train("small")
     assert found.pop("card_s") > 0

@@ -21,20 +21,37 @@ from tests.ml.exact.test_scheduling import assert_same_bits
 
 def cnn() -> nn.Module:
     return nn.Sequential(
-        nn.Conv2d(1, 4, 3, padding=1), nn.BatchNorm2d(4), nn.ReLU(), nn.Conv2d(4, 4, 3, 2, 1), nn.MaxPool2d(2),
-        nn.Flatten(), nn.Dropout(0.2), nn.Linear(16, 10),
-    )  # fmt: skip
+        nn.Conv2d(1, 4, 3, padding=1),
+        nn.BatchNorm2d(4),
+        nn.ReLU(),
+        nn.Conv2d(4, 4, 3, 2, 1),
+        nn.MaxPool2d(2),
+        nn.Flatten(),
+        nn.Dropout(0.2),
+        nn.Linear(16, 10),
+    )
 
 
 MODELS = (
     Architecture(
-        "CNN", cnn, lambda: architectures._images(1, 8), nn.functional.cross_entropy, architectures._sgd, 8, 2
+        name="CNN",
+        build=cnn,
+        data=lambda: architectures._images(1, 8),
+        loss=nn.functional.cross_entropy,
+        optimizer=architectures._sgd,
+        batch=8,
+        steps=2,
     ),
     Architecture(
-        "GPT", lambda: Gpt(96, 80, 16, 1, 8, True), lambda: architectures._texts(80), architectures._next_token,
-        architectures._adamw, 4, 2,
+        name="GPT",
+        build=lambda: Gpt(96, 80, 16, 1, 8, True),
+        data=lambda: architectures._texts(80),
+        loss=architectures._next_token,
+        optimizer=architectures._adamw,
+        batch=4,
+        steps=2,
     ),
-)  # fmt: skip
+)
 
 
 @pytest.mark.parametrize("model", MODELS, ids=lambda model: model.name)

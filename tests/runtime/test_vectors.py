@@ -47,9 +47,9 @@ def test_a_value_is_encoded_as_the_codec_does(one: dict[str, Any]) -> None:
 @pytest.mark.parametrize("one", VECTORS["keys"], ids=lambda one: one["secret"][:30])
 def test_a_secret_names_that_key(one: dict[str, str]) -> None:
     seed = seed_of(one["secret"])
-    assert [hex_of(seed), hex_of(public_key(seed)), to_ss58(public_key(seed))] == [
-        one["seed"], one["publicKey"], one["address"],
-    ]  # fmt: skip
+    assert hex_of(seed) == one["seed"]
+    assert hex_of(public_key(seed)) == one["publicKey"]
+    assert to_ss58(public_key(seed)) == one["address"]
 
 
 @pytest.mark.parametrize("one", VECTORS["extrinsics"], ids=lambda one: one["call"])
@@ -65,6 +65,7 @@ def test_an_extrinsic_is_signed_as_the_chain_checks_it(one: dict[str, Any]) -> N
     message = signing_message(signed, genesis, birth, version)
     assert verify(signed.signer, signed.signature, message)
     raw = encode(signed)
-    assert [hex_of(message), hex_of(signed.signature), hex_of(raw), hex_of(extrinsic_hash(raw))] == [
-        one["message"], one["signature"], one["encoded"], one["hash"],
-    ]  # fmt: skip
+    assert hex_of(message) == one["message"]
+    assert hex_of(signed.signature) == one["signature"]
+    assert hex_of(raw) == one["encoded"]
+    assert hex_of(extrinsic_hash(raw)) == one["hash"]

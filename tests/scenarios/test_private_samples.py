@@ -51,9 +51,21 @@ def test_such_a_task_survives_a_dispute_and_gives_a_plain_model(
     bundle, market = compile_task(tmp_path / "task", **choice), Market(tmp_path)
     client = cast(Client, market.chain)
     terms = Terms(
-        salt=bytes(32), base=b"", start=EMPTY_STATE_ROOT, first_step=0, steps=STEPS, seed=5, order_seed=bytes(32),
-        checkpoint_interval=20, precision="", tau_max=0, audits=3, verifiers=1, price_limit=100, training_blocks=1000,
-    )  # fmt: skip
+        salt=bytes(32),
+        base=b"",
+        start=EMPTY_STATE_ROOT,
+        first_step=0,
+        steps=STEPS,
+        seed=5,
+        order_seed=bytes(32),
+        checkpoint_interval=20,
+        precision="",
+        tau_max=0,
+        audits=3,
+        verifiers=1,
+        price_limit=100,
+        training_blocks=1000,
+    )
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
     name = submit_bundle(client, seed(SUBMITTER), bundle, bundle.spec(terms))

@@ -36,10 +36,8 @@ class Operator:
         }
         secret = folder / "paper"
         secret.write_text(self.run_json("key", "generate")["mnemonic"])
-        kept = self.run_json(
-            "key", "insert", "--suri", f"@{secret}", "--keystore", str(folder / "account"), "--password-file",
-            str(folder / "account-password"),
-        )  # fmt: skip
+        keystore = ("--keystore", str(folder / "account"), "--password-file", str(folder / "account-password"))
+        kept = self.run_json("key", "insert", "--suri", f"@{secret}", *keystore)
         self.account = str(kept["address"])
 
     def run(self, *arguments: str) -> str:
@@ -52,11 +50,10 @@ class Operator:
 
     def start_node(self, data: Path) -> Client:
         """A validator in that data directory; the first time its keystore is empty."""
-        arguments = [
-            "node", "--chain", str(self.genesis), "--base-path", str(data), "--validator",
-            "--password-file", str(self.folder / "session-password"), *ANY_RPC_PORT,
-            "--listen-addr", "/ip4/127.0.0.1/tcp/0", "--bootnodes", self.network.members[0].address,
-        ]  # fmt: skip
+        chain = ("--chain", str(self.genesis), "--base-path", str(data))
+        validator = ("--validator", "--password-file", str(self.folder / "session-password"))
+        peers = ("--listen-addr", "/ip4/127.0.0.1/tcp/0", "--bootnodes", self.network.members[0].address)
+        arguments = ["node", *chain, *validator, *ANY_RPC_PORT, *peers]
         node = self.network.family.start(data.name, *arguments)
         return Client(node.wait_for_url(), patience=60.0)
 
@@ -114,10 +111,8 @@ def test_the_guide_for_validators_holds(tmp_path: Path) -> None:
         memory = str(tmp_path / "memory.json")
         operator.run("validator", "export-memory", "--base-path", str(tmp_path / "NEW"), memory)
         shutil.copytree(tmp_path / "NEW" / "keystore", tmp_path / "HASTY" / "keystore")
-        operator.run(
-            "validator", "import-memory", "--chain", str(operator.genesis), "--base-path", str(tmp_path / "HASTY"),
-            memory,
-        )  # fmt: skip
+        hasty_chain = ("--chain", str(operator.genesis), "--base-path", str(tmp_path / "HASTY"))
+        operator.run("validator", "import-memory", *hasty_chain, memory)
         with operator.start_node(tmp_path / "HASTY") as client:
             network.until(lambda: client.finalized_number() >= network.full.finalized_number() - 2, "it keeps up")
             network.until(lambda: operator.makes_blocks_with(third), "it makes blocks with the key that moved")

@@ -48,10 +48,8 @@ def test_a_mnemonic_goes_into_the_keystore_encrypted(tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("secret\n")
     folder = tmp_path / "keys"
-    kept = run_json(
-        "key", "insert", "--suri", f"{DEVELOPMENT_PHRASE}//Alice", "--keystore", str(folder),
-        "--password-file", str(password),
-    )  # fmt: skip
+    keystore_options = ("--keystore", str(folder), "--password-file", str(password))
+    kept = run_json("key", "insert", "--suri", f"{DEVELOPMENT_PHRASE}//Alice", *keystore_options)
     assert kept["address"] == ALICE
     assert Path(kept["file"]).stat().st_mode & 0o777 == 0o600
     assert Keystore(folder).open(ALICE, "secret").seed == derive_seed("//Alice")

@@ -54,11 +54,13 @@ REFUSALS = {
     "a number read from data": ("h = h * h.mean().item()", "aten._local_scalar_dense", "depends on the data"),
     "an operator without a definition": ("h = h.abs().i0()", "aten.i0.default", "not supported"),
     "an earlier call": (
-        "h = h + getattr(self, 'last', h); self.last = h", "an earlier call", "use register_buffer",
+        "h = h + getattr(self, 'last', h); self.last = h",
+        "an earlier call",
+        "use register_buffer",
     ),
     "another precision": ("h = h.double().float()", "aten._to_copy.default", "torch.float64"),
     "an absurd size": ("h = h + h.repeat(10**5, 10**5).sum()", "aten.repeat.default", "1,600,000,000,000 bytes"),
-}  # fmt: skip
+}
 
 
 @pytest.mark.extended(except_cases=["a branch on data"])

@@ -23,10 +23,14 @@ from tests.ml.capture.training import job_of, start_state
 SMALLEST = 1e-2
 """Tensors whose elements are all below it are compared with it: gradients that are zero but for rounding."""
 OPTIMIZER_STATE = {
-    "momentum": ["momentum_buffer"], "mean": ["exp_avg", "grad_avg"],
-    "square": ["exp_avg_sq", "square_avg", "variance"], "largest": ["max_exp_avg_sq", "exp_inf"],
-    "sum": ["sum"], "rows": ["row_var"], "columns": ["col_var"],
-}  # fmt: skip
+    "momentum": ["momentum_buffer"],
+    "mean": ["exp_avg", "grad_avg"],
+    "square": ["exp_avg_sq", "square_avg", "variance"],
+    "largest": ["max_exp_avg_sq", "exp_inf"],
+    "sum": ["sum"],
+    "rows": ["row_var"],
+    "columns": ["col_var"],
+}
 """Names of what optimizers keep: ours and PyTorch's."""
 Optimize = Callable[[nn.Module], torch.optim.Optimizer]
 
@@ -52,10 +56,16 @@ class Double:
     def train(self, steps: int) -> Double:
         """Forward pass, gradients (as what the optimizer keeps after one step), and the state after every step."""
         task = capture_task(
-            self.model, self.loss, self.optimize(self.model), self.data.layout, batch_size=self.batch_size, steps=steps,
-            learning_rates=self.rates, clip_norm=self.clip_norm,
+            self.model,
+            self.loss,
+            self.optimize(self.model),
+            self.data.layout,
+            batch_size=self.batch_size,
+            steps=steps,
+            learning_rates=self.rates,
+            clip_norm=self.clip_norm,
             initial={name: Normal(0.0, 1.0) for name, _ in self.model.named_parameters()},
-        )  # fmt: skip
+        )
         checked, _, evaluation = task.check()
         job = job_of(checked, task, self.data, self.batch_size)
         inputs = JobInputs(job, self.data.fields, task.scalars)

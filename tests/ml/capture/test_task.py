@@ -38,9 +38,17 @@ def job_of(checked: CheckedProgram, task: CapturedTask, data: Dataset, batch_siz
     steps = len(task.scalars)
     source = data.source(b"o" * 32, batch_size)
     return Job(
-        program=checked.root, start=bytes(32), first_step=0, steps=steps, seed=5, data=source,
-        scalar_names=task.scalar_names, scalars_root=compute_scalars_root(task.scalars), scalar_rows=steps, noise=0,
-    )  # fmt: skip
+        program=checked.root,
+        start=bytes(32),
+        first_step=0,
+        steps=steps,
+        seed=5,
+        data=source,
+        scalar_names=task.scalar_names,
+        scalars_root=compute_scalars_root(task.scalars),
+        scalar_rows=steps,
+        noise=0,
+    )
 
 
 def start_state(task: CapturedTask, model: nn.Module) -> dict[str, np.ndarray]:
@@ -51,9 +59,14 @@ def start_state(task: CapturedTask, model: nn.Module) -> dict[str, np.ndarray]:
 
 
 def train_both(
-    model: nn.Module, optimizer: torch.optim.SGD, loss: nn.Module, data: Dataset, steps: int, batch_size: int,
+    model: nn.Module,
+    optimizer: torch.optim.SGD,
+    loss: nn.Module,
+    data: Dataset,
+    steps: int,
+    batch_size: int,
     rates: list[float] | None = None,
-) -> tuple[dict[str, np.ndarray], list[float], list[float], CapturedTask]:  # fmt: skip
+) -> tuple[dict[str, np.ndarray], list[float], list[float], CapturedTask]:
     """Train with our executor, then the same model with PyTorch: (our state, our losses, their losses, the task)."""
     task = capture_task(model, loss, optimizer, data.layout, batch_size=batch_size, steps=steps, learning_rates=rates)
     checked, _, _ = task.check()

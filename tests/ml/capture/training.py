@@ -57,10 +57,17 @@ def load_example(name: str) -> ModuleType:
 def job_of(checked: CheckedProgram, task: CapturedTask, data: Dataset, batch_size: int) -> Job:
     steps = len(task.scalars)
     return Job(
-        program=checked.root, start=bytes(32), first_step=0, steps=steps, seed=5,
-        data=data.source(b"o" * 32, batch_size), scalar_names=task.scalar_names,
-        scalars_root=compute_scalars_root(task.scalars), scalar_rows=steps, noise=0,
-    )  # fmt: skip
+        program=checked.root,
+        start=bytes(32),
+        first_step=0,
+        steps=steps,
+        seed=5,
+        data=data.source(b"o" * 32, batch_size),
+        scalar_names=task.scalar_names,
+        scalars_root=compute_scalars_root(task.scalars),
+        scalar_rows=steps,
+        noise=0,
+    )
 
 
 def start_state(task: CapturedTask, model: nn.Module) -> dict[str, np.ndarray]:
@@ -91,9 +98,17 @@ def train_both(  # noqa: PLR0913 - as `capture_task`
     """Both trainings; initial weights are the model's, whatever draws it."""
     drawn = {name: Normal(0.0, 1.0) for name, _ in model.named_parameters()} if initial is None else initial
     task = capture_task(
-        model, loss, optimizer, data.layout, batch_size=batch_size, steps=steps, learning_rates=rates,
-        preprocess=prepare, initial=drawn, clip_norm=clip_norm,
-    )  # fmt: skip
+        model,
+        loss,
+        optimizer,
+        data.layout,
+        batch_size=batch_size,
+        steps=steps,
+        learning_rates=rates,
+        preprocess=prepare,
+        initial=drawn,
+        clip_norm=clip_norm,
+    )
     checked, _, _ = task.check()
     inputs = JobInputs(job_of(checked, task, data, batch_size), data.fields, task.scalars)
     trained = Trained({}, model, task)

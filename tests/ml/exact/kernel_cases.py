@@ -26,9 +26,17 @@ NO_DATA = DataSource(root=bytes(32), sample_count=1, fields=(), order_seed=bytes
 
 def job_of(checked: CheckedProgram) -> Job:
     return Job(
-        program=checked.root, start=bytes(32), first_step=0, steps=1, seed=SEED, data=NO_DATA, scalar_names=(),
-        scalars_root=bytes(32), scalar_rows=0, noise=NOISE,
-    )  # fmt: skip
+        program=checked.root,
+        start=bytes(32),
+        first_step=0,
+        steps=1,
+        seed=SEED,
+        data=NO_DATA,
+        scalar_names=(),
+        scalars_root=bytes(32),
+        scalar_rows=0,
+        noise=NOISE,
+    )
 
 
 def one_operator(op: str, attributes: tuple[int, ...], arrays: list[np.ndarray], key: bool = False) -> CheckedProgram:

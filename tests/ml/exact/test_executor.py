@@ -41,26 +41,40 @@ def tensors(count: int = 2, wild: bool = True) -> dict[str, np.ndarray]:
 
 CASES = {
     "a chain that may reuse every buffer": (
-        [node("exp", 0), node("neg", 2), node("add", 3, 1), node("mul", 4, 4)], {"t0": 5, "t1": 4}, {"m": 3},
+        [node("exp", 0), node("neg", 2), node("add", 3, 1), node("mul", 4, 4)],
+        {"t0": 5, "t1": 4},
+        {"m": 3},
     ),
     "an update in place while the old value is still read": (
-        [node("add", 0, 1), node("sub", 0, 2)], {"t0": 2, "t1": 1}, {"m": 3},
+        [node("add", 0, 1), node("sub", 0, 2)],
+        {"t0": 2, "t1": 1},
+        {"m": 3},
     ),
     "states that swap places": ([node("neg", 0)], {"t0": 1, "t1": 0}, {"m": 2}),
     "one value in two places of the next state": ([node("add", 0, 1)], {"t0": 2, "t1": 2}, {}),
     "a reshape that shares its buffer": (
-        [node("neg", 0), node("reshape", 2, attributes=(5, 3)), node("abs", 3), node("reshape", 4, attributes=SHAPE),
-         node("add", 2, 5)], {"t0": 6, "t1": 5}, {"m": 3},
+        [
+            node("neg", 0),
+            node("reshape", 2, attributes=(5, 3)),
+            node("abs", 3),
+            node("reshape", 4, attributes=SHAPE),
+            node("add", 2, 5),
+        ],
+        {"t0": 6, "t1": 5},
+        {"m": 3},
     ),
     "a reshape of raw state makes NaN canonical": (
-        [node("reshape", 0, attributes=(15,)), node("reshape", 2, attributes=SHAPE)], {"t0": 3, "t1": 1}, {"m": 2},
+        [node("reshape", 0, attributes=(15,)), node("reshape", 2, attributes=SHAPE)],
+        {"t0": 3, "t1": 1},
+        {"m": 2},
     ),
     "a constant, used twice": (
         [node("fill", attributes=(0x40000000, *SHAPE)), node("mul", 0, 2), node("mul", 1, 2)],
-        {"t0": 3, "t1": 4}, {"m": 2},
+        {"t0": 3, "t1": 4},
+        {"m": 2},
     ),
     "statistics that nobody reads": ([node("log_softmax", 0)], {"t0": 4, "t1": 1}, {"m": 4}),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("recompute", [False, True])

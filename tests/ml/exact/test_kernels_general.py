@@ -185,10 +185,20 @@ def test_adams_update_is_the_interpreters(decay: bool, wild: bool) -> None:
     first = len(steps) + 11
     p, g = (11, g) if decay else (p, 11)
     steps += [
-        ("SUB", g, m), ("MUL", share, first), ("ADD", m, first + 1), ("MUL", other, g), ("MUL", first + 3, g),
-        ("MUL", old, v), ("ADD", first + 5, first + 4), ("SQRT", first + 6), ("DIV", first + 7, root),
-        ("ADD", first + 8, small), ("DIV", first + 2, first + 9), ("MUL", rate, first + 10), ("SUB", p, first + 11),
-    ]  # fmt: skip
+        ("SUB", g, m),
+        ("MUL", share, first),
+        ("ADD", m, first + 1),
+        ("MUL", other, g),
+        ("MUL", first + 3, g),
+        ("MUL", old, v),
+        ("ADD", first + 5, first + 4),
+        ("SQRT", first + 6),
+        ("DIV", first + 7, root),
+        ("ADD", first + 8, small),
+        ("DIV", first + 2, first + 9),
+        ("MUL", rate, first + 10),
+        ("SUB", p, first + 11),
+    ]
     line = [number for name, *slots in steps for number in (names[name], *slots)]
     constants = (0x3DCCCCCD, 0x3A83126F, 0x3F7FBE77, 0x322BCC77)
     arrays = [floats((300,), seed, wild) for seed in range(4)] + [np.array(x, np.float32) for x in (0.4, 0.001, 0.99)]

@@ -18,9 +18,11 @@ from solvent.runtime.vm.schedule import compute_schedule, find_read_only
 
 HALF, FROZEN, X, COPY = range(4)
 INPUTS = (
-    Input("state", "half", "u8", (20, 20, 2)), Input("state", "frozen", "f32", (400,)),
-    Input("state", "x", "f32", (5, 20)), Input("state", "copy", "f32", (20, 20)),
-)  # fmt: skip
+    Input("state", "half", "u8", (20, 20, 2)),
+    Input("state", "frozen", "f32", (400,)),
+    Input("state", "x", "f32", (5, 20)),
+    Input("state", "copy", "f32", (20, 20)),
+)
 NODES = (
     Node("quantize_int8", (0,), (X,)),  # 4, 5
     Node("widen_bf16", (), (HALF,)),  # 6, which also becomes the next `copy`

@@ -158,8 +158,10 @@ def test_a_parquet_file_with_lists_has_a_field_for_each(tmp_path: Path) -> None:
     parquet.write_table(pa.table(table), tmp_path / "t.parquet")
     train, test = load_data("t.parquet", tmp_path)
     assert [(one.name, one.dtype, one.shape) for one in train.layout] == [
-        ("input_ids", "i32", (2,)), ("attention_mask", "i32", (2,)), ("label", "i32", ()),
-    ]  # fmt: skip
+        ("input_ids", "i32", (2,)),
+        ("attention_mask", "i32", (2,)),
+        ("label", "i32", ()),
+    ]
     assert (len(train), len(test)) == (8, 2)
 
 

@@ -115,9 +115,10 @@ def test_of_several_learning_rates_the_best_goes_on(me: Submitter, url: str, tmp
     sizes = ("--set", "lr=0.05,0.000001", "--steps", "200", "--audits", "1", "--yes", "--json")
     sizes += ("--seed", "1")  # some initial weights classify these samples perfectly, untrained
     done = CliRunner().invoke(
-        solvent, ("task", "sweep", str(file), *sizes, "--suri", "//Submitter", "--url", url, "--out", str(out)),
+        solvent,
+        ("task", "sweep", str(file), *sizes, "--suri", "//Submitter", "--url", url, "--out", str(out)),
         catch_exceptions=False,
-    )  # fmt: skip
+    )
     assert done.exit_code == 0, done.output
     report = json.loads(done.stdout)
     assert report["best"] == ["lr=0.05"]
@@ -129,8 +130,11 @@ def test_of_several_learning_rates_the_best_goes_on(me: Submitter, url: str, tmp
 
 def test_choices_are_combined() -> None:
     assert list(Sweep.parse(["lr=1,2", "BATCH_SIZE=8,16"]).variants.values()) == [
-        ("lr=1", "BATCH_SIZE=8"), ("lr=1", "BATCH_SIZE=16"), ("lr=2", "BATCH_SIZE=8"), ("lr=2", "BATCH_SIZE=16"),
-    ]  # fmt: skip
+        ("lr=1", "BATCH_SIZE=8"),
+        ("lr=1", "BATCH_SIZE=16"),
+        ("lr=2", "BATCH_SIZE=8"),
+        ("lr=2", "BATCH_SIZE=16"),
+    ]
     for wrong, said in ((["lr"], "'lr' is not of the form NAME=VALUE,VALUE"), (["lr=1"], "1 variants: 2 to 64")):
         with pytest.raises(InvalidRequest, match=said):
             Sweep.parse(wrong)

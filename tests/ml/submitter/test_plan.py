@@ -40,8 +40,10 @@ def test_a_plan_ends_with_its_schedule_or_its_rule(plan: Plan, rounds: list[dict
 def test_a_sweep_keeps_the_better_half_and_drops_what_diverged() -> None:
     losses = {"lr=1": 0.3, "lr=2": 0.1, "lr=3": float("nan")}
     assert play(Sweep({"lr": [1, 2, 3]}), lambda job: losses[job.key]) == [
-        {"lr=1": 34, "lr=2": 34, "lr=3": 34}, {"lr=2": 68, "lr=1": 68}, {"lr=2": 100},
-    ]  # fmt: skip
+        {"lr=1": 34, "lr=2": 34, "lr=3": 34},
+        {"lr=2": 68, "lr=1": 68},
+        {"lr=2": 100},
+    ]
 
 
 def test_a_sweep_takes_arrays_and_any_literal_and_comes_back_from_a_journal() -> None:

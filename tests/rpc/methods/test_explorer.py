@@ -76,10 +76,26 @@ def test_a_timeline_tells_the_whole_life_in_order(story: Story) -> None:
     assert pages == story.result("tasks_timeline", story.task, 100)["items"]
     kinds = [entry["kind"] for entry in pages]
     wanted = [
-        "submitted", "assigned", "accepted", "heartbeat", "proof", "verifier_drawn", "audit_accepted", "audit_opened",
-        "verdict", "dispute_opened", "dispute_decided", "slashed", "assigned", "heartbeat", "proof", "verdict",
-        "window", "paid", "settled",
-    ]  # fmt: skip
+        "submitted",
+        "assigned",
+        "accepted",
+        "heartbeat",
+        "proof",
+        "verifier_drawn",
+        "audit_accepted",
+        "audit_opened",
+        "verdict",
+        "dispute_opened",
+        "dispute_decided",
+        "slashed",
+        "assigned",
+        "heartbeat",
+        "proof",
+        "verdict",
+        "window",
+        "paid",
+        "settled",
+    ]
     rest = iter(kinds)
     assert all(kind in rest for kind in wanted), kinds
     assert {entry["attempt"] for entry in pages if entry["kind"] == "settled"} == {2}

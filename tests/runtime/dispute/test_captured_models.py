@@ -77,9 +77,16 @@ def captured(name: str, quick: bool = False) -> tuple[CheckedProgram, Job, Input
     torch.manual_seed(4)
     model, loss, optimizer, data = MODELS[name]()
     task = capture_task(
-        model, loss, optimizer, data.layout, batch_size=2, steps=STEPS, preprocess=lambda x: x, clip_norm=1.0,
+        model,
+        loss,
+        optimizer,
+        data.layout,
+        batch_size=2,
+        steps=STEPS,
+        preprocess=lambda x: x,
+        clip_norm=1.0,
         initial={parameter: Normal(0.0, 1.0) for parameter, _ in model.named_parameters()},
-    )  # fmt: skip
+    )
     checked, start = (with_quick_gelu(task) if quick else task).check()[0], start_state(task, model)
     job = changed(job_of(checked, task, data, 2), start=compute_state_root(start))
     return checked, job, Inputs(data.fields, task.scalars), start

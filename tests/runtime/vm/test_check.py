@@ -62,16 +62,25 @@ def test_a_checked_program_knows_its_root_values_and_producers() -> None:
     assert CHECKED.step_width == 28
     assert CHECKED.values[13] == TensorType("f32", (3, 4))
     assert [CHECKED.producer(value) for value in (0, 7, 8, 11, 12, 13, 14)] == [
-        (-1, 0), (-1, 7), (0, 0), (3, 0), (3, 1), (3, 2), (4, 0),
-    ]  # fmt: skip
+        (-1, 0),
+        (-1, 7),
+        (0, 0),
+        (3, 0),
+        (3, 1),
+        (3, 2),
+        (4, 0),
+    ]
     for value in range(27):
         assert CHECKED.value_of(*CHECKED.producer(value)) == value
 
 
 def test_the_states_layout_is_sorted_by_name() -> None:
     assert [(name, value) for name, value, _ in CHECKED.state] == [
-        ("bias", 23), ("bias.momentum", 22), ("weight", 25), ("weight.momentum", 24),
-    ]  # fmt: skip
+        ("bias", 23),
+        ("bias.momentum", 22),
+        ("weight", 25),
+        ("weight.momentum", 24),
+    ]
     assert [(name, tensor) for name, _, tensor in CHECKED.start_state] == [
         (name, tensor) for name, _, tensor in CHECKED.state
     ]
@@ -156,7 +165,7 @@ STRUCTURE = {
     "metrics 'loss': value -1 does not exist": changed(metrics=(Named("loss", -1),)),
     "metrics 'a\\n'": changed(metrics=(Named("a\n", 0),)),
     "neither state nor metrics": changed(state=(), metrics=()),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("message", STRUCTURE)
@@ -313,8 +322,15 @@ def nested_lists(generator: random.Random, tree: Any) -> Any:
         edits = [
             generator.choice([0, 1, -1, 2, 3, 5, 27, 1 << 31, (1 << 32) - 1, 1 << 32, (1 << 64) - 1, -(1 << 63)]),
             generator.choice(["", "state", "key", "scalar", "batch", "f32", "u8", "i32", "Node", "x" * 200, "\x00"]),
-            generator.choice(list(OPERATORS)), [], [place], [1 << 32] * 8, b"", True, None, 1.5,
-        ]  # fmt: skip
+            generator.choice(list(OPERATORS)),
+            [],
+            [place],
+            [1 << 32] * 8,
+            b"",
+            True,
+            None,
+            1.5,
+        ]
         action = generator.randrange(5)
         if action <= 2:
             same = [edit for edit in edits if type(edit) is type(place)]

@@ -29,8 +29,10 @@ def exp_inputs() -> list[int]:
     generator = random.Random(2)
     thresholds = [88.72284, -87.33655, -103.27893, -103.97208, 2.0**-24, -(2.0**-25), -(2.0**-26), 0.34657359]
     edges = [bits for value in thresholds for bits in nearby(value)]
-    tiny = [generator.getrandbits(1) << 31 | generator.randrange(90, 110) << 23 | generator.getrandbits(23)
-            for _ in range(300)]  # fmt: skip
+    tiny = [
+        generator.getrandbits(1) << 31 | generator.randrange(90, 110) << 23 | generator.getrandbits(23)
+        for _ in range(300)
+    ]
     return SPECIALS_F32 + edges + tiny + floats_between(-110, 95, 1500, 3) + floats_between(-1, 1, 500, 4)
 
 

@@ -150,8 +150,17 @@ def test_registers_survive_their_bytes() -> None:
     assert Registers.from_bytes(registers.to_bytes()) == registers
 
 
-@pytest.mark.parametrize("data", [b"", bytes(287), bytes(289), b"\x05" + bytes(287), b"\x00\x01" + bytes(286),
-                                  b"\x01\xff\xff\xff\xff\x01" + bytes(282)])  # fmt: skip
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        bytes(287),
+        bytes(289),
+        b"\x05" + bytes(287),
+        b"\x00\x01" + bytes(286),
+        b"\x01\xff\xff\xff\xff\x01" + bytes(282),
+    ],
+)
 def test_malformed_registers_halt(data: bytes) -> None:
     with pytest.raises(VmHalt):
         Registers.from_bytes(data)
@@ -206,8 +215,9 @@ def test_an_opcode_is_total_and_its_result_fits_its_kind(opcode: Opcode) -> None
     for _ in range(200):
         for kind in (operation.result,) if operation.sources else (Kind.F32, Kind.F64, Kind.I32, Kind.U32):
             kinds = operation.sources or (kind,)
-            bits = [generator.choice([0, generator.getrandbits(BITS_OF_KIND[k]), (1 << BITS_OF_KIND[k]) - 1])
-                    for k in kinds]  # fmt: skip
+            bits = [
+                generator.choice([0, generator.getrandbits(BITS_OF_KIND[k]), (1 << BITS_OF_KIND[k]) - 1]) for k in kinds
+            ]
             constants = {1 + i: Scalar(k, b) for i, (k, b) in enumerate(zip(kinds, bits, strict=True))}
             sources = tuple(Register(1 + i) for i in range(len(kinds)))
             result = evaluate(straight([Instruction(opcode, 0, sources)], constants), load)[0]

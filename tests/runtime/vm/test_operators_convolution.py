@@ -24,9 +24,11 @@ def spread_and_pad(image: Array, spread: tuple[int, int], sides: tuple[int, int,
 
 def conv32(image: Array, weight: Array, attributes: tuple[int, ...]) -> Array:
     """Blocks of 256 over (channel, row, column), by fma, zeros included."""
-    stride, sides, spread, apart, groups = (
-        attributes[:2], attributes[2:6], attributes[6:8], attributes[8:10], attributes[10],
-    )  # fmt: skip
+    stride = attributes[:2]
+    sides = attributes[2:6]
+    spread = attributes[6:8]
+    apart = attributes[8:10]
+    groups = attributes[10]
     padded = spread_and_pad(image, spread, sides)
     outputs, inner, rows, columns = weight.shape
     height = (padded.shape[2] - (rows - 1) * apart[0] - 1) // stride[0] + 1
@@ -34,11 +36,11 @@ def conv32(image: Array, weight: Array, attributes: tuple[int, ...]) -> Array:
     out = np.zeros((image.shape[0], outputs, height, width), F)
     for n, o, y, x in np.ndindex(*out.shape):
         first = o // (outputs // groups) * inner
-        top, left = y * stride[0], x * stride[1]
-        patch = padded[
-            n, first : first + inner, top : top + (rows - 1) * apart[0] + 1 : apart[0],
-            left : left + (columns - 1) * apart[1] + 1 : apart[1],
-        ]  # fmt: skip
+        top = y * stride[0]
+        left = x * stride[1]
+        patch_rows = slice(top, top + (rows - 1) * apart[0] + 1, apart[0])
+        patch_columns = slice(left, left + (columns - 1) * apart[1] + 1, apart[1])
+        patch = padded[n, first : first + inner, patch_rows, patch_columns]
         out[n, o, y, x] = ref.matmul32(patch.reshape(1, -1), weight[o].reshape(-1, 1))[0, 0]
     return out
 

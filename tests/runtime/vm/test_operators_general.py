@@ -262,8 +262,7 @@ def test_layer_norm_rounds_every_operation(inputs: int) -> None:
     x, weight, bias = draw(1, 2, 3, 21), draw(2, 21), draw(3, 21)
     count = F(21)
     mean = np.array([[[ref.lane_sum32(row) / count] for row in part] for part in x])
-    squares = np.array([[[ref.lane_sum32((row - m) ** 2) / count] for row, m in zip(*pair, strict=True)]
-                        for pair in zip(x, mean, strict=True)])  # fmt: skip
+    squares = np.array([[[ref.lane_sum32(row**2) / count] for row in part] for part in x - mean])
     rstd = rsqrt32(squares + F(1e-5)).astype(F)
     wanted = (x - mean) * rstd
     wanted = wanted * weight if inputs > 1 else wanted

@@ -54,9 +54,14 @@ class ForkingNode:
             return {"encoded": "0x" + encode(header).hex()}
         assert method == "chain_getBlockEvents"
         receipt = {
-            "hash": "0x" + EXTRINSIC.hex(), "index": 1, "ok": True, "error": None, "fee": "5",
-            "firstEvent": 0, "eventCount": 0,
-        }  # fmt: skip
+            "hash": "0x" + EXTRINSIC.hex(),
+            "index": 1,
+            "ok": True,
+            "error": None,
+            "fee": "5",
+            "firstEvent": 0,
+            "eventCount": 0,
+        }
         return {"receipts": [receipt] if params[0] == "0x" + self.including.hex() else [], "events": []}
 
     def call_once(self, method: str, *params: Any) -> Any:

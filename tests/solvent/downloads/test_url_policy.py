@@ -37,11 +37,32 @@ def test_a_url_that_a_stranger_may_not_name_is_refused(url: str) -> None:
         admit(url, PUBLIC_ONLY)
 
 
-@pytest.mark.parametrize("address", [
-    "127.0.0.1", "10.1.2.3", "172.16.0.1", "192.168.1.1", "169.254.169.254", "100.64.0.1", "0.0.0.0", "224.0.0.1",
-    "255.255.255.255", "::1", "::", "fe80::1%eth0", "fd00:ec2::254", "fec0::1", "ff02::1", "::ffff:127.0.0.1",
-    "64:ff9b::a9fe:a9fe", "2002:7f00:1::", "168.63.129.16", "192.0.0.192", "not an address",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "address",
+    [
+        "127.0.0.1",
+        "10.1.2.3",
+        "172.16.0.1",
+        "192.168.1.1",
+        "169.254.169.254",
+        "100.64.0.1",
+        "0.0.0.0",
+        "224.0.0.1",
+        "255.255.255.255",
+        "::1",
+        "::",
+        "fe80::1%eth0",
+        "fd00:ec2::254",
+        "fec0::1",
+        "ff02::1",
+        "::ffff:127.0.0.1",
+        "64:ff9b::a9fe:a9fe",
+        "2002:7f00:1::",
+        "168.63.129.16",
+        "192.0.0.192",
+        "not an address",
+    ],
+)
 def test_an_address_inside_is_not_public_however_it_is_written(address: str) -> None:
     assert not is_public(address)
 
@@ -54,9 +75,14 @@ def test_an_address_of_the_internet_is_public(address: str) -> None:
 def test_an_owner_allows_folders_of_servers_and_nothing_beside_them() -> None:
     reach = Reach(allowed=("http://10.0.0.5:9000/data/", "s3://mine/"))
     assert admit("http://10.0.0.5:9000/data/x", reach).is_trusted
-    for beside in ("http://10.0.0.5/data/x", "http://10.0.0.5:9000/database", "http://10.0.0.5:9000/data/%2e%2e/keys",
-                   "https://10.0.0.5:9000/data/x"):  # fmt: skip
-        assert not admit(beside, reach).is_trusted
+    near_misses = (
+        "http://10.0.0.5/data/x",
+        "http://10.0.0.5:9000/database",
+        "http://10.0.0.5:9000/data/%2e%2e/keys",
+        "https://10.0.0.5:9000/data/x",
+    )
+    for url in near_misses:
+        assert not admit(url, reach).is_trusted
     assert admit("s3://mine/x", reach).is_trusted
     assert not admit("s3://mine2/x", reach).is_trusted
 

@@ -53,10 +53,16 @@ def test_the_capture_sees_no_other_names_of_a_file() -> None:
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        ("EPOCHS", 10), ("FEATURES", 2), ("FEATURES", "0"), ("MAPPED", True), ("QUICK_GELU", True), ("COMPARE", False),
-        ("SCHEDULE_INTERVAL", "epoch"), ("step", training_step),
+        ("EPOCHS", 10),
+        ("FEATURES", 2),
+        ("FEATURES", "0"),
+        ("MAPPED", True),
+        ("QUICK_GELU", True),
+        ("COMPARE", False),
+        ("SCHEDULE_INTERVAL", "epoch"),
+        ("step", training_step),
     ],
-)  # fmt: skip
+)
 def test_a_name_with_two_readings_is_the_setting_until_the_file_decides(name: str, value: Any) -> None:
     prefixed = PREFIX + name.upper()
     found, (warning,) = read(**{name: value})
@@ -70,11 +76,20 @@ def test_a_name_with_two_readings_is_the_setting_until_the_file_decides(name: st
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        ("EPOCHS", 0.5), ("EPOCHS", 0), ("EPOCHS", [1, 2]), ("FEATURES", 3), ("FEATURES", ["age", "height"]),
-        ("FEATURES", "pixels"), ("MAPPED", {"cat": 0}), ("QUICK_GELU", nn.GELU()), ("COMPARE", ["sgd"]),
-        ("SCHEDULE_INTERVAL", 5), ("step", lambda number: 0.1), ("step", lambda low, high, count: 0.1),
+        ("EPOCHS", 0.5),
+        ("EPOCHS", 0),
+        ("EPOCHS", [1, 2]),
+        ("FEATURES", 3),
+        ("FEATURES", ["age", "height"]),
+        ("FEATURES", "pixels"),
+        ("MAPPED", {"cat": 0}),
+        ("QUICK_GELU", nn.GELU()),
+        ("COMPARE", ["sgd"]),
+        ("SCHEDULE_INTERVAL", 5),
+        ("step", lambda number: 0.1),
+        ("step", lambda low, high, count: 0.1),
     ],
-)  # fmt: skip
+)
 def test_a_value_that_cannot_be_the_setting_is_the_users_own(name: str, value: Any) -> None:
     found, (warning,) = read(**{name: value})
     assert not found

@@ -186,8 +186,10 @@ def test_integers_masks_and_bytes_are_brought_as_the_state_has_them() -> None:
     model = built(Odd)
     task, state = start(model)
     assert {name: array.dtype.str for name, array in task.brought.items()} == {
-        "model.bytes": "|u1", "model.large": "<i4", "model.mask": "<i4",
-    }  # fmt: skip
+        "model.bytes": "|u1",
+        "model.large": "<i4",
+        "model.mask": "<i4",
+    }
     for name, buffer in model.named_buffers():
         assert np.array_equal(state[f"model.{name}"], buffer.numpy())
     weights = describe_weights(check_program(task.init))

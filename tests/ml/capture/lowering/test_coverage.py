@@ -215,7 +215,7 @@ LAYERS: dict[str, Build] = {
     "products with vectors": lambda: between(Apply(lambda x: x * (x @ x[0])[:, None] * 0.1 + x[1] @ x[2])),
     "einsum": lambda: between(Apply(lambda x: torch.einsum("bi,bj->bi", x, x.tanh()) * 0.1)),
     "LSTM cell": lambda: nn.Sequential(First(nn.LSTMCell(WIDTH, 9), 1), nn.Linear(9, CLASSES)),
-}  # fmt: skip
+}
 
 
 class Scaled(nn.Module):
@@ -453,27 +453,29 @@ OPTIMIZERS: dict[str, tuple[Optimize, dict[str, Any]]] = {
     "AdamW with amsgrad": (adamw(amsgrad=True, betas=(0.5, 0.5)), {}),
     "RMSprop": (using(torch.optim.RMSprop), {}),
     "RMSprop, centered, with momentum and weight decay": (
-        using(torch.optim.RMSprop, alpha=0.9, centered=True, momentum=0.9, weight_decay=0.05), {"clip_norm": 0.05}
+        using(torch.optim.RMSprop, alpha=0.9, centered=True, momentum=0.9, weight_decay=0.05),
+        {"clip_norm": 0.05},
     ),
     "Adagrad": (using(torch.optim.Adagrad), {}),
     "Adagrad with decays": (using(torch.optim.Adagrad, lr_decay=0.1, weight_decay=0.05), {"clip_norm": 0.05}),
     "Adamax": (using(torch.optim.Adamax), {}),
-    "Adamax with weight decay": (
-        using(torch.optim.Adamax, betas=(0.8, 0.6), weight_decay=0.05), {"clip_norm": 0.05}
-    ),
+    "Adamax with weight decay": (using(torch.optim.Adamax, betas=(0.8, 0.6), weight_decay=0.05), {"clip_norm": 0.05}),
     "NAdam": (using(torch.optim.NAdam), {}),
     "NAdam with weight decay": (using(torch.optim.NAdam, weight_decay=0.05), {"clip_norm": 0.05}),
     "NAdam with decoupled weight decay": (
-        using(torch.optim.NAdam, weight_decay=0.1, decoupled_weight_decay=True, momentum_decay=0.1), {"clip_norm": 0.05}
+        using(torch.optim.NAdam, weight_decay=0.1, decoupled_weight_decay=True, momentum_decay=0.1),
+        {"clip_norm": 0.05},
     ),
     "RAdam": (using(torch.optim.RAdam), {}),
     "RAdam with weight decay": (using(torch.optim.RAdam, weight_decay=0.05), {"clip_norm": 0.05}),
     "RAdam with decoupled weight decay": (
-        using(torch.optim.RAdam, weight_decay=0.1, decoupled_weight_decay=True), {"clip_norm": 0.05}
+        using(torch.optim.RAdam, weight_decay=0.1, decoupled_weight_decay=True),
+        {"clip_norm": 0.05},
     ),
     "Adafactor": (using(torch.optim.Adafactor, eps=(1e-6, 1e-3)), {}),
     "Adafactor with weight decay": (
-        using(torch.optim.Adafactor, eps=(1e-6, 1e-3), weight_decay=0.1, d=1.2, lr=0.8), {"clip_norm": 0.05}
+        using(torch.optim.Adafactor, eps=(1e-6, 1e-3), weight_decay=0.1, d=1.2, lr=0.8),
+        {"clip_norm": 0.05},
     ),
     "clipping by norm": (sgd(momentum=0.9), {"clip_norm": 0.05}),
     "clipping with AdamW and amsgrad": (adamw(amsgrad=True), {"clip_norm": 0.05}),
@@ -481,9 +483,10 @@ OPTIMIZERS: dict[str, tuple[Optimize, dict[str, Any]]] = {
     "a rate for each group of SGD": (grouped(torch.optim.SGD, momentum=0.9, weight_decay=0.1), {}),
     "a rate for each group of AdamW": (grouped(torch.optim.AdamW, weight_decay=0.1, eps=1e-4), {}),
     "a schedule for each group": (
-        grouped(torch.optim.Adam, eps=1e-4), {"rates": [(0.001 * k, 0.01 / k) for k in (1, 2, 3)]}
+        grouped(torch.optim.Adam, eps=1e-4),
+        {"rates": [(0.001 * k, 0.01 / k) for k in (1, 2, 3)]},
     ),
-}  # fmt: skip
+}
 
 
 def accumulated(logits: Tensor, target: Tensor) -> Tensor:

@@ -24,7 +24,7 @@ from tests.ml.capture.lowering.test_coverage import (
     between,
     generator,
     vectors,
-)  # fmt: skip
+)
 
 
 def sentences() -> Dataset:

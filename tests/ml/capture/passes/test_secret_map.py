@@ -177,9 +177,21 @@ def test_a_training_goes_on_with_the_same_map_only(tmp_path: Path) -> None:
 
 def make_spec(bundle: Bundle) -> TaskSpec:
     terms = Terms(
-        salt=bytes(32), base=b"", start=bytes(32), first_step=0, steps=1, seed=0, order_seed=bytes(32),
-        checkpoint_interval=1, precision="", tau_max=0, audits=1, verifiers=1, price_limit=1, training_blocks=1,
-    )  # fmt: skip
+        salt=bytes(32),
+        base=b"",
+        start=bytes(32),
+        first_step=0,
+        steps=1,
+        seed=0,
+        order_seed=bytes(32),
+        checkpoint_interval=1,
+        precision="",
+        tau_max=0,
+        audits=1,
+        verifiers=1,
+        price_limit=1,
+        training_blocks=1,
+    )
     return bundle.spec(terms)
 
 

@@ -26,7 +26,7 @@ from tests.ml.capture.lowering.test_coverage import (
     between,
     sentences,
     vectors,
-)  # fmt: skip
+)
 
 
 class Product(nn.Module):

@@ -35,8 +35,9 @@ def check(name: str = "label", place: Any = 0, value: float | None = None) -> No
     rng = np.random.default_rng(0)
     fields = {
         "categories": np.stack([rng.integers(0, 10, SAMPLES), rng.integers(0, 100, SAMPLES)], 1),
-        "number": rng.random(SAMPLES), "label": rng.integers(0, 4, SAMPLES),
-    }  # fmt: skip
+        "number": rng.random(SAMPLES),
+        "label": rng.integers(0, 4, SAMPLES),
+    }
     fields["label"][7] = -100  # what cross-entropy leaves out
     if value is not None:
         fields[name][place] = value

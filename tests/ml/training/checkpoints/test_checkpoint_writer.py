@@ -21,9 +21,15 @@ from solvent.ml.training.tensor_files import decode_state, parse_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
 
 SHAPES = {
-    "table": ("f4", (1031, 17)), "whole": ("f4", (2, 1024)), "frozen": ("f4", (3, 1024)), "odd": ("f4", (1025,)),
-    "bytes": ("u1", (7,)), "none": ("f4", (0, 3)), "count": ("i4", ()), "frozen too": ("u4", (5, 5)),
-}  # fmt: skip
+    "table": ("f4", (1031, 17)),
+    "whole": ("f4", (2, 1024)),
+    "frozen": ("f4", (3, 1024)),
+    "odd": ("f4", (1025,)),
+    "bytes": ("u1", (7,)),
+    "none": ("f4", (0, 3)),
+    "count": ("i4", ()),
+    "frozen too": ("u4", (5, 5)),
+}
 FROZEN = {"frozen", "frozen too"}
 
 

@@ -99,10 +99,15 @@ def test_an_end_that_nobody_has_audited_must_have_the_tensors_of_its_task() -> N
 def test_a_damaged_listing_gives_the_very_state_or_is_refused(is_result: bool) -> None:
     draw, whole, read = random.Random(19), pack_listing(LISTED)[LISTING].tobytes(), 0
     values = {
-        "name": ["", "first", "trained", LISTING], "dtype": ["", "u8", "i32", "f64"],
-        "shape": [(), (0,), (256,), (0, 2**62, 2**62), (1,) * 70], "root": [SECOND.root, bytes(32)],
-        "blob": [SECOND.root, bytes(32)], "size": [0, 2**62], "offset": [1, 2**62], "key": [b"k", bytes(32)],
-    }  # fmt: skip
+        "name": ["", "first", "trained", LISTING],
+        "dtype": ["", "u8", "i32", "f64"],
+        "shape": [(), (0,), (256,), (0, 2**62, 2**62), (1,) * 70],
+        "root": [SECOND.root, bytes(32)],
+        "blob": [SECOND.root, bytes(32)],
+        "size": [0, 2**62],
+        "offset": [1, 2**62],
+        "key": [b"k", bytes(32)],
+    }
     for number in range(600):
         if number % 2:
             changes = {field: draw.choice(values[field]) for field in draw.sample(sorted(values), draw.randint(1, 2))}

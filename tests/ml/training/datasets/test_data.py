@@ -35,9 +35,17 @@ def tiny(samples: int = 10) -> Dataset:
 def job_over(data: Dataset, batch_size: int, rows: int = 4) -> Job:
     table = np.full((rows, 1), 0.1, np.float32)
     return Job(
-        program=bytes(32), start=bytes(32), first_step=0, steps=rows, seed=0, data=data.source(b"o" * 32, batch_size),
-        scalar_names=("lr",), scalars_root=compute_scalars_root(table), scalar_rows=rows, noise=0,
-    )  # fmt: skip
+        program=bytes(32),
+        start=bytes(32),
+        first_step=0,
+        steps=rows,
+        seed=0,
+        data=data.source(b"o" * 32, batch_size),
+        scalar_names=("lr",),
+        scalars_root=compute_scalars_root(table),
+        scalar_rows=rows,
+        noise=0,
+    )
 
 
 def test_the_packaged_digits_are_shuffled_split_and_complete() -> None:

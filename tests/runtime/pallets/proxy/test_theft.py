@@ -34,9 +34,13 @@ QUICK = {
     "disputes": {"clock_blocks": 12},
 }
 ROLES = [
-    ("solver", "lazy"), ("solver", "corrupt"), ("verifier", "accuse"), ("verifier", "false-witness"),
-    ("whistleblower", "accuse"), ("submitter", ""),
-]  # fmt: skip
+    ("solver", "lazy"),
+    ("solver", "corrupt"),
+    ("verifier", "accuse"),
+    ("verifier", "false-witness"),
+    ("whistleblower", "accuse"),
+    ("submitter", ""),
+]
 
 
 class Theft:
