@@ -321,6 +321,11 @@ SINCE_0_4 = {
 }
 """Module of 0.4.0 or earlier -> the same module today."""
 
+_FROM_REQUEST = (
+    "solvent.ml.submitter.pricing.costs solvent.ml.submitter.pricing.task_terms solvent.ml.submitter.pricing.offer"
+)
+"""The modules that have been split off `solvent.ml.submitter.request`."""
+
 SINCE_0_2 = {
     **SINCE_0_4,
     "solvent.cli.task.market": (
@@ -339,6 +344,8 @@ SINCE_0_2 = {
     "solvent.ml.submitter.prices": "solvent.ml.submitter.pricing.market",
     "solvent.ml.submitter.remembered": "solvent.ml.submitter.train_call.deduplication",
     "solvent.ml.submitter.room": "solvent.ml.submitter.pricing.market",
+    "solvent.ml.submitter.pricing.market": "solvent.ml.submitter.pricing.block_space",
+    "solvent.ml.submitter.request": _FROM_REQUEST,
     "solvent.ml.submitter.stacking": "solvent.ml.submitter.inputs.start_state",
     "solvent.ml.submitter.wanted": "solvent.ml.submitter.train_call.deduplication",
     "solvent.rpc.views.rewards": "solvent.rpc.methods.account",
@@ -364,8 +371,8 @@ SINCE_0_2 = {
     "solvent.cli.task.restart": "solvent.cli.task.train",
     "solvent.cli.task.train": "solvent.cli.task.run_steps solvent.cli.task.resume solvent.cli.task.sweep",
     "solvent.cli.task.watch": "solvent.ml.submitter.events",
-    "solvent.ml.submitter.parts": "solvent.ml.submitter.plan solvent.ml.submitter.request",
-    "solvent.ml.submitter.training": "solvent.ml.submitter.run solvent.ml.submitter.request",
+    "solvent.ml.submitter.parts": f"solvent.ml.submitter.plan solvent.ml.submitter.request {_FROM_REQUEST}",
+    "solvent.ml.submitter.training": f"solvent.ml.submitter.run solvent.ml.submitter.request {_FROM_REQUEST}",
     "solvent.ml.workloads.agreed": "solvent.ml.workloads.released",
     "solvent.ml.workloads.prices": "solvent.ml.submitter.engine.budget",
     "solvent.ml.workloads.purse": "solvent.ml.submitter.engine.budget",
