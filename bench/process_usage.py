@@ -1,47 +1,125 @@
-"""Measure the CPU time and memory of other processes, and of work that they take part in."""
+"""The benchmarks' meters of wall time, CPU time and memory, for this process and for others."""
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
+
+# Positions in /proc/PID/stat, counted from the field after the command's name.
+_SESSION = 3
+_OWN_TICKS = slice(11, 13)
+_TICKS_WITH_EXITED_CHILDREN = slice(11, 15)
 
 
 class Spent(NamedTuple):
-    """Wall seconds and CPU seconds."""
+    """Wall seconds, and CPU seconds over all threads. The fields' names are keys of the benchmarks' JSON."""
 
     seconds: float
     processor: float
 
+    @property
+    def wall(self) -> float:
+        return self.seconds
 
-def seconds_of(process: int) -> float:
-    """Return a process's user and system time so far; 0 if the system does not report it."""
-    try:
-        fields = Path(f"/proc/{process}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
-    except OSError:
-        return 0.0
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def peak_bytes_of(process: int) -> int:
-    """Return a running process's peak resident size."""
-    lines = Path(f"/proc/{process}/status").read_text(encoding="utf-8").splitlines()
-    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("VmHWM"))
+    @property
+    def cpu(self) -> float:
+        return self.processor
 
 
-def list_children(process: int) -> dict[int, list[str]]:
-    """Return the command lines of a process's children, by process id."""
-    found = (pid for path in Path(f"/proc/{process}/task").glob("*/children") for pid in path.read_text().split())
-    return {int(pid): Path(f"/proc/{pid}/cmdline").read_text().split("\0") for pid in found}
+class Stopwatch:
+    """Measures the time since its creation. CPU time includes that of the process with the id ``helper``, if any."""
+
+    def __init__(self, helper: int | None = None) -> None:
+        self._helper = helper
+        self._wall_start = time.perf_counter()
+        self._cpu_start = self._read_cpu()
+
+    def read(self) -> Spent:
+        cpu = self._read_cpu() - self._cpu_start
+        return Spent(time.perf_counter() - self._wall_start, cpu)
+
+    def _read_cpu(self) -> float:
+        if self._helper is None:
+            return time.process_time()
+        return time.process_time() + seconds_of(self._helper)
 
 
 @contextmanager
 def timing(parts: dict[str, Spent], name: str, helper: int) -> Iterator[None]:
     """Record under a name the time of a part of the work, in this process and a helper process."""
-    began, used = time.perf_counter(), time.process_time() + seconds_of(helper)
+    stopwatch = Stopwatch(helper)
     yield
-    processor = time.process_time() + seconds_of(helper) - used
-    parts[name] = Spent(time.perf_counter() - began, processor)
+    parts[name] = stopwatch.read()
+
+
+def cpu_seconds(work: Callable[[], object], times: int) -> float:
+    """Return the median CPU time of an action, over all threads."""
+    samples = []
+    for _ in range(times):
+        # No `Stopwatch`: some actions take only microseconds.
+        start = time.process_time()
+        work()
+        samples.append(time.process_time() - start)
+    return median(samples)
+
+
+def seconds_of(process: int) -> float:
+    """Return a process's user and system time so far; 0 if the system does not report it."""
+    return _to_seconds(_read_stat(process)[_OWN_TICKS])
+
+
+def session_seconds(leader: int) -> float:
+    """Return the CPU seconds of all processes in a session, including their children that have exited."""
+    ticks = []
+    for folder in Path("/proc").glob("[0-9]*"):
+        fields = _read_stat(int(folder.name))
+        if fields and int(fields[_SESSION]) == leader:
+            ticks += fields[_TICKS_WITH_EXITED_CHILDREN]
+    return _to_seconds(ticks)
+
+
+def _read_stat(process: int) -> list[str]:
+    """Return the fields of /proc/PID/stat after the command's name; none if the process is gone."""
+    try:
+        text = Path(f"/proc/{process}/stat").read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return []
+    return text.rpartition(")")[2].split()
+
+
+def _to_seconds(ticks: list[str]) -> float:
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+
+def resident_bytes(field: str) -> int:
+    """Return this process's ``VmRSS`` (now) or ``VmHWM`` (the peak); 0 if the system does not report it."""
+    try:
+        return _read_memory(os.getpid(), field)
+    except OSError:
+        return 0
+
+
+def peak_bytes_of(process: int) -> int:
+    """Return a running process's peak resident size. Raises `OSError` if it has exited."""
+    return _read_memory(process, "VmHWM")
+
+
+def _read_memory(process: int, field: str) -> int:
+    for line in Path(f"/proc/{process}/status").read_text(encoding="utf-8").splitlines():
+        if line.startswith(field):
+            return int(line.split()[1]) * 1024
+    raise ProcessLookupError(f"process {process} has no {field}")
+
+
+def list_children(process: int) -> dict[int, list[str]]:
+    """Return the command lines of a process's children, by process id."""
+    commands = {}
+    for path in Path(f"/proc/{process}/task").glob("*/children"):
+        for child in path.read_text().split():
+            commands[int(child)] = Path(f"/proc/{child}/cmdline").read_text().split("\0")
+    return commands

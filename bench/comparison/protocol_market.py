@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,6 +9,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import cast
 
+from solvent.bench.process_usage import session_seconds
 from solvent.bench.report import Progress
 from solvent.cli.demo.default_scenario import cheated_act, findings, make_terms, submit
 from solvent.cli.demo.environment import SOLVER, VERIFIER, WHISTLEBLOWER, Stage, StoryFailed
@@ -54,19 +54,6 @@ class DisputeRun:
     moves: int
     blocks: int
     seconds: float
-
-
-def session_seconds(leader: int) -> float:
-    """Return the CPU seconds of all processes in a session, including their children that have exited."""
-    ticks = 0
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = path.read_text(encoding="utf-8", errors="replace").rsplit(")", 1)[1].split()
-        except (OSError, IndexError):
-            continue
-        if int(fields[3]) == leader:
-            ticks += sum(int(one) for one in fields[11:15])
-    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def spent(stage: Stage) -> dict[str, float]:

@@ -10,17 +10,17 @@ import os
 import time
 from collections.abc import Callable
 from functools import cached_property
-from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from typing import Any
 
 import numpy as np
 import torch
 
+from solvent.bench.helper_process import requests, start_helper
 from solvent.bench.kernels.card_cases import all_cases, first_difference, numbered
 from solvent.bench.kernels.cublas import Cublas, CublasError
 from solvent.bench.training.architectures import find_architecture
-from solvent.bench.training.exact_sides import ExactSide, open_side, requests
+from solvent.bench.training.exact_sides import ExactSide, open_side
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Backend, Instruction, Placement
 from solvent.ml.exact.cuda import driver
@@ -237,13 +237,8 @@ class CardProcess:
         return answer
 
     def _start(self) -> None:
-        context = get_context("forkserver")
-        context.set_forkserver_preload([__name__])
-        self.connection, theirs = context.Pipe()
-        self.process = context.Process(target=serve, args=(theirs, driver.LIBRARY), daemon=True)
-        self.process.start()
+        self.process, self.connection = start_helper(serve, driver.LIBRARY, daemon=True)
         self.ready = False
-        theirs.close()
 
     def _stop(self) -> None:
         """End the process, which does not respond while it waits for the GPU."""

@@ -14,8 +14,8 @@ import numpy as np
 import torch
 
 from solvent.bench.kernels.exhaustive import FUNCTIONS, open_function
+from solvent.bench.process_usage import cpu_seconds
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.bench.training.exact_proof import cpu_seconds
 
 ELEMENTS = 1 << 18
 OF_POSITIVE_NUMBERS = ("log", "sqrt", "rsqrt")

@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from solvent.bench.process_usage import Stopwatch, resident_bytes
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.chain.author import BlockBuilder
 from solvent.chain.consensus import slots
@@ -172,14 +173,16 @@ class Newcomer:
         return answer(self.peer.ledger, NobodyVotes(), ask.protocol, ask.data)
 
     def _timed(self, call: Callable[[], list[NodeEffect]]) -> None:
-        cpu, own, wall = time.process_time(), time.thread_time(), time.perf_counter()
+        stopwatch = Stopwatch()
+        thread_start = time.thread_time()
         effects = call()
         for effect in effects:
             if isinstance(effect, Commit):
                 self.database.write(effect.batch, sync=True)
-        self.spent += time.perf_counter() - wall
-        self.cpu += time.process_time() - cpu
-        self.own += time.thread_time() - own
+        spent = stopwatch.read()
+        self.spent += spent.wall
+        self.cpu += spent.cpu
+        self.own += time.thread_time() - thread_start
         height = self.chain.ledger.head_number
         self.marks.append((height, self.cpu, self.own))
         if height >= (len(self.memory) + 1) * MEMORY_PERIOD:
@@ -194,7 +197,7 @@ class Newcomer:
 
 def resident_mib() -> float:
     """Return this process's resident memory, in MiB."""
-    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
+    return resident_bytes("VmRSS") / 2**20
 
 
 class NobodyVotes:

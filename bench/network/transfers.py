@@ -19,6 +19,7 @@ from multiprocessing.pool import Pool as ProcessPool
 from pathlib import Path
 from typing import Any
 
+from solvent.bench.process_usage import Stopwatch
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.chain.author import BlockBuilder
 from solvent.chain.effects import Commit, Effect, NewBest
@@ -112,10 +113,11 @@ class Clock:
 
 
 def timed(work: Callable[[], Any]) -> Clock:
-    """Run ``work`` on the clock."""
-    cpu, wall = time.process_time(), time.perf_counter()
+    """Run ``work`` and measure it. It may return the elapsed seconds of its parts."""
+    stopwatch = Stopwatch()
     parts = work()
-    return Clock(time.perf_counter() - wall, time.process_time() - cpu, parts if isinstance(parts, dict) else {})
+    spent = stopwatch.read()
+    return Clock(spent.wall, spent.cpu, parts if isinstance(parts, dict) else {})
 
 
 def fill_pool(node: Node, transfers: Sequence[bytes]) -> None:

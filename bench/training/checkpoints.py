@@ -71,8 +71,8 @@ TOLD: dict[str, tuple[str, str]] = {
 def tabulate(size: int, parts: dict[str, Spent]) -> Table:
     """Format the stages as a table."""
     rows = tuple(
-        (TOLD[name][0], TOLD[name][1], f"{one.seconds:.2f}", f"{one.processor:.2f}", f"{size / one.seconds / 1e9:.2f}")
-        for name, one in parts.items()
+        (TOLD[name][0], TOLD[name][1], f"{spent.wall:.2f}", f"{spent.cpu:.2f}", f"{size / spent.wall / 1e9:.2f}")
+        for name, spent in parts.items()
     )
     columns = ("part", "training", ">seconds", ">CPU seconds", ">GB/s")
     return Table(f"A checkpoint of GPT-2 small with Adam, {size / 1e9:.2f} GB", columns, rows)

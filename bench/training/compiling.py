@@ -7,7 +7,6 @@ chain's operators. The comparison with PyTorch's own training is timed separatel
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from importlib import import_module
@@ -18,6 +17,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from solvent.bench.process_usage import Stopwatch
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import ARCHITECTURES, Architecture
 from solvent.bench.training.models import random_samples
@@ -100,9 +100,9 @@ def measure(architecture: Architecture) -> dict[str, float]:
 
 
 def _timed(work: Callable[[], Any]) -> tuple[float, Any]:
-    began = time.process_time()
-    found = work()
-    return time.process_time() - began, found
+    stopwatch = Stopwatch()
+    result = work()
+    return stopwatch.read().cpu, result
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from statistics import median
 from typing import Any
 
+from solvent.bench.process_usage import Spent
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import ARCHITECTURES, LARGE, LLAMA, Architecture
 from solvent.bench.training.exact_operators import KINDS
@@ -22,7 +23,6 @@ from solvent.bench.training.exact_sides import (
     QUICK_GELU,
     SideError,
     SideProcess,
-    Spent,
     prepare_environment,
 )
 from solvent.bench.training.torch_matmuls import BFLOAT16, FLOAT32, Matmul

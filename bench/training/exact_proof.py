@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
-from statistics import median
 from typing import Any
 
+from solvent.bench.process_usage import cpu_seconds as cpu_seconds  # was here in releases up to 0.4.0
 from solvent.bench.training.disputes import SHAPES, count_model, play_model
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.moves import Reveal, Select
@@ -16,16 +14,6 @@ PLAYED_STEPS = 8
 """Steps of the segments that games are played about here; `solvent.bench.training.disputes` plays longer ones."""
 OPENINGS, OPENING_BYTES = 3, 4700
 """Moves of a game that carry a chunk of 4 KiB and its path: the disputed chunk, a group of operations, an operand."""
-
-
-def cpu_seconds(work: Callable[[], object], times: int) -> float:
-    """Return the median CPU time of an action, over all threads."""
-    taken = []
-    for _ in range(times):
-        start = time.process_time()
-        work()
-        taken.append(time.process_time() - start)
-    return median(taken)
 
 
 def measure_disputes(played: int) -> list[dict[str, Any]]:

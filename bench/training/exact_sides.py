@@ -13,21 +13,20 @@ import os
 import time
 import traceback
 from collections import defaultdict
-from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass
-from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from pathlib import Path
 from statistics import median
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import torch
 
+from solvent.bench.helper_process import requests, start_helper
+from solvent.bench.process_usage import Spent, Stopwatch, cpu_seconds, resident_bytes
 from solvent.bench.training.architectures import Architecture, find_architecture
 from solvent.bench.training.exact_operators import EXACT_KINDS, KINDS, torch_kind
-from solvent.bench.training.exact_proof import cpu_seconds
 from solvent.bench.training.torch_matmuls import Matmul, probe_matmuls
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.passes.int8 import with_int8
@@ -57,13 +56,6 @@ INT8 = "int8"
 """The exact kernels with ``matmul="int8"``."""
 AUTOCAST_SIDES = ("bfloat16", "bfloat16_compiled")
 """PyTorch with bfloat16 autocast, eager and through torch.compile."""
-
-
-class Spent(NamedTuple):
-    """Seconds per step: wall time, and CPU time over all threads of the process."""
-
-    wall: float
-    cpu: float
 
 
 class ExactSide:
@@ -204,15 +196,6 @@ def open_side(side: str, architecture: Architecture, device: str) -> ExactSide |
     return TorchSide(architecture, data, side.endswith("compiled"), device, side in AUTOCAST_SIDES)
 
 
-def resident_bytes(field: str) -> int:
-    """VmRSS (now) or VmHWM (the most so far) of this process; 0 where the system does not say."""
-    try:
-        lines = Path("/proc/self/status").read_text(encoding="ascii").splitlines()
-    except OSError:
-        return 0
-    return next((int(line.split()[1]) * 1024 for line in lines if line.startswith(field)), 0)
-
-
 def forget_peak() -> int:
     """Release freed memory, reset the peak, and return the bytes that are now resident."""
     gc.collect()
@@ -222,15 +205,6 @@ def forget_peak() -> int:
     except (OSError, AttributeError):
         return 0
     return resident_bytes("VmRSS")
-
-
-def requests(connection: Connection) -> Iterator[tuple[str, tuple[Any, ...]]]:
-    """Yield the parent's requests, as (method, arguments), until it disconnects."""
-    while True:
-        try:
-            yield connection.recv()
-        except EOFError:
-            return
 
 
 def serve(connection: Connection, side: str, architecture: str, device: str) -> None:
@@ -261,11 +235,13 @@ class _Worker:
         return self.side.facts()
 
     def run(self, steps: int) -> Spent:
-        wall, cpu = time.perf_counter(), time.process_time()
+        """Train for some steps, and return the time per step."""
+        stopwatch = Stopwatch()
         for _ in range(steps):
             self.side.step(self.number % STEPS)
             self.number += 1
-        return Spent((time.perf_counter() - wall) / steps, (time.process_time() - cpu) / steps)
+        spent = stopwatch.read()
+        return Spent(spent.wall / steps, spent.cpu / steps)
 
     def peak(self) -> int:
         """Return the training's peak memory in bytes, above what the process held before; 0 if unknown."""
@@ -309,12 +285,7 @@ class SideProcess:
     device: str = "cpu"
 
     def __enter__(self) -> SideProcess:
-        context = get_context("forkserver")
-        context.set_forkserver_preload([__name__])
-        self.connection, theirs = context.Pipe()
-        self.process = context.Process(target=serve, args=(theirs, self.side, self.architecture, self.device))
-        self.process.start()
-        theirs.close()
+        self.process, self.connection = start_helper(serve, self.side, self.architecture, self.device)
         return self
 
     def __exit__(self, *exception: object) -> None:

@@ -7,7 +7,6 @@ whose operators are all supported.
 from __future__ import annotations
 
 import importlib.util
-import multiprocessing
 import resource
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -16,6 +15,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from typing import Any
 
+from solvent.bench.helper_process import start_helper
 from solvent.bench.report import Progress, Report, Table
 from solvent.bench.training.public_models import LIBRARIES, PublicModel, list_models
 from solvent.runtime.errors import SolventError
@@ -106,22 +106,18 @@ def _load(libraries: set[str]) -> None:
 
 def examine(model: PublicModel) -> Outcome:
     """Trace one model in a process of its own."""
-    processes = multiprocessing.get_context("fork")
-    ours, theirs = processes.Pipe(duplex=False)
-    process = processes.Process(target=_examine, args=(model, theirs))
-    process.start()
-    theirs.close()
+    process, connection = start_helper(_examine, model, method="fork")
     try:
-        found: Any = ours.recv() if ours.poll(SECONDS) else f"not traced within {SECONDS} seconds"
+        result: Any = connection.recv() if connection.poll(SECONDS) else f"not traced within {SECONDS} seconds"
     except EOFError:
-        found = f"not traced within {MEMORY >> 30} GiB"
+        result = f"not traced within {MEMORY >> 30} GiB"
     finally:
         process.kill()
         process.join()
-    return Outcome(model, failed=found) if isinstance(found, str) else Outcome(model, *found)
+    return Outcome(model, failed=result) if isinstance(result, str) else Outcome(model, *result)
 
 
-def _examine(model: PublicModel, answer: Connection) -> None:
+def _examine(answer: Connection, model: PublicModel) -> None:
     from solvent.bench.training.operator_use import list_operators
 
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))

@@ -79,8 +79,8 @@ def compare(size: int, one: dict[str, Spent]) -> dict[str, Way]:
     return {
         name: Way(
             moved * size,
-            one["name"].seconds + sum(one[part].seconds for part in parts),
-            states * one["name"].processor + sum(one[part].processor for part in parts),
+            one["name"].wall + sum(one[part].wall for part in parts),
+            states * one["name"].cpu + sum(one[part].cpu for part in parts),
         )
         for name, (moved, parts) in uses.items()
         if one.keys() >= set(parts)
@@ -93,7 +93,7 @@ def compare_frozen(found: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, 
     ways = {}
     for kind, (size, one) in found.items():
         way, saving = compare(size, one)["all" if kind == "whole, sealed" else "needed"], one["save"]
-        ways[kind] = Way(way.bytes, way.waited + saving.seconds, way.processor + (SEGMENTS + 1) * saving.processor)
+        ways[kind] = Way(way.bytes, way.waited + saving.wall, way.processor + (SEGMENTS + 1) * saving.cpu)
     (size, one), lean = found["whole"], ways["lean"]
     once = [one["save"], one["send"]]
     waited, processor = (sum(figures) for figures in zip(*once, strict=True))

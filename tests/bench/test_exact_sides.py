@@ -5,9 +5,10 @@ from dataclasses import replace
 import pytest
 import torch
 
+from solvent.bench.process_usage import Spent
 from solvent.bench.training.architectures import ARCHITECTURES, LLAMA
 from solvent.bench.training.exact import choose_sides, compare
-from solvent.bench.training.exact_sides import Spent, open_side
+from solvent.bench.training.exact_sides import open_side
 from solvent.bench.training.lora_llama import LoraLlama
 from solvent.bench.training.torch_matmuls import name_library
 
