@@ -36,7 +36,7 @@ def bill_challenger(ctx: Context, number: int, dispute: Dispute) -> None:
     available = max(balances.held(ctx.state, dispute.challenger, reason) - 1, 0)
     paid = min(ctx.waived, available)
     balances.move_held(ctx, dispute.challenger, reason, treasury.ACCOUNT, paid)
-    owe(ctx.state, dispute.challenger, dispute.task, ctx.waived - paid)
+    owe(ctx.state, dispute.challenger, dispute.task, moves=ctx.waived - paid)
 
 
 def replenish_bond(ctx: Context, number: int, dispute: Dispute, program_weight: int) -> None:

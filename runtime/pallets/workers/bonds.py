@@ -27,6 +27,7 @@ from solvent.runtime.pallets.workers.storage import (
     Lock,
     NotRegistered,
     Slashed,
+    Tab,
     Unbonded,
     Withdrawn,
     Worker,
@@ -131,18 +132,20 @@ def spendable_at_work(state: State, who: bytes) -> int:
 
 
 def can_owe(state: State, who: bytes, job: bytes, fee: int, parts: int = PARTS) -> bool:
-    """Return whether the account has this job, and ``parts`` of its credit cover its tab with ``fee`` more on it."""
+    """Return whether the account has this job, and ``parts`` of its credit cover its calls with ``fee`` more."""
     job_lock = LOCKS.get(state, (who, job))
     if job_lock is None:
         return False
     credit = job_lock.amount // CREDIT_DIVISOR + (RESERVED.get(state, (who, job)) or 0)
-    return (TABS.get(state, (who, job)) or 0) + fee <= parts_of(credit, parts)
+    tab = TABS.get(state, (who, job)) or Tab()
+    return tab.calls + fee <= parts_of(credit, parts)
 
 
-def owe(state: State, who: bytes, job: bytes, fee: int) -> None:
-    """Put a fee on the tab of a job, if the account has that job. So a duty needs no free balance, yet is paid."""
-    if fee and LOCKS.contains(state, (who, job)):
-        TABS.put(state, (who, job), (TABS.get(state, (who, job)) or 0) + fee)
+def owe(state: State, who: bytes, job: bytes, calls: int = 0, moves: int = 0) -> None:
+    """Put fees on the tab of a job, if the account has that job. So a duty needs no free balance, yet is paid."""
+    if (calls or moves) and LOCKS.contains(state, (who, job)):
+        tab = TABS.get(state, (who, job)) or Tab()
+        TABS.put(state, (who, job), Tab(tab.calls + calls, tab.moves + moves))
 
 
 def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes, unlocked: int) -> None:
@@ -151,12 +154,12 @@ def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes, unlocked: int) -> 
     It takes no more than the job has ``unlocked``. So a job never costs more than it locked, which is what a proxy's
     cap has counted, also if the proxy is revoked by then.
     """
-    owed = TABS.get(ctx.state, (who, job))
-    if owed is None:
+    tab = TABS.get(ctx.state, (who, job))
+    if tab is None:
         return
     TABS.delete(ctx.state, (who, job))
     ctx.consume(2 * CALLS["balances.transfer"])
-    owed = min(owed, unlocked)
+    owed = min(tab.calls + tab.moves, unlocked)
     missing = max(owed - balances.spendable(ctx.state, who), 0)
     free_spare(ctx, who, role, min(missing, spare_bond(ctx.state, who, role)))
     paid = min(owed, balances.spendable(ctx.state, who))

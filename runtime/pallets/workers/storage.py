@@ -58,6 +58,14 @@ class Lock(Record):
     amount: U63
 
 
+class Tab(Record):
+    """The fees that a worker owes for a job: those of its own ``calls``, and of the ``moves`` in disputes that it has
+    opened. An opponent can cause the moves, so they use up none of the job's credit."""
+
+    calls: U63 = 0
+    moves: U63 = 0
+
+
 class Chunk(Record):
     """Unbonded money, to be withdrawn from clock height ``release`` on."""
 
@@ -94,7 +102,7 @@ LOCKS: Map[tuple[bytes, bytes], Lock] = PALLET.map("locks", tuple[AccountId, Has
 """(account, job) -> lock. A key never has two roles on the same job."""
 RESERVED: Map[tuple[bytes, bytes], int] = PALLET.map("reserved", tuple[AccountId, Hash], U63)
 """(account, job) -> what the job locks besides its `Lock`, for what its duties can cost; it is never slashed."""
-TABS: Map[tuple[bytes, bytes], int] = PALLET.map("tabs", tuple[AccountId, Hash], U63)
+TABS: Map[tuple[bytes, bytes], Tab] = PALLET.map("tabs", tuple[AccountId, Hash], Tab)
 """(account, job) -> the transaction fees that the worker owes for the job's duties. It pays them when the job ends."""
 GAS: Map[tuple[bytes, bytes], int] = PALLET.map("gas", tuple[AccountId, Hash], U63)
 """(solver, job) -> the gas of its training. Jobs from before runtime version 4 have no entry."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -13,14 +14,17 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules, build_call
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.pool import Pool, TooLowPriority
+from solvent.ml.adversaries.verifiers import erring_runner
+from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.common.demand_costs import compute_prepaid_fees, compute_worst_cost
+from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.errors import InvalidExtrinsic
 from solvent.runtime.pallets import balances, caps, disputes, proofs, proxy, system, tasks, treasury, utility, workers
 from solvent.runtime.pallets.transaction_payment import compute_fee
 from solvent.runtime.pallets.workers.bonds import can_owe
-from solvent.runtime.pallets.workers.storage import TABS
+from solvent.runtime.pallets.workers.storage import TABS, Tab
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.validity import validate_extrinsic
 
@@ -72,6 +76,9 @@ class Market(PalletMarket):
         used = key.cap - caps.headroom(self.state, account(name), key)
         self.as_owner(name, proxy.AddProxy(key.key, caps.WORKER, used))
 
+    def tab(self, name: str, task: bytes) -> Tab:
+        return TABS.get(self.state, (account(name), task)) or Tab()
+
     def to_window(self, task: bytes) -> None:
         self.run(lambda: (board := proofs.AUDITS.get(self.state, task)) is not None and board.phase == "window")
 
@@ -116,7 +123,7 @@ def test_a_solver_without_means_answers_every_free_demand_at_no_cost(has_proxy: 
         task = without_means(market, SOLVER, has_proxy, WIDE)
         market.to_window(task)
         before = market.wealth(SOLVER)
-        own_calls = TABS.get(market.state, (account(SOLVER), task)) or 0
+        own_calls = market.tab(SOLVER, task).calls
         market.demand_all(task)
         market.run_until(task, "settled")
         assert [answer.fee for answer in market.sent(disputes.PlaceState)] == [0] * SEGMENTS
@@ -140,6 +147,22 @@ def test_a_solver_without_means_wins_many_disputes_at_once(has_proxy: bool) -> N
         market.check()
 
 
+def test_the_moves_of_one_false_accusation_leave_a_solver_the_credit_to_contest_the_next() -> None:
+    """The dispute bond is small here, so that the moves of a tiny program cost more than the job's credit."""
+    plan = TaskPlan(segments=1, interval=2, audits=1, fee=TOKEN // 50, mode=tasks.TOLERANT, training_blocks=500)
+    accusers = (VERIFIER, STRANGERS[0])
+    with Market(disputes={"bond": TOKEN // 100, "replay_share": 0}) as market:
+        market.verifier(STRANGERS[0], bond=BOND)
+        task = without_means(market, SOLVER, True, plan)
+        for name in accusers:
+            worker = market.workers[name]
+            assert isinstance(worker, Verifier)
+            worker.auditor = Auditor(worker.session, partial(erring_runner, bit=30))
+        market.run(lambda: len(market.slashes(task)) == 2)
+        assert set(market.slashes(task)) == set(map(account, accusers))
+        market.check()
+
+
 @with_and_without_proxy
 @pytest.mark.parametrize("solver", ["corrupt", "withhold"])
 def test_a_verifier_without_means_demands_states_and_refutes_a_false_proof(has_proxy: bool, solver: str) -> None:
@@ -157,7 +180,7 @@ def test_a_verifier_without_means_audits_and_pays_its_tab_from_its_pay(has_proxy
         task = without_means(market, VERIFIER, has_proxy, PLAN)
         market.to_window(task)
         before = market.wealth(VERIFIER)
-        owed = TABS.get(market.state, (account(VERIFIER), task)) or 0
+        owed = market.tab(VERIFIER, task).calls
         market.run_until(task, "settled")
         assert owed > 0
         assert market.wealth(VERIFIER) == before + market.payments(task)[account(VERIFIER), "verifier"] - owed
@@ -322,7 +345,7 @@ def test_a_tab_does_not_raise_what_a_stolen_key_costs_after_it_is_revoked() -> N
         market.run(lambda: len(market.sent(disputes.Play)) >= 6)
         market.set_conduct(VERIFIER, away=True)
         market.as_owner(VERIFIER, proxy.RemoveProxy(key.key))
-        assert TABS.get(market.state, (account(VERIFIER), task))
+        assert market.tab(VERIFIER, task).moves
         market.run(lambda: account(VERIFIER) in market.slashes(task))
         assert before - market.wealth(VERIFIER) == key.cap
         market.check()
