@@ -13,10 +13,17 @@ mpl.use("svg")
 
 from matplotlib import pyplot
 
-INK, FAINT = "#1b1f24", "#c9ced4"
-"""Stand for the theme's colours of text and grid until the picture is written."""
-BLUE, ORANGE, GREEN, RED, GREY = "#3b82e0", "#d9730d", "#2a9d62", "#d1495b", "#868e99"
-"""Readable on white and on black."""
+# Placeholders for the theme's colours of text and grid, which `save_picture` replaces.
+INK = "#1b1f24"
+FAINT = "#c9ced4"
+
+# Readable on white and on black.
+BLUE = "#3b82e0"
+ORANGE = "#d9730d"
+GREEN = "#2a9d62"
+RED = "#d1495b"
+GREY = "#868e99"
+
 THEMES = (
     "<style>svg{--ink:#1b1f24;--faint:#c9ced4}"
     "@media(prefers-color-scheme:dark){svg{--ink:#e6e9ee;--faint:#454c55}}</style>"
@@ -49,7 +56,7 @@ def style() -> AbstractContextManager[None]:
 
 
 def open_picture(rows: int, columns: int, width: float, height: float) -> tuple[Any, Any]:
-    """A figure of so many inches, and its panels."""
+    """Return a new figure and its grid of panels. ``width`` and ``height`` are in inches."""
     with style():
         return pyplot.subplots(rows, columns, figsize=(width, height), layout="constrained", squeeze=False)
 

@@ -31,8 +31,8 @@ def _draw_replication(panel: Any, figures: dict[str, Any]) -> None:
     for role in ROLES:
         panel.barh(1, figures["roles"][role], left=left, color=COLOURS[role], label=LABELS[role])
         left += figures["roles"][role]
-    for place, seconds in ((0, figures["replication"]), (1, figures["total"]), (2, figures["plain"])):
-        panel.annotate(f"{seconds:,.0f} s", (seconds, place), (4, 0), textcoords="offset points", va="center")
+    for row, seconds in ((0, figures["replication"]), (1, figures["total"]), (2, figures["plain"])):
+        panel.annotate(f"{seconds:,.0f} s", (seconds, row), (4, 0), textcoords="offset points", va="center")
     panel.set_yticks(range(3), names)
     panel.set(xlim=(0, 1.12 * figures["replication"]), xlabel="CPU seconds")
     panel.set_title(f"Training a small network on digits, {figures['steps']:,} steps")
@@ -43,8 +43,8 @@ def _draw_replication(panel: Any, figures: dict[str, Any]) -> None:
 def _draw_ethereum(panel: Any, figures: dict[str, Any]) -> None:
     seconds = [figures["ethereum_seconds"], figures["total"], figures["plain"]]
     panel.barh(range(3), seconds, color=[GREY, BLUE, GREY])
-    for place, one in enumerate(seconds):
-        panel.annotate(f"{one:,.0f} s", (one, place), (4, 0), textcoords="offset points", va="center")
+    for row, duration in enumerate(seconds):
+        panel.annotate(f"{duration:,.0f} s", (duration, row), (4, 0), textcoords="offset points", va="center")
     panel.set_yticks(range(3), ["Ethereum (theoretical)", "Solvent", "plain PyTorch"])
     panel.set_xscale("log")
     panel.set(xlim=(1, 40 * seconds[0]), xlabel="seconds (log scale)")

@@ -37,7 +37,10 @@ class Setting(NamedTuple):
     is_long: bool = False
 
 
-EXACT, FINE, MIDDLE, COARSE = Setting(), *(Setting(precision=precision) for precision in ("fp32", "tf32", "bf16"))
+EXACT = Setting()
+FINE = Setting(precision="fp32")
+MIDDLE = Setting(precision="tf32")
+COARSE = Setting(precision="bf16")
 LONG = COARSE._replace(is_long=True)
 
 
@@ -108,7 +111,7 @@ CASES = (
     Case(VERIFIER, "false-witness"),
     Case(VERIFIER, "false-alarm"),
     *(Case(VERIFIER, SILENT, stage) for stage in STAGES[VERIFIER][:3]),
-    Case(VERIFIER, "false-witness", "expose"),  # only one against whose witness somebody bets is asked for that
+    Case(VERIFIER, "false-witness", "expose"),  # a verifier must expose only if somebody bets against its witness
     *(Case(VERIFIER, SILENT, stage, ((SOLVER, "corrupt"),)) for stage in STAGES[VERIFIER][4:7]),
     Case(VERIFIER, "accuse", "select-operand"),
     Case(WHISTLEBLOWER, "accuse"),

@@ -47,16 +47,24 @@ from solvent.runtime.pallets.tasks.storage import CANCELLED, EXPIRED, FAILED, SE
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.trees import hash_tagged
 
-SAMPLES, PIXELS, HIDDEN, CLASSES, BATCH, STEPS, INTERVAL = 160, 12, 6, 3, 80, 12, 4
-"""More samples in a batch than a group has operations, so that disputes descend into registers."""
+SAMPLES = 160
+PIXELS = 12
+HIDDEN = 6
+CLASSES = 3
+BATCH = 80
+"""More samples than a group has operations, so that disputes descend into registers."""
+STEPS = 12
+INTERVAL = 4
 PRICE = 10**7
 """Units per unit of gas: high, so that a tiny task is worth many transaction fees."""
 POT = 1_000 * TOKEN
-CLOCK, NOBODY = "the clock", "nobody"
-"""Who detects a missed deadline, and who detects an error within the tolerance."""
+CLOCK = "the clock"
+"""Who detects a missed deadline."""
+NOBODY = "nobody"
+"""Who detects an error within the tolerance."""
 TOLERANCES = {"fp32": 10_000_000, "tf32": 100_000_000, "bf16": 300_000_000}
 """The defaults, in parts per 10^9 (docs/tolerance.md)."""
-TELLINGS = 5
+MAX_ATTEMPTS = 5
 """Most attempts at a scenario that a draw can spoil: a verifier may draw the hidden segment (one in `STEPS`), or be
 forced to the error that it meant to fake."""
 
@@ -119,8 +127,8 @@ def submit(market: NetworkMarket, bundle: Bundle, title: str, setting: Setting) 
         price_limit=PRICE,
         training_blocks=20,
     )
-    line = market.session(SUBMITTER, "submitter").chain
-    return submit_bundle(cast(Client, line), seed(SUBMITTER), bundle, bundle.spec(terms))
+    connection = market.session(SUBMITTER, "submitter").chain
+    return submit_bundle(cast(Client, connection), seed(SUBMITTER), bundle, bundle.spec(terms))
 
 
 # --- scenarios
@@ -141,76 +149,87 @@ def prepare(folder: Path, setting: Setting = EXACT) -> Stage:
     bundle = small_bundle(folder / "bundle")
     parameters = {"blobs": {"receipts": 2}} if setting.holders else {}
     market = NetworkMarket(folder / "morning", first_morning(PEOPLE, parameters))
-    for one in HOLDERS if setting.holders else ():
-        market.join(one, HOLDER)
-    line = market.session(SUBMITTER, "submitter")
-    line.call("balances", balances.Transfer(treasury.POT, POT))
+    if setting.holders:
+        for holder in HOLDERS:
+            market.join(holder, HOLDER)
+    submitter = market.session(SUBMITTER, "submitter")
+    submitter.call("balances", balances.Transfer(treasury.POT, POT))
     for role in (SOLVER, VERIFIER):
-        for one in HONEST_PEOPLE[role]:
-            market.join(one, role)
-    before = {one: market.wealth(one) for one in PEOPLE}
-    name = submit(market, bundle, "the first", setting)
-    market.run(lambda: is_over(market, name))
-    honest = {one: market.wealth(one) - before[one] for one in PEOPLE}
+        for person in HONEST_PEOPLE[role]:
+            market.join(person, role)
+    before = {person: market.wealth(person) for person in PEOPLE}
+    task_id = submit(market, bundle, "the first", setting)
+    market.run(lambda: is_over(market, task_id))
+    honest = {person: market.wealth(person) - before[person] for person in PEOPLE}
     market.leave(*list(market.workers))
     return Stage(folder, bundle, market.dawn(), honest)
 
 
 def play(stage: Stage, case: Case) -> Outcome:
     """Play one adversary's scenario. If a draw spoils it, repeat it from the same snapshot."""
-    for number in range(TELLINGS):
-        outcome = tell(stage, case, case.title + " again" * number)
+    for number in range(MAX_ATTEMPTS):
+        outcome = play_once(stage, case, case.title + " again" * number)
         if outcome is not None and not (case.hides and outcome.caught_by in HONEST_PEOPLE[VERIFIER]):
             return outcome
-    raise AssertionError(f"{case.title}: an unlikely draw spoiled the scenario {TELLINGS} times in a row")
+    raise AssertionError(f"{case.title}: an unlikely draw spoiled the scenario {MAX_ATTEMPTS} times in a row")
 
 
-def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
+def play_once(stage: Stage, case: Case, title: str) -> Outcome | None:
     """Play a scenario once. Return None if a forced error made a false alarm true, or paid the adversary a jackpot.
 
     Honest workers of the adversary's role join only after it has been drawn; the others join at once.
     """
     market = NetworkMarket(stage.folder / title.replace(" ", "-"), stage.morning)
-    before = {one: market.wealth(one) for one in PEOPLE}
-    for one in HOLDERS if case.setting.holders else ():
-        market.join(one, HOLDER)
-    family = {case.role: (case.strategy, case.silent_at), **{role: (strategy, "") for role, strategy in case.friends}}
-    for role, (strategy, silent_at) in family.items():
+    before = {person: market.wealth(person) for person in PEOPLE}
+    if case.setting.holders:
+        for holder in HOLDERS:
+            market.join(holder, HOLDER)
+
+    adversaries = {case.role: (case.strategy, case.silent_at)}
+    for role, strategy in case.friends:
+        adversaries[role] = (strategy, "")
+    for role, (strategy, silent_at) in adversaries.items():
         friend = FAMILY[SOLVER] if strategy == "accomplice" else ""
         market.join(FAMILY[role], role, strategy, silent_at, friend)
-    waiting = {role: HONEST_PEOPLE[role] for role in (SOLVER, VERIFIER) if role in family}
+
+    waiting = {role: HONEST_PEOPLE[role] for role in (SOLVER, VERIFIER) if role in adversaries}
     if VERIFIER in waiting:  # a task that wants more verifiers than the adversary does not begin without them
         waiting[VERIFIER] = waiting[VERIFIER][case.setting.verifiers - 1 :]
     for role, names in HONEST_PEOPLE.items():
-        for one in names if role not in waiting else set(names) - set(waiting[role]):
-            market.join(one, role)
-    name = submit(market, stage.bundle, title, case.setting)
+        for person in names:
+            if person not in waiting.get(role, ()):
+                market.join(person, role)
+    task_id = submit(market, stage.bundle, title, case.setting)
     for role, names in waiting.items():
-        market.run(partial(has_place, market, name, role, case.strategy in PROFILERS))
-        for one in names:
-            market.join(one, role)
-    market.run(lambda: is_over(market, name))
-    forced = {one.verifier for _, one in market.history() if isinstance(one, jackpot.WitnessExposed) and one.forced}
-    if (case.strategy == "false-alarm" and account(FAMILY[VERIFIER]) in forced) or (
-        forced and case.role == WHISTLEBLOWER
-    ):
+        market.run(partial(is_drawn, market, task_id, role, case.strategy in PROFILERS))
+        for person in names:
+            market.join(person, role)
+    market.run(lambda: is_over(market, task_id))
+
+    forced = {
+        event.verifier for _, event in market.history() if isinstance(event, jackpot.WitnessExposed) and event.forced
+    }
+    if case.strategy == "false-alarm" and account(FAMILY[VERIFIER]) in forced:
         return None
-    return judge(market, case, name, {one: market.wealth(one) - before[one] for one in PEOPLE})
+    if case.role == WHISTLEBLOWER and forced:
+        return None
+    gains = {person: market.wealth(person) - before[person] for person in PEOPLE}
+    return judge(market, case, task_id, gains)
 
 
-def has_place(market: NetworkMarket, name: bytes, role: str, profiles_it: bool) -> bool:
+def is_drawn(market: NetworkMarket, task_id: bytes, role: str, profiles_it: bool) -> bool:
     """Return whether the adversary was drawn: as a profiler if ``profiles_it``, otherwise for a later stage."""
-    is_profiled = tasks.require_task(market.state, name).status == tasks.PROFILING
-    return is_profiled == profiles_it and workers.LOCKS.contains(market.state, (account(FAMILY[role]), name))
+    is_profiled = tasks.require_task(market.state, task_id).status == tasks.PROFILING
+    return is_profiled == profiles_it and workers.LOCKS.contains(market.state, (account(FAMILY[role]), task_id))
 
 
-def is_over(market: NetworkMarket, name: bytes) -> bool:
+def is_over(market: NetworkMarket, task_id: bytes) -> bool:
     """Return whether a task has ended, with no dispute, commitment or lock left."""
     state = market.state
-    task = tasks.TASKS.get(state, name)
-    open_things = (disputes.GAMES, disputes.COMMITMENTS, jackpot.ROUNDS, workers.LOCKS)
+    task = tasks.TASKS.get(state, task_id)
+    open_items = (disputes.GAMES, disputes.COMMITMENTS, jackpot.ROUNDS, workers.LOCKS)
     is_ended = task is not None and task.status in (SETTLED, FAILED, CANCELLED, EXPIRED)
-    return is_ended and not any(next(iter(kind.items(state)), None) for kind in open_things)
+    return is_ended and not any(next(iter(kind.items(state)), None) for kind in open_items)
 
 
 CLAIMS: dict[type[Record], str] = {
@@ -227,18 +246,14 @@ REWARDS = ("challenger", "whistleblower", "audit_repaid")
 """Roles of payments that come out of somebody's slash."""
 
 
-def judge(market: NetworkMarket, case: Case, name: bytes, gains: dict[str, int]) -> Outcome:
+def judge(market: NetworkMarket, case: Case, task_id: bytes, gains: dict[str, int]) -> Outcome:
     """Read an adversary's outcome from the chain's events."""
-    names, task = {account(one): one for one in PEOPLE}, tasks.require_task(market.state, name)
+    names = {account(person): person for person in PEOPLE}
+    task = tasks.require_task(market.state, task_id)
     finding = Finding(NOBODY, "within the tolerance") if case.escapes else find_verdict(market, case, names)
-    return Outcome(
-        case,
-        task.status,
-        *finding,
-        slashes=sum_up((names[one.account], one.amount) for one in task.slashes),
-        gains=gains,
-        rewards=sum_up((names[one.account], one.amount) for one in task.payments if one.role in REWARDS),
-    )
+    slashes = sum_up((names[slash.account], slash.amount) for slash in task.slashes)
+    rewards = sum_up((names[payment.account], payment.amount) for payment in task.payments if payment.role in REWARDS)
+    return Outcome(case, task.status, *finding, slashes=slashes, gains=gains, rewards=rewards)
 
 
 class Finding(NamedTuple):
@@ -253,22 +268,34 @@ class Finding(NamedTuple):
 
 def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) -> Finding:
     """Find the first event in which the adversary or an accomplice loses anything, and what led to it."""
-    me, family = account(FAMILY[case.role]), [account(one) for one in FAMILY.values()]
+    adversary = account(FAMILY[case.role])
+    family = [account(person) for person in FAMILY.values()]
+    suspects = (adversary, *family)
     history = list(market.history())
-    convicted = next((block for who in (me, *family) for block, event in history if costs(event, who)), None)
-    assert convicted is not None, f"{case.title} lost nothing:\n{market.log()}"
-    before = [(block, event) for block, event in history if block.number <= convicted.number]
+    conviction = next((block for who in suspects for block, event in history if costs(event, who)), None)
+    assert conviction is not None, f"{case.title} lost nothing:\n{market.log()}"
+
+    # The attack is the adversary's last claim before that, or else the last of an accomplice.
+    before = [(block, event) for block, event in history if block.number <= conviction.number]
     claims = [(block, getattr(event, CLAIMS.get(type(event), ""), b"")) for block, event in before]
-    did = ([block for block, who in claims if who == me] or [block for block, who in claims if who in family])[-1]
-    accusers = [
-        (block, who) for block, event in before if block.number >= did.number and (who := accuser_of(event, family))
-    ]
+    own_claims = [block for block, who in claims if who == adversary]
+    family_claims = [block for block, who in claims if who in family]
+    attack = (own_claims or family_claims)[-1]
+
+    caught_by = CLOCK
+    objection = conviction
+    for block, event in before:
+        accuser = accuser_of(event, family)
+        if accuser and block.number >= attack.number:
+            caught_by = names[accuser]
+            objection = block
+            break
     return Finding(
-        names[accusers[0][1]] if accusers else CLOCK,
-        explain_all([event for _, event in history], (me, *family)),
-        (accusers[0][0] if accusers else convicted).number - did.number,
-        convicted.number - did.number,
-        (convicted.slot - did.slot) * SLOT_SECONDS,
+        caught_by=caught_by,
+        reason=explain_all([event for _, event in history], suspects),
+        accused=objection.number - attack.number,
+        blocks=conviction.number - attack.number,
+        seconds=(conviction.slot - attack.slot) * SLOT_SECONDS,
     )
 
 
@@ -289,7 +316,8 @@ def accuser_of(event: Record, family: Sequence[bytes]) -> bytes:
     match event:
         case disputes.DisputeOpened():
             parties = (event.challenger, event.defender)
-            return next((one for one in parties if one not in family), b"") if set(parties) & set(family) else b""
+            if any(party in family for party in parties):
+                return next((party for party in parties if party not in family), b"")
         case StateDemanded():
             return event.demander
         case reports.SegmentReported() if not event.passed and event.verifier not in family:
@@ -301,9 +329,12 @@ def explain_all(events: Sequence[Record], family: Sequence[bytes]) -> str:
     """Return the reason for the first loss in the ``family``. A verifier that is slashed with no stated reason has
     passed a segment that was later proved false."""
     for who in family:
-        reasons = [reason for event in events if (reason := explain(event, who))]
-        if reasons or any(costs(event, who) for event in events):
-            return reasons[0] if reasons else "passed a false segment"
+        for event in events:
+            reason = explain(event, who)
+            if reason:
+                return reason
+        if any(costs(event, who) for event in events):
+            return "passed a false segment"
     raise AssertionError("nobody lost anything")
 
 
@@ -333,3 +364,9 @@ def sum_up(pairs: Iterable[tuple[str, int]]) -> dict[str, int]:
     for name, amount in pairs:
         sums[name] = sums.get(name, 0) + amount
     return sums
+
+
+# The names in releases up to 0.4.0.
+TELLINGS = MAX_ATTEMPTS
+tell = play_once
+has_place = is_drawn

@@ -27,8 +27,10 @@ from solvent.runtime.dispute.records import Verdict
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.state import State
 
-MALLORY, HONEST = "Mallory", ("Solver1", "Solver2")
-VERIFIERS, SUBMITTER = ("Verifier1", "Verifier2"), "Submitter"
+MALLORY = "Mallory"
+HONEST = ("Solver1", "Solver2")
+VERIFIERS = ("Verifier1", "Verifier2")
+SUBMITTER = "Submitter"
 ROUNDS = 2
 REQUEST = Request(audits=100, checkpoint_interval=2, price_limit=100)
 SOURCE = """
@@ -62,7 +64,7 @@ class Stage(Protocol):
         """Give every worker a turn, or let time pass."""
 
 
-class Tale(NamedTuple):
+class Fault(NamedTuple):
     """A fault scenario: Mallory joins in round ``begins`` and follows a ``strategy``, or ``dies`` during her task."""
 
     strategy: SolverStrategy
@@ -70,10 +72,10 @@ class Tale(NamedTuple):
     dies: bool = False
 
 
-TALES = {
-    "a solver vanishes": Tale(SolverStrategy(), dies=True),
-    "a cheat in a shard": Tale(Corrupt()),
-    "a cheat in a merge": Tale(FalseStart(), begins=1),
+FAULTS = {
+    "a solver vanishes": Fault(SolverStrategy(), dies=True),
+    "a cheat in a shard": Fault(Corrupt()),
+    "a cheat in a merge": Fault(FalseStart(), begins=1),
 }
 
 
@@ -83,7 +85,7 @@ class Play:
 
     stage: Stage
     workload: Run
-    tale: Tale
+    tale: Fault
     hers: bytes = b""
     """The task that she took."""
     is_out: bool = False
@@ -105,14 +107,14 @@ class Play:
         """Make Mallory the only solver before her round. Before any other, start the honest ones."""
         if self.hers or number != self.tale.begins:
             if number == 0:
-                self._open()
+                self._start_honest_solvers()
             return
         if number:
             for name in HONEST:
                 self.stage.leave(name)
         self.stage.enter(MALLORY, self.tale.strategy, 1)
 
-    def _open(self) -> None:
+    def _start_honest_solvers(self) -> None:
         for name in HONEST:
             self.stage.enter(name, SolverStrategy(), 4)
 
@@ -124,33 +126,37 @@ class Play:
             self.is_out = True
         if not self.hers:
             listed = tasks.TASKS.items(self.stage.state)
-            self.hers = next((name for name, task in listed if task.solver == account(MALLORY)), b"")
+            self.hers = next((task_id for task_id, task in listed if task.solver == account(MALLORY)), b"")
             if self.hers:
                 if self.tale.dies:
                     self.stage.leave(MALLORY, is_dead=True)
                     self.is_out = True
-                self._open()
+                self._start_honest_solvers()
 
     def verdict(self) -> Verdict | None:
         """Return the chain's verdict on Mallory's proof, if there is one."""
         state = self.stage.state
-        numbers = (number for number, one in disputes.DISPUTES.items(state) if one.defender == account(MALLORY))
-        return next((found for number in numbers if (found := disputes.VERDICTS.get(state, number))), None)
+        for number, dispute in disputes.DISPUTES.items(state):
+            if dispute.defender == account(MALLORY):
+                verdict = disputes.VERDICTS.get(state, number)
+                if verdict:
+                    return verdict
+        return None
 
     def lost(self) -> int:
         """Return Mallory's slashed stake, in units."""
         task = tasks.require_task(self.stage.state, self.hers)
         return sum(slash.amount for slash in task.slashes if slash.account == account(MALLORY))
 
-    def is_proven(self, name: bytes) -> bool:
+    def is_proven(self, task_id: bytes) -> bool:
         """Return whether a task and all its bases have settled in the states that it used."""
         state = self.stage.state
-        bases = proofs.ORIGINS.get(state, name) or ()
-        is_settled = tasks.require_task(state, name).status == tasks.TaskStatus.SETTLED
+        bases = proofs.ORIGINS.get(state, task_id) or ()
+        is_settled = tasks.require_task(state, task_id).status == tasks.TaskStatus.SETTLED
         return (
             is_settled
-            and proofs.find_footing(state, name) == "proven"
-            and all(self.is_proven(one.base) for one in bases)
+            and proofs.find_footing(state, task_id) == "proven"
+            and all(self.is_proven(origin.base) for origin in bases)
         )
 
 
@@ -160,7 +166,8 @@ class InTurns:
     url = "in-process"
 
     def __init__(self, connection: Any, turn: Callable[[], object] = lambda: None) -> None:
-        self.connection, self.turn = connection, turn
+        self.connection = connection
+        self.turn = turn
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.connection, name)
@@ -188,9 +195,9 @@ class InTurns:
         """Do nothing, since there is no socket."""
 
 
-def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Tale, request: Request = REQUEST) -> Run:
-    """Start a run in four shards, of which three are enough; all are awaited where Mallory comes for a later round, so
-    that nothing of the first is left for her."""
+def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Fault, request: Request = REQUEST) -> Run:
+    """Start a run in four shards, with a quorum of three. If Mallory joins in a later round the quorum is four, so
+    that no task of the first round is left for her."""
 
     def copy(folder: Path, *_: object) -> Bundle:
         return Bundle.open(shutil.copytree(whole.folder, folder))
@@ -200,3 +207,8 @@ def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Tale, requ
     run.patience = 0.0
     run.start(3 * run.quote.total)
     return run
+
+
+# The names in releases up to 0.4.0.
+Tale = Fault
+TALES = FAULTS

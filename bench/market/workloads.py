@@ -18,7 +18,7 @@ from solvent.bench.market.harness.accounts import seed
 from solvent.bench.market.harness.market import BOND
 from solvent.bench.market.harness.network import NetworkMarket, first_morning
 from solvent.bench.market.harness.node_line import NodeLine
-from solvent.bench.market.shard_faults import HONEST, MALLORY, SOURCE, SUBMITTER, TALES, VERIFIERS, Play, make_workload
+from solvent.bench.market.shard_faults import FAULTS, HONEST, MALLORY, SOURCE, SUBMITTER, VERIFIERS, Play, make_workload
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads
 from solvent.ml.adversaries.solvers import SolverStrategy
@@ -72,7 +72,7 @@ def play_tales(folder: Path, progress: Progress = silent) -> dict[str, Ending]:
     """Play each fault scenario on its own network. The submitter's files also stay in ``folder``."""
     (folder / "model.py").write_text(SOURCE)
     whole, found = capture(folder / "model.py", folder / "whole", shards=4), {}
-    for title, tale in TALES.items():
+    for title, tale in FAULTS.items():
         progress(title)
         stage = SimulatedStage(folder / title / "people")
         line = NodeLine(stage.market, stage.market.machines[0])

@@ -1,6 +1,6 @@
 """Reconstruction attacks on the samples that were uploaded, one for each privacy option.
 
-A *reader* (the attacker) has similar samples from other people and knows the first few of the submitter's. It outputs a
+The attacker has similar samples from other people and knows the first few of the submitter's. It outputs a
 guess for every sample. Known samples break distance-preserving transforms (Giannella, Liu and Kargupta,
 arXiv:0911.2942); these attacks show that similar samples suffice.
 """
@@ -12,15 +12,17 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from solvent.bench.privacy.sample_sets import Kind
+from solvent.bench.privacy.sample_sets import SampleSet
 
 DIRECTIONS = 150
 """How many principal directions of the samples are matched."""
 ROUNDS = 20
 KNOWN_WEIGHT = 20.0
 """The weight of a known pair, relative to a guessed one."""
-WIDTH, RIDGE = 1.0, 0.1
-"""The width of the kernel that inverts features, in their standard deviations, and its regularization."""
+WIDTH = 1.0
+"""The width of the kernel that inverts features, in their standard deviations."""
+RIDGE = 0.1
+"""The regularization of that regression."""
 
 
 @dataclass(frozen=True)
@@ -39,7 +41,7 @@ class Seen:
 class Guesses:
     """The attacker's reconstructions of some samples, by privacy option and number of known samples."""
 
-    kind: Kind
+    kind: SampleSet
     samples: np.ndarray
     guesses: dict[tuple[str, int], np.ndarray]
 
@@ -48,34 +50,41 @@ def read_features(seen: Seen, first_part: Callable[[np.ndarray], np.ndarray]) ->
     """Invert features by kernel ridge regression, trained on similar samples through the model's public first part."""
     pairs = np.concatenate([seen.similar, seen.known])
     features = first_part(pairs)
-    scale, middle = features.std(0) + 1e-6, seen.similar.mean(0)
+    scale = features.std(0) + 1e-6
+    mean = seen.similar.mean(0)
 
-    def kernel(some: np.ndarray) -> np.ndarray:
-        a, b = some / scale, features / scale
+    def kernel(queries: np.ndarray) -> np.ndarray:
+        a = queries / scale
+        b = features / scale
         distances = (a**2).sum(1)[:, None] + (b**2).sum(1) - 2 * a @ b.T
         return np.asarray(np.exp(-distances / (2 * WIDTH**2 * a.shape[1])))
 
-    learned = np.linalg.solve(kernel(features) + RIDGE * np.eye(len(pairs)), pairs - middle)
-    return np.asarray(middle + kernel(seen.uploaded) @ learned)
+    weights = np.linalg.solve(kernel(features) + RIDGE * np.eye(len(pairs)), pairs - mean)
+    return np.asarray(mean + kernel(seen.uploaded) @ weights)
 
 
 def read_mapped(seen: Seen) -> np.ndarray:
     """Rotate the mapped samples to match similar ones class by class, and known ones exactly."""
-    (centre, axes), (middle, ways) = _directions(seen.uploaded), _directions(seen.similar)
-    mapped, others = (seen.uploaded - centre) @ axes, (seen.similar - middle) @ ways
-    known = (seen.known - middle) @ ways
-    classes = [(seen.classes == one, seen.similar_classes == one) for one in np.unique(seen.classes)]
-    alike = sum(mapped[ours].mean(0) * others[theirs].mean(0) for ours, theirs in classes)
-    turn = np.diag(np.where(np.asarray(alike) < 0, -1.0, 1.0))  # a direction may be seen from its other end
+    uploaded_mean, uploaded_axes = _directions(seen.uploaded)
+    similar_mean, similar_axes = _directions(seen.similar)
+    mapped = (seen.uploaded - uploaded_mean) @ uploaded_axes
+    similar = (seen.similar - similar_mean) @ similar_axes
+    known = (seen.known - similar_mean) @ similar_axes
+    classes = [(seen.classes == label, seen.similar_classes == label) for label in np.unique(seen.classes)]
+    agreement = sum(
+        mapped[uploaded_rows].mean(0) * similar[similar_rows].mean(0) for uploaded_rows, similar_rows in classes
+    )
+    rotation = np.diag(np.where(np.asarray(agreement) < 0, -1.0, 1.0))  # a principal direction has an arbitrary sign
     for _ in range(ROUNDS):
-        pairs = KNOWN_WEIGHT * mapped[: len(known)].T @ known
-        for ours, theirs in classes:
-            guess, targets = mapped[ours] @ turn, others[theirs]
+        covariance = KNOWN_WEIGHT * mapped[: len(known)].T @ known
+        for uploaded_rows, similar_rows in classes:
+            guess = mapped[uploaded_rows] @ rotation
+            targets = similar[similar_rows]
             nearest = ((targets**2).sum(1) - 2 * guess @ targets.T).argmin(1)
-            pairs = pairs + mapped[ours].T @ targets[nearest]
-        left, _, right = np.linalg.svd(pairs)
-        turn = left @ right
-    return _fit_known(seen, middle + mapped @ turn @ ways.T)
+            covariance = covariance + mapped[uploaded_rows].T @ targets[nearest]
+        left, _, right = np.linalg.svd(covariance)
+        rotation = left @ right
+    return _fit_known(seen, similar_mean + mapped @ rotation @ similar_axes.T)
 
 
 def _directions(samples: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
@@ -91,11 +100,11 @@ def _fit_known(seen: Seen, guess: np.ndarray) -> np.ndarray:
     known = seen.known
     if not len(known):
         return guess
-    products = seen.uploaded @ seen.uploaded[: len(known)].T
-    spread = np.cov(seen.similar.T) + 1e-3 * np.eye(known.shape[1])
-    across = known @ spread
+    dot_products = seen.uploaded @ seen.uploaded[: len(known)].T
+    covariance = np.cov(seen.similar.T) + 1e-3 * np.eye(known.shape[1])
+    across = known @ covariance
     return np.asarray(
-        guess + (products - guess @ known.T) @ np.linalg.solve(across @ known.T + 1e-4 * np.eye(len(known)), across)
+        guess + (dot_products - guess @ known.T) @ np.linalg.solve(across @ known.T + 1e-4 * np.eye(len(known)), across)
     )
 
 

@@ -17,7 +17,7 @@ import torch
 from torch import nn
 
 from solvent.bench.privacy.attacks import Guesses, Seen, read_features, read_mapped, recovered
-from solvent.bench.privacy.sample_sets import Kind, open_kinds
+from solvent.bench.privacy.sample_sets import SampleSet, open_kinds
 from solvent.bench.report import Progress, Report, Table
 from solvent.ml.capture.passes.features import keep_at_home
 from solvent.ml.capture.passes.local_layers import Rest
@@ -41,7 +41,7 @@ OPTIMIZERS: dict[str, Callable[[nn.Module], torch.optim.Optimizer]] = {
 }
 
 
-def build(kind: Kind, seed: int) -> nn.Sequential:
+def build(kind: SampleSet, seed: int) -> nn.Sequential:
     """Build a three-layer perceptron."""
     torch.manual_seed(seed)
     last = nn.Linear(HIDDEN, HIDDEN // 2), nn.ReLU(), nn.Linear(HIDDEN // 2, int(kind.y.max()) + 1)
@@ -68,7 +68,7 @@ def score(model: nn.Module, data: Dataset) -> float:
         return float((model(torch.from_numpy(x)).argmax(1).numpy() == y).mean())
 
 
-def upload(kind: Kind, choice: str, seed: int, public: nn.Sequential) -> Rest:
+def upload(kind: SampleSet, choice: str, seed: int, public: nn.Sequential) -> Rest:
     """Return what the network receives, for a model whose locally run first layer is public."""
     model, loss = build(kind, seed), nn.CrossEntropyLoss()
     objective, data = find_objective(model, loss, ["x", "y"]), kind.share_out(seed)
@@ -78,7 +78,7 @@ def upload(kind: Kind, choice: str, seed: int, public: nn.Sequential) -> Rest:
     return keep_at_home(model, loss, objective, data, 2)
 
 
-def compare(kind: Kind, seed: int, public: nn.Sequential) -> dict[tuple[str, str], float]:
+def compare(kind: SampleSet, seed: int, public: nn.Sequential) -> dict[tuple[str, str], float]:
     """Return the accuracy of each choice by optimizer, and of plain training."""
     own, test = kind.share_out(seed)
     found = {("plain", one): score(train(build(kind, seed), one, own, seed), test) for one in OPTIMIZERS}
@@ -89,7 +89,7 @@ def compare(kind: Kind, seed: int, public: nn.Sequential) -> dict[tuple[str, str
     return found
 
 
-def read(kind: Kind, public: nn.Sequential) -> Guesses:
+def read(kind: SampleSet, public: nn.Sequential) -> Guesses:
     """Attack what the first of the paired runs uploaded."""
 
     def first_part(samples: np.ndarray) -> np.ndarray:
@@ -108,7 +108,7 @@ def read(kind: Kind, public: nn.Sequential) -> Guesses:
     return Guesses(kind, own[max(KNOWN) :], guesses)
 
 
-def see_sealed(kind: Kind) -> tuple[np.ndarray, np.ndarray]:
+def see_sealed(kind: SampleSet) -> tuple[np.ndarray, np.ndarray]:
     """Return what third parties see of a private task's samples, in the form of mapped ones, so that the same attack
     applies: a byte of ciphertext for each number, and arbitrary classes, since those are encrypted too."""
     own, classes = kind.share_out(0)[0].fields.values()
@@ -169,7 +169,7 @@ def _shares(read: Guesses, choice: str) -> dict[str, float]:
     return {str(one): recovered(read.samples, read.guesses[choice, one], read.kind.similar[0]) for one in KNOWN}
 
 
-def describe(kind: Kind, name: str, one: dict[str, Any]) -> tuple[str, ...]:
+def describe(kind: SampleSet, name: str, one: dict[str, Any]) -> tuple[str, ...]:
     """Format one row of the table."""
     is_plain, numbers = name.startswith(("plain", "chosen")), HIDDEN if name.startswith("features") else kind.x.shape[1]
     beside = "" if is_plain else f"{100 * one['beside_plain']:+.2f} ± {100 * one['interval']:.2f}"

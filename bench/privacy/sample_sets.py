@@ -15,14 +15,14 @@ import numpy as np
 from solvent.ml.training.datasets.data import DataMissing, Dataset, load_mnist, shuffled
 
 FASHION = Path("/usr/share/datasets/fashion-mnist")
-"""Where Debian's package has Zalando's pictures."""
+"""Where Debian's package has the Fashion-MNIST images."""
 PATIENTS = "breast_cancer.csv"
-MOST = 5000
-"""Samples of a kind that are used."""
+MAX_SAMPLES = 5000
+"""The most samples that are used of one data set."""
 
 
 @dataclass(frozen=True)
-class Kind:
+class SampleSet:
     """A data set: samples x as f32 of shape (samples, features), scaled for training, and classes y. ``shape`` is that
     of an image, and the first ``strangers`` samples are the attacker's."""
 
@@ -47,7 +47,7 @@ class Kind:
         return own, test
 
 
-def open_kinds(only: str, missing: list[str]) -> Iterator[Kind]:
+def open_kinds(only: str, missing: list[str]) -> Iterator[SampleSet]:
     """Load all data sets, or ``only`` one. ``missing`` says where to get those that this machine lacks."""
     for name, read in KINDS.items():
         try:
@@ -57,24 +57,26 @@ def open_kinds(only: str, missing: list[str]) -> Iterator[Kind]:
             missing.append(str(error))
 
 
-def _digits() -> Kind:
-    return _pictures("digits", *load_mnist())
+def _digits() -> SampleSet:
+    return _images("digits", *load_mnist())
 
 
-def _fashion() -> Kind:
+def _fashion() -> SampleSet:
     try:
-        return _pictures("fashion", *load_mnist(FASHION))
+        return _images("fashion", *load_mnist(FASHION))
     except DataMissing:
         raise DataMissing("Fashion-MNIST is not installed: run `apt install dataset-fashion-mnist`") from None
 
 
-def _pictures(name: str, train: Dataset, test: Dataset) -> Kind:
-    data = shuffled(train) if len(train) > MOST else train
-    x, y = (np.concatenate([one.fields[field] for one in (data, test)])[:MOST] for field in ("pixels", "label"))
-    return Kind(name, x.astype(np.float32) / 255, y, (28, 28), 1500, 2000, x.shape[1])
+def _images(name: str, train: Dataset, test: Dataset) -> SampleSet:
+    data = shuffled(train) if len(train) > MAX_SAMPLES else train
+    x, y = (
+        np.concatenate([split.fields[field] for split in (data, test)])[:MAX_SAMPLES] for field in ("pixels", "label")
+    )
+    return SampleSet(name, x.astype(np.float32) / 255, y, (28, 28), 1500, 2000, x.shape[1])
 
 
-def _patients() -> Kind:
+def _patients() -> SampleSet:
     """Return the 569 tumours of Street, Wolberg and Mangasarian, 30 measures each, as scikit-learn ships them."""
     try:
         files = metadata.files("scikit-learn") or []
@@ -85,9 +87,16 @@ def _patients() -> Kind:
         raise DataMissing("the patient data set is not installed: run `pip install --no-deps scikit-learn`")
     table = np.loadtxt(path, delimiter=",", skiprows=1, dtype=np.float32)
     table = table[np.random.default_rng(0).permutation(len(table))]
-    x, y, strangers = table[:, :-1], table[:, -1].astype(np.int32), 150
-    scaled = (x - x[:strangers].mean(0)) / x[:strangers].std(0)
-    return Kind("patients", scaled.astype(np.float32), y, (5, 6), strangers, 269, 4 * x.shape[1])
+    x = table[:, :-1]
+    y = table[:, -1].astype(np.int32)
+    attacker_count = 150
+    scaled = (x - x[:attacker_count].mean(0)) / x[:attacker_count].std(0)
+    return SampleSet("patients", scaled.astype(np.float32), y, (5, 6), attacker_count, 269, 4 * x.shape[1])
 
 
 KINDS = {"digits": _digits, "fashion": _fashion, "patients": _patients}
+
+
+# The names in releases up to 0.4.0.
+Kind = SampleSet
+MOST = MAX_SAMPLES

@@ -13,7 +13,12 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from solvent.bench.tolerance.subject import Claim
 
-WIDTH, LEFT, RIGHT, TOP, ROW, GAP = 940, 205, 105, 92, 22, 14
+WIDTH = 940
+LEFT = 205
+RIGHT = 105
+TOP = 92
+ROW = 22
+GAP = 14
 STYLE = """
 text { font: 13px system-ui, sans-serif; fill: #1f2328; } .faint { fill: #59636e; } .grid { stroke: #d1d9e0; }
 .limit { stroke: #1f2328; stroke-width: 1.5; } .strong { font-weight: 600; } circle, path { fill-opacity: .7; }
@@ -35,26 +40,31 @@ ORDER = [group for group, _ in LEGEND]
 def draw(claims: Sequence[Claim]) -> str:
     """Draw the plot as an SVG document."""
     reaches = [claim.reach for claim in claims if 0 < claim.reach < math.inf]
-    low, high = math.floor(math.log10(min(reaches))), math.ceil(math.log10(max(reaches)))
+    low = math.floor(math.log10(min(reaches)))
+    high = math.ceil(math.log10(max(reaches)))
 
     def x(reach: float) -> float:
-        place = (math.log10(max(reach, 10.0**low)) - low) / (high - low)
-        return LEFT + place * (WIDTH - LEFT - RIGHT)
+        fraction = (math.log10(max(reach, 10.0**low)) - low) / (high - low)
+        return LEFT + fraction * (WIDTH - LEFT - RIGHT)
 
-    parts, y, previous = [], float(TOP), ""
+    elements = []
+    y = float(TOP)
+    previous = ""
     for model, precision in dict.fromkeys((claim.model, claim.precision) for claim in claims):
-        y += GAP if previous and model != previous else 0
+        if previous and model != previous:
+            y += GAP
         row = [claim for claim in claims if (claim.model, claim.precision) == (model, precision)]
         name = model if model != previous else ""
-        parts += [text(16, y + 4, name, "strong"), text(LEFT - 16, y + 4, precision, "faint", "end")]
-        parts.append(f'<line class="grid" x1="{LEFT}" x2="{WIDTH - RIGHT}" y1="{y}" y2="{y}"/>')
-        parts += [mark(one.group, x(one.reach), y) for one in sorted(row, key=lambda one: ORDER.index(one.group))]
-        spoofs, honest = (
-            [one.reach for one in row if one.group in kinds] for kinds in (("spoof",), ("honest", "noisy"))
-        )
+        elements += [text(16, y + 4, name, "strong"), text(LEFT - 16, y + 4, precision, "faint", "end")]
+        elements.append(f'<line class="grid" x1="{LEFT}" x2="{WIDTH - RIGHT}" y1="{y}" y2="{y}"/>')
+        for claim in sorted(row, key=lambda claim: ORDER.index(claim.group)):
+            elements.append(mark(claim.group, x(claim.reach), y))
+        spoofs = [claim.reach for claim in row if claim.group == "spoof"]
+        honest = [claim.reach for claim in row if claim.group in ("honest", "noisy")]
         margin = min(spoofs) / max(honest)
-        parts.append(text(WIDTH - 16, y + 4, f"{margin:,.0f}x", "strong", "end"))
-        y, previous = y + ROW, model
+        elements.append(text(WIDTH - 16, y + 4, f"{margin:,.0f}x", "strong", "end"))
+        y += ROW
+        previous = model
     bottom = y - ROW + 14
     axis = [axis_line(x(10.0**power), bottom, power) for power in range(low, high + 1)]
     height = bottom + 48
@@ -66,29 +76,29 @@ def draw(claims: Sequence[Claim]) -> str:
         text(WIDTH - 16, TOP - 26, "margin", "faint", "end"),
         text((LEFT + WIDTH - RIGHT) / 2, height - 8, "distance from exact replay / what is allowed", "faint", "middle"),
     ]
-    return "\n".join([*head, *axis, *parts, "</svg>", ""])
+    return "\n".join([*head, *axis, *elements, "</svg>", ""])
 
 
 def legend() -> Iterable[str]:
     """Draw the legend of the kinds of claims."""
-    at = 24.0
+    x = 24.0
     for group, meaning in LEGEND:
-        yield mark(group, at, 22)
-        yield text(at + 12, 26, meaning)
-        at += 40 + 7.2 * len(meaning)
+        yield mark(group, x, 22)
+        yield text(x + 12, 26, meaning)
+        x += 40 + 7.2 * len(meaning)
 
 
 def axis_line(x: float, bottom: float, power: int) -> str:
-    """A vertical line with its number; at 1 lies the limit."""
+    """Draw the labelled grid line at a power of ten. The line at 1 is the limit."""
     kind = "limit" if power == 0 else "grid"
     line = f'<line class="{kind}" x1="{x:.1f}" x2="{x:.1f}" y1="{TOP - 14}" y2="{bottom}"/>'
-    label = {0: "1"}.get(power, f"{10**power:,}" if power > 0 else f"{10.0**power:.{-power}f}")
+    label = f"{10**power:,}" if power >= 0 else f"{10.0**power:.{-power}f}"
     above = text(x, TOP - 26, "passes ← limit → fails", "faint", "middle") if power == 0 else ""
     return line + above + text(x, bottom + 17, label, "faint", "middle")
 
 
 def mark(group: str, x: float, y: float) -> str:
-    """A stroke, a circle, a diamond or a square, so that colour is not needed."""
+    """Draw a claim. Each group has its own shape, so that the plot can be read without colour."""
     if group == "noisy":
         return f'<path class="{group}" d="M{x - 0.8:.1f} {y - 7}h1.6v14h-1.6z"/>'
     if group == "honest":
@@ -99,8 +109,6 @@ def mark(group: str, x: float, y: float) -> str:
 
 
 def text(x: float, y: float, content: str, kind: str = "", anchor: str = "start") -> str:
-    return (
-        f'<text x="{x:.1f}" y="{y:.1f}" class="{kind}" text-anchor="{anchor}">{escape(content)}</text>'
-        if content
-        else ""
-    )
+    if not content:
+        return ""
+    return f'<text x="{x:.1f}" y="{y:.1f}" class="{kind}" text-anchor="{anchor}">{escape(content)}</text>'

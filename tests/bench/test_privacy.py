@@ -9,7 +9,7 @@ import pytest
 
 from solvent.bench.privacy import sample_sets
 from solvent.bench.privacy.choices import run
-from solvent.bench.privacy.sample_sets import Kind
+from solvent.bench.privacy.sample_sets import SampleSet
 from solvent.bench.report import silent
 from solvent.cli.bench import privacy
 from solvent.ml.training.datasets.data import DataMissing
@@ -17,16 +17,16 @@ from solvent.ml.training.datasets.data import DataMissing
 NUMBERS = 12
 
 
-def made_up() -> Kind:
+def made_up() -> SampleSet:
     """Three classes of correlated numbers."""
     drawn = np.random.default_rng(3)
     y = drawn.integers(0, 3, 340).astype(np.int32)
     spread = drawn.normal(size=(NUMBERS, NUMBERS)) * np.linspace(0.1, 1, NUMBERS)
     x = drawn.normal(size=(3, NUMBERS))[y] * 2 + drawn.normal(size=(340, NUMBERS)) @ spread
-    return Kind("made up", x.astype(np.float32), y, (3, 4), 100, 160, 4 * NUMBERS)
+    return SampleSet("made up", x.astype(np.float32), y, (3, 4), 100, 160, 4 * NUMBERS)
 
 
-def absent() -> Kind:
+def absent() -> SampleSet:
     raise DataMissing("none here")
 
 

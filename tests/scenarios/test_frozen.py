@@ -11,7 +11,7 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from solvent.bench.market.shard_faults import HONEST, REQUEST, TALES, make_workload
+from solvent.bench.market.shard_faults import FAULTS, HONEST, REQUEST, make_workload
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
@@ -124,7 +124,7 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
         stage.enter(name, SolverStrategy(), 4)
     chain, moved = stage.market.chain, count_moved(stage.market, monkeypatch)
     workload = make_workload(
-        chain, seed(SUBMITTER), bundle, TALES["a cheat in a merge"], replace(REQUEST, readers=readers)
+        chain, seed(SUBMITTER), bundle, FAULTS["a cheat in a merge"], replace(REQUEST, readers=readers)
     )
     workload.client.turn = stage.turn
     state, merged = workload.result().state, workload.result().name

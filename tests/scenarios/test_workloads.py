@@ -11,12 +11,12 @@ import pytest
 
 from solvent import Run, Shards
 from solvent.bench.market.shard_faults import (
+    FAULTS,
     HONEST,
     MALLORY,
     REQUEST,
     ROUNDS,
     SOURCE,
-    TALES,
     VERIFIERS,
     InTurns,
     Play,
@@ -86,8 +86,8 @@ class ReadyStage(DirectStage):
 def tell(title: str, whole: Bundle, folder: Path) -> Play:
     """Play a tale to its end. The rounds are done, and the model rests on proofs that have settled."""
     stage = ReadyStage(folder / "people")
-    workload = make_workload(stage.market.chain, seed(SUBMITTER), whole, TALES[title])
-    play = Play(stage, workload, TALES[title])
+    workload = make_workload(stage.market.chain, seed(SUBMITTER), whole, FAULTS[title])
+    play = Play(stage, workload, FAULTS[title])
     assert play.is_proven(play.run())
     assert play.rounds[-1].number == ROUNDS - 1
     return play
@@ -97,7 +97,7 @@ def tell(title: str, whole: Bundle, folder: Path) -> Play:
 def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Path, whole: Bundle) -> None:
     stage = DirectStage(tmp_path / "people")
     client = cast(Client, stage.market.chain)
-    workload = make_workload(client, seed(SUBMITTER), whole, TALES["a solver vanishes"])
+    workload = make_workload(client, seed(SUBMITTER), whole, FAULTS["a solver vanishes"])
     offers = [one[0].offer for one in workload.quote.rounds]
     prices = [one.estimate for one in offers]
     assert look_ahead(client, workload.builder.course, offers) == (0, None, None, None)
@@ -123,7 +123,7 @@ def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Pat
 def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Path, whole: Bundle) -> None:
     market = Market(tmp_path, DirectChain({"blobs": BLOBS}))
     client = cast(Client, market.chain)
-    workload = make_workload(client, seed(SUBMITTER), whole, TALES["a solver vanishes"])
+    workload = make_workload(client, seed(SUBMITTER), whole, FAULTS["a solver vanishes"])
     offers = [one[0].offer for one in workload.quote.rounds]
     market.solver("//Solver1", price=1).turn()
     market.solver("//Solver2", price=1).turn()
@@ -221,7 +221,7 @@ def test_a_shard_whose_end_cannot_be_fetched_has_not_arrived(
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)
     workload, fetch = (
-        make_workload(stage.market.chain, seed(SUBMITTER), whole, TALES["a solver vanishes"]),
+        make_workload(stage.market.chain, seed(SUBMITTER), whole, FAULTS["a solver vanishes"]),
         shards.fetch_end,
     )
     workload.client.turn, workload.patience = stage.turn, math.inf

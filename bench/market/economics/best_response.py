@@ -29,13 +29,14 @@ from solvent.runtime.trees import hash_tagged
 
 MEMORY = 1 / 150
 """The latest round's weight in the moving averages of observed behaviour."""
-PUPPETS, IDENTITIES = (0, 1, 2), (0, 1, 2)
+PUPPETS = (0, 1, 2)
+IDENTITIES = (0, 1, 2)
 PRICE = 1_000_000
 """The price limit per unit of gas; asks are below it."""
 
 
 @dataclass
-class Person:
+class Participant:
     """A participant. ``cost`` is a share of the most that its work pays. Mutable: ``plan`` changes.
 
     ``plan`` is a solver's number of false segments, a verifier's puppets, or a whistleblower's accounts. ``shown`` is
@@ -69,9 +70,9 @@ class Market:
 
     job: Job
     seed: int
-    solvers: list[Person] = field(default_factory=list)
-    verifiers: list[Person] = field(default_factory=list)
-    checkers: list[Person] = field(default_factory=list)
+    solvers: list[Participant] = field(default_factory=list)
+    verifiers: list[Participant] = field(default_factory=list)
+    checkers: list[Participant] = field(default_factory=list)
     pot: int = 0
     stamped: float = 0.5
     puppets: list[float] = field(default_factory=lambda: [1.0, 0.0, 0.0])
@@ -79,11 +80,11 @@ class Market:
     @classmethod
     def open(cls, job: Job, seed: int, people: int = 12) -> Market:
         """Open a new chain with an empty pot, half of whose verifiers and solvers begin by cheating."""
-        dice = random.Random(seed)
+        rng = random.Random(seed)
 
-        def crowd(kind: str, low: float, high: float) -> list[Person]:
+        def crowd(kind: str, low: float, high: float) -> list[Participant]:
             names = (hash_tagged(b"solvent:bench", f"{kind} {number}".encode()) for number in range(people))
-            return [Person(name, dice.uniform(low, high), 0) for name in names]
+            return [Participant(name, rng.uniform(low, high), 0) for name in names]
 
         market = cls(job, seed, crowd("solver", 0.4, 0.95), crowd("verifier", 0.4, 0.95), crowd("checker", 0.5, 1.0))
         for number in range(0, people, 2):
@@ -91,106 +92,130 @@ class Market:
             market.verifiers[number].replays = False
         return market
 
-    def beliefs(self, without: Person | None = None) -> Beliefs:
+    def beliefs(self, without: Participant | None = None) -> Beliefs:
         """Return what a participant expects of all others."""
-        others = [one.shown for one in self.checkers if one is not without and one.shown > 0.001]
+        others = [checker.shown for checker in self.checkers if checker is not without and checker.shown > 0.001]
         return Beliefs(self.stamped, count_chances(others), self.puppets)
 
     def play(self, number: int) -> Round:
         """Simulate one task, from the solver's draw to the last payment, then update strategies."""
-        job, market = self.job, self.job.market
-        dice = hash_tagged(b"solvent:bench", f"{self.seed} {number}".encode())
-        asks = [Ask(int(one.cost * PRICE), one.account, job.stake) for one in self.solvers]
-        choice = choose_solver(asks, PRICE, dice)
+        job = self.job
+        market = job.market
+        beacon = hash_tagged(b"solvent:bench", f"{self.seed} {number}".encode())
+        asks = [Ask(int(solver.cost * PRICE), solver.account, job.stake) for solver in self.solvers]
+        choice = choose_solver(asks, PRICE, beacon)
         assert choice is not None
-        solver = next(one for one in self.solvers if one.account == choice.account)
-        bad = frozenset(random.Random(dice).sample(range(1, job.segments + 1), solver.plan))
-        jackpot = offered_jackpot(job.audit_fee, self.pot, market)
-        offers = [Ask(PRICE, one.account, job.stake) for one in self.verifiers]
-        drawn = choose_verifiers(offers, PRICE, job.verifiers, dice)
-        active = [one for one in self.checkers if one.plan]
-        caught, stamped = False, 0
-        for account in drawn:
-            verifier = next(one for one in self.verifiers if one.account == account)
-            segments = draw_segments(hash_tagged(b"solvent:draw", dice + account), job.segments + 1, job.audits)
-            caught |= not bad.isdisjoint(segments) and (verifier.replays or bool(active))
-            stamped += not verifier.replays
-            self._settle_audit(verifier, active, jackpot, is_forced(account, dice, market.forced_rarity))
-        paid = job.fee * choice.price // PRICE
-        saved = job.fee * solver.cost * len(bad) / job.segments
-        lost = job.stake - spoils_share(job.stake, 2)
-        solver.income += -lost if caught else paid - job.fee * solver.cost + saved
-        solver.jobs += 1
-        self._remember(dice)
-        return Round(bool(bad), caught, stamped, len(active), jackpot, self.pot)
+        solver = _find(self.solvers, choice.account)
+        false_segments = frozenset(random.Random(beacon).sample(range(1, job.segments + 1), solver.plan))
 
-    def _settle_audit(self, verifier: Person, active: list[Person], jackpot: int, forced: bool) -> None:
+        jackpot = offered_jackpot(job.audit_fee, self.pot, market)
+        offers = [Ask(PRICE, verifier.account, job.stake) for verifier in self.verifiers]
+        active = [checker for checker in self.checkers if checker.plan]
+        caught = False
+        stamped = 0
+        for account in choose_verifiers(offers, PRICE, job.verifiers, beacon):
+            verifier = _find(self.verifiers, account)
+            segments = draw_segments(hash_tagged(b"solvent:draw", beacon + account), job.segments + 1, job.audits)
+            if (verifier.replays or active) and not false_segments.isdisjoint(segments):
+                caught = True
+            if not verifier.replays:
+                stamped += 1
+            self._settle_audit(verifier, active, jackpot, is_forced(account, beacon, market.forced_rarity))
+
+        if caught:
+            solver.income -= job.stake - spoils_share(job.stake, 2)
+        else:
+            paid = job.fee * choice.price // PRICE
+            saved = job.fee * solver.cost * len(false_segments) / job.segments
+            solver.income += paid - job.fee * solver.cost + saved
+        solver.jobs += 1
+        self._update_strategies(beacon)
+        return Round(bool(false_segments), caught, stamped, len(active), jackpot, self.pot)
+
+    def _settle_audit(self, verifier: Participant, active: list[Participant], jackpot: int, forced: bool) -> None:
         """Pay or slash a verifier, and the whistleblowers that replayed its audit."""
-        job, market = self.job, self.job.market
-        stake, commits = job.verifier_stake, sum(one.plan for one in active)
+        job = self.job
+        market = job.market
+        commits = sum(checker.plan for checker in active)
         share = 0
         verifier.jobs += 1
         if not verifier.replays and active:
-            verifier.income -= stake
+            verifier.income -= job.verifier_stake
             share = job.refuting_reward(commits)
         else:
-            verifier.income += job.audit_fee * (1 - verifier.cost * verifier.replays)
+            replay_cost = verifier.cost if verifier.replays else 0.0
+            verifier.income += job.audit_fee * (1 - replay_cost)
             self.pot += parts_of(job.audit_fee, market.jackpot_share)
-            if forced and commits + verifier.plan:
-                share = jackpot_share(jackpot, commits + verifier.plan)
-                self.pot -= share * (commits + verifier.plan)
+            winners = commits + verifier.plan
+            if forced and winners:
+                share = jackpot_share(jackpot, winners)
+                self.pot -= share * winners
                 verifier.income += verifier.plan * (share - market.witness_fee)
-        for one in active:
-            found = forced or not verifier.replays
-            one.income += one.plan * (share - market.witness_fee * found) - one.cost * job.audit_fee
-            one.jobs += 1
+        # Whistleblowers bet only if the witness differs from their own.
+        bet_fee = market.witness_fee if forced or not verifier.replays else 0
+        for checker in active:
+            checker.income += checker.plan * (share - bet_fee) - checker.cost * job.audit_fee
+            checker.jobs += 1
 
-    def _remember(self, dice: bytes) -> None:
+    def _update_strategies(self, beacon: bytes) -> None:
         """Update the observed behaviour, and let one participant of each role choose its strategy again."""
-        stamping = sum(not one.replays for one in self.verifiers) / len(self.verifiers)
-        self.stamped += MEMORY * (stamping - self.stamped)
+        stamping = [verifier for verifier in self.verifiers if not verifier.replays]
+        self.stamped += MEMORY * (len(stamping) / len(self.verifiers) - self.stamped)
+        plans = [verifier.plan for verifier in self.verifiers]
         for count in PUPPETS:
-            having = sum(one.plan == count for one in self.verifiers) / len(self.verifiers)
-            self.puppets[count] += MEMORY * (having - self.puppets[count])
-        for one in self.checkers:
-            one.shown += MEMORY * (bool(one.plan) - one.shown)
-        thinker = random.Random(dice + b"second thoughts")
-        self._choose_cheat(thinker.choice(self.solvers))
-        self._choose_audit(thinker.choice(self.verifiers))
-        self._choose_checks(thinker.choice(self.checkers))
+            self.puppets[count] += MEMORY * (plans.count(count) / len(plans) - self.puppets[count])
+        for checker in self.checkers:
+            activity = 1.0 if checker.plan else 0.0
+            checker.shown += MEMORY * (activity - checker.shown)
+        rng = random.Random(beacon + b"second thoughts")
+        self._choose_cheat(rng.choice(self.solvers))
+        self._choose_audit(rng.choice(self.verifiers))
+        self._choose_checks(rng.choice(self.checkers))
 
-    def _choose_cheat(self, solver: Person) -> None:
-        job, beliefs = self.job, self.beliefs()
+    def _choose_cheat(self, solver: Participant) -> None:
+        job = self.job
+        beliefs = self.beliefs()
         gain = parts_of(job.fee, job.market.outside_gain)
         options = (0, 1, max(1, job.segments // 10), job.segments // 2, job.segments)
         solver.plan = max(options, key=lambda bad: cheating_gain(job, bad, beliefs, gain) if bad else 0.0)
 
-    def _choose_audit(self, verifier: Person) -> None:
-        job, beliefs = self.job, self.beliefs()
-        jackpot, cost = offered_jackpot(job.audit_fee, self.pot, job.market), verifier.cost * job.audit_fee
+    def _choose_audit(self, verifier: Participant) -> None:
+        job = self.job
+        beliefs = self.beliefs()
+        jackpot = offered_jackpot(job.audit_fee, self.pot, job.market)
+        cost = verifier.cost * job.audit_fee
         options = [(replays, puppets) for replays in (True, False) for puppets in PUPPETS]
         best = max(options, key=lambda plan: verifying_income(job, cost, plan[0], plan[1], jackpot, beliefs))
         verifier.replays, verifier.plan = best
 
-    def _choose_checks(self, checker: Person) -> None:
-        job, beliefs = self.job, self.beliefs(without=checker)
-        jackpot, cost = offered_jackpot(job.audit_fee, self.pot, job.market), checker.cost * job.audit_fee
+    def _choose_checks(self, checker: Participant) -> None:
+        job = self.job
+        beliefs = self.beliefs(without=checker)
+        jackpot = offered_jackpot(job.audit_fee, self.pot, job.market)
+        cost = checker.cost * job.audit_fee
         checker.plan = max(IDENTITIES, key=lambda count: checking_income(job, cost, count, jackpot, beliefs))
+
+
+def _find(participants: list[Participant], account: bytes) -> Participant:
+    return next(participant for participant in participants if participant.account == account)
 
 
 def drawn_share(identities: int, draws: int = 2000, others: int = 11) -> tuple[float, float]:
     """Return how often a twelfth of all stake with the lowest ask is drawn as solver and as verifier, if it is split
     among ``identities`` accounts."""
-    parts = 2520  # divisible by every number of identities up to ten
-    mine = [Ask(1, bytes([number]) * 32, parts // identities) for number in range(identities)]
-    asks = [*mine, *(Ask(10 + number, bytes([100 + number]) * 32, parts) for number in range(others))]
-    own = {ask.account for ask in mine}
-    solved = verified = 0
+    stake = 2520  # divisible by every number of identities up to ten
+    own_asks = [Ask(1, bytes([number]) * 32, stake // identities) for number in range(identities)]
+    asks = [*own_asks, *(Ask(10 + number, bytes([100 + number]) * 32, stake) for number in range(others))]
+    own = {ask.account for ask in own_asks}
+    solved = 0
+    verified = 0
     for number in range(draws):
-        dice = hash_tagged(b"solvent:bench", f"split {number}".encode())
-        choice = choose_solver(asks, PRICE, dice)
-        solved += choice is not None and choice.account in own
-        verified += choose_verifiers(asks, PRICE, 1, dice)[0] in own
+        beacon = hash_tagged(b"solvent:bench", f"split {number}".encode())
+        choice = choose_solver(asks, PRICE, beacon)
+        if choice is not None and choice.account in own:
+            solved += 1
+        if choose_verifiers(asks, PRICE, 1, beacon)[0] in own:
+            verified += 1
     return solved / draws, verified / draws
 
 
@@ -211,3 +236,7 @@ class Outcome:
     """The pot's mean balance, as a share of the balance that full jackpots need."""
     pot_change: float
     """The pot's balance at the end, divided by that in the middle."""
+
+
+Person = Participant
+"""The name in releases up to 0.4.0."""

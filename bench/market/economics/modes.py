@@ -25,7 +25,7 @@ LABELS = {
     "copying": "chance of a replay from which copying another's noise loses",
 }
 SHARES = (1_900_000_000, 2_500_000_000)
-"""Of `MarketParameters.jackpot_share`, in parts."""
+"""The values of `MarketParameters.jackpot_share` that are compared, in parts per billion."""
 IDENTITIES = (1, 2, 3, 4)
 
 
@@ -55,7 +55,9 @@ def silence_needed(job: Job) -> float:
 def checks_needed(job: Job) -> float:
     """Return the probability of a second replay from which a verifier loses by copying another report's noisy replays.
     It is 0 in exact mode."""
-    saved = job.audit_fee * job.market.noise_replays / (1 + job.market.noise_replays) if job.tolerant else 0.0
+    if not job.tolerant:
+        return 0.0
+    saved = job.audit_fee * job.market.noise_replays / (1 + job.market.noise_replays)
     return saved / (job.audit_fee + job.verifier_stake)
 
 
@@ -78,8 +80,8 @@ def lasting_jackpots(job: Job) -> list[dict[str, float]]:
 
 def extra_tables(modes: Mapping[str, Mapping[str, float]], jackpots: list[dict[str, float]]) -> tuple[Table, ...]:
     """Return the tables of the two modes and of the sustainable jackpots."""
-    rows = tuple((label, *(f"{found[name]:.3g}" for found in modes.values())) for name, label in LABELS.items())
-    earned = {(one["jackpot_share"], one["identities"]): f"{one['earned']:.2f}" for one in jackpots}
+    rows = tuple((label, *(f"{metrics[name]:.3g}" for metrics in modes.values())) for name, label in LABELS.items())
+    earned = {(row["jackpot_share"], row["identities"]): f"{row['earned']:.2f}" for row in jackpots}
     shares = sorted({share for share, _ in earned})
     return (
         Table("Exact and tolerant tasks", ("", *(f">{mode}" for mode in modes)), rows),

@@ -30,14 +30,14 @@ def draw(outcome: Outcome, swept: list[dict[str, Any]], path: Path) -> None:
 
 def _draw_behaviour(panel: Any, outcome: Outcome) -> None:
     spans = [outcome.rounds[first : first + WINDOW] for first in range(0, len(outcome.rounds), WINDOW)]
-    places = [WINDOW * number for number in range(len(spans))]
+    task_numbers = [WINDOW * number for number in range(len(spans))]
     lines = (
-        ("cheated tasks", RED, lambda one: one.cheated),
-        ("audits without a replay", ORANGE, lambda one: one.stamped / outcome.job.verifiers),
-        ("audits replayed by a whistleblower", BLUE, lambda one: one.checkers > 0),
+        ("cheated tasks", RED, lambda task: task.cheated),
+        ("audits without a replay", ORANGE, lambda task: task.stamped / outcome.job.verifiers),
+        ("audits replayed by a whistleblower", BLUE, lambda task: task.checkers > 0),
     )
-    for label, colour, figure in lines:
-        panel.plot(places, [100 * fmean(map(figure, span)) for span in spans], color=colour, label=label)
+    for label, colour, metric in lines:
+        panel.plot(task_numbers, [100 * fmean(map(metric, span)) for span in spans], color=colour, label=label)
     panel.set(title="Behaviour, in %", xlabel="tasks since the chain began", ylim=(-3, 105))
     panel.legend(loc="center right")
     panel.grid(axis="y")
@@ -45,7 +45,7 @@ def _draw_behaviour(panel: Any, outcome: Outcome) -> None:
 
 def _draw_pot(panel: Any, outcome: Outcome) -> None:
     full = pot_needed(outcome.job)
-    panel.plot([100 * one.pot / full for one in outcome.rounds], color=GREEN)
+    panel.plot([100 * task.pot / full for task in outcome.rounds], color=GREEN)
     panel.axhline(100, color=GREY, linestyle="--", linewidth=1)
     panel.set(title="Pot, in % of the need for full jackpots", xlabel="tasks since the chain began", ylim=(0, None))
     panel.grid(axis="y")
@@ -56,10 +56,10 @@ def _draw_cheating(panel: Any, outcome: Outcome) -> None:
     for segments, colour in ((10, GREY), (100, BLUE), (1000, ORANGE)):
         job = Job(outcome.job.market, segments)
         gain = parts_of(job.fee, job.market.outside_gain)
-        counts = sorted({max(1, round(segments * parts / 100)) for parts in range(101)})
-        found = [100 * cheating_gain(job, bad, careless, gain) / job.fee for bad in counts]
+        counts = sorted({max(1, round(segments * percent / 100)) for percent in range(101)})
+        gains = [100 * cheating_gain(job, bad, careless, gain) / job.fee for bad in counts]
         label = f"{segments} segments, {job.audits} audited"
-        panel.plot([100 * bad / segments for bad in counts], found, color=colour, label=label)
+        panel.plot([100 * bad / segments for bad in counts], gains, color=colour, label=label)
     panel.axhline(0, color=RED, linewidth=1)
     panel.set(title="Gain from cheating, in % of the fee", xlabel="segments left out, in %")
     panel.legend(loc="upper right")
@@ -67,14 +67,14 @@ def _draw_cheating(panel: Any, outcome: Outcome) -> None:
 
 
 def _draw_sweep(panel: Any, swept: list[dict[str, Any]]) -> None:
-    names = list(dict.fromkeys(one["parameter"] for one in swept))
-    factors = sorted({one["factor"] for one in swept})
-    for one in swept:
-        place = factors.index(one["factor"]), len(names) - 1 - names.index(one["parameter"])
-        broken = len(one["broken"])
-        panel.scatter(*place, s=260, marker="s", color=RED if broken else GREEN)
+    names = list(dict.fromkeys(row["parameter"] for row in swept))
+    factors = sorted({row["factor"] for row in swept})
+    for row in swept:
+        cell = factors.index(row["factor"]), len(names) - 1 - names.index(row["parameter"])
+        broken = len(row["broken"])
+        panel.scatter(*cell, s=260, marker="s", color=RED if broken else GREEN)
         if broken:
-            panel.annotate(str(broken), place, ha="center", va="center", color="white", fontsize=10)
+            panel.annotate(str(broken), cell, ha="center", va="center", color="white", fontsize=10)
     panel.set_xticks(range(len(factors)), [f"x {factor:g}" for factor in factors])
     panel.set_yticks(range(len(names)), [name.replace("_", " ") for name in reversed(names)])
     panel.set(title="Properties that fail when a default is scaled", xlim=(-0.6, len(factors) - 0.4))

@@ -29,7 +29,8 @@ from solvent.runtime.market_parameters import LIVE_MARKET, MarketParameters, par
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot, with_margin
 
 SEED = 7
-ROUNDS, QUICK_ROUNDS = 12_000, 3_000
+ROUNDS = 12_000
+QUICK_ROUNDS = 3_000
 SWEPT = {
     "solver_lock": "solver's stake / all fees",
     "verifier_lock": "verifier's stake / its fee",
@@ -42,31 +43,33 @@ MOST_STAMPED = 0.2
 """1 - h: the share of careless verifiers that the solver's stake allows for."""
 
 MARKET = with_margin(LIVE_MARKET)
-"""What a live network runs on: the preset, with the jackpot that runtime version 4 makes of it."""
+"""The parameters of a live network: the preset, with the jackpot as runtime version 4 adjusts it."""
 
 
 def settle(job: Job, seed: int, rounds: int) -> Outcome:
     """Simulate ``rounds`` tasks from an empty pot, and return the averages of the second half."""
     market = Market.open(job, seed)
-    played = [market.play(number) for number in range(rounds // 2)]
-    for one in (*market.solvers, *market.verifiers, *market.checkers):
-        one.income, one.jobs = 0.0, 0
-    later = [market.play(number) for number in range(rounds // 2, rounds)]
-    spent = sum(one.jobs * one.cost * job.audit_fee for one in market.checkers)
-    earned = sum(one.income for one in market.checkers) + spent
-    audits = sum(one.jobs for one in market.verifiers)
-    tenth = max(1, len(later) // 10)
+    warm_up = [market.play(number) for number in range(rounds // 2)]
+    for participant in (*market.solvers, *market.verifiers, *market.checkers):
+        participant.income = 0.0
+        participant.jobs = 0
+    measured = [market.play(number) for number in range(rounds // 2, rounds)]
+    spent = sum(checker.jobs * checker.cost * job.audit_fee for checker in market.checkers)
+    earned = sum(checker.income for checker in market.checkers) + spent
+    audits = sum(verifier.jobs for verifier in market.verifiers)
+    pots = [task.pot for task in measured]
+    tenth = max(1, len(measured) // 10)
     return Outcome(
         job=job,
         beliefs=market.beliefs(),
-        rounds=played + later,
-        cheated=fmean(one.cheated for one in later),
-        stamped=fmean(one.stamped for one in later) / job.verifiers,
-        checkers=fmean(one.checkers for one in later),
+        rounds=warm_up + measured,
+        cheated=fmean(task.cheated for task in measured),
+        stamped=fmean(task.stamped for task in measured) / job.verifiers,
+        checkers=fmean(task.checkers for task in measured),
         income_to_cost=earned / spent if spent else 0.0,
-        verifier_income=sum(one.income for one in market.verifiers) / audits / job.audit_fee,
-        pot=fmean(one.pot for one in later) / pot_needed(job),
-        pot_change=fmean(one.pot for one in later[-tenth:]) / max(1.0, fmean(one.pot for one in later[:tenth])),
+        verifier_income=sum(verifier.income for verifier in market.verifiers) / audits / job.audit_fee,
+        pot=fmean(pots) / pot_needed(job),
+        pot_change=fmean(pots[-tenth:]) / max(1.0, fmean(pots[:tenth])),
     )
 
 
@@ -78,19 +81,20 @@ def best_cheat(job: Job, beliefs: Beliefs, gain: float) -> tuple[int, float]:
 
 def judge(outcome: Outcome) -> dict[str, tuple[bool, float]]:
     """Return whether each incentive property holds, with the value that decides it."""
-    job, market = outcome.job, outcome.job.market
+    job = outcome.job
+    market = job.market
     outside = parts_of(job.fee, market.outside_gain)
     alone = Beliefs(MOST_STAMPED, [1.0], [1.0])
     worst = max(best_cheat(job, beliefs, outside)[1] for beliefs in (outcome.beliefs, alone))
     jackpot = offered_jackpot(job.audit_fee, int(outcome.pot * pot_needed(job)), market)
-    posing = checking_income(job, 0.0, 2, jackpot, outcome.beliefs) - checking_income(
-        job, 0.0, 1, jackpot, outcome.beliefs
-    )
+    two_accounts = checking_income(job, 0.0, 2, jackpot, outcome.beliefs)
+    one_account = checking_income(job, 0.0, 1, jackpot, outcome.beliefs)
+    sybil_gain = two_accounts - one_account
     return {
         "cheating loses": (worst < 0, worst),
         "verifiers replay": (outcome.stamped <= MOST_STAMPED, outcome.stamped),
         "checking pays": (outcome.income_to_cost >= 1, outcome.income_to_cost),
-        "posing as two does not": (posing <= 0, posing / job.audit_fee),
+        "posing as two does not": (sybil_gain <= 0, sybil_gain / job.audit_fee),
         "the pot keeps its level": (outcome.pot_change > 0.9 and outcome.pot > 0.5, outcome.pot_change),
     }
 
@@ -104,14 +108,14 @@ def sweep(rounds: int, progress: Progress, names: Sequence[str] = tuple(SWEPT)) 
             progress(f"{name} x {factor:g}")
             changes: dict[str, Any] = {name: value}
             market: MarketParameters = replace(MARKET, **changes)
-            found = judge(settle(Job(market), SEED, rounds))
+            properties = judge(settle(Job(market), SEED, rounds))
             rows.append(
                 {
                     "parameter": name,
                     "factor": factor,
                     "value": value,
-                    "broken": [promise for promise, (holds, _) in found.items() if not holds],
-                    "figures": {promise: figure for promise, (_, figure) in found.items()},
+                    "broken": [promise for promise, (holds, _) in properties.items() if not holds],
+                    "figures": {promise: figure for promise, (_, figure) in properties.items()},
                 }
             )
     return rows
@@ -132,8 +136,10 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
     job = Job(MARKET)
     progress(f"{rounds} tasks of {job.segments} segments, {job.audits} of them audited")
     outcome = settle(job, SEED, rounds)
-    judged, split = judge(outcome), split_rows()
-    swept = sweep(rounds // 4, progress, tuple(SWEPT)[: 1 if quick else None])
+    judged = judge(outcome)
+    split = split_rows()
+    names = tuple(SWEPT)
+    swept = sweep(rounds // 4, progress, names[:1] if quick else names)
     collusion = collusion_needed(job, outcome.beliefs)
     outside = parts_of(job.fee, job.market.outside_gain)
     bad, loss = best_cheat(job, outcome.beliefs, outside)
@@ -153,7 +159,8 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
         "lasting_jackpots": lasting_jackpots(job),
     }
     tolerant = settle(Job(MARKET, tolerant=True), SEED, rounds)
-    figures["modes"] = modes = {mode: compare(one) for mode, one in (("exact", outcome), ("tolerant", tolerant))}
+    modes = {"exact": compare(outcome), "tolerant": compare(tolerant)}
+    figures["modes"] = modes
     if pictures is not None:
         from solvent.bench.market.economics.plots import draw
 
@@ -183,10 +190,10 @@ def _tables(
         ("share of verifier stake that a cheater needs", f"{collusion:.0%}"),
     )
     holds = tuple((name, "yes" if good else "NO", f"{figure:.3f}") for name, (good, figure) in judged.items())
-    shares = tuple((f"{one['identities']:.0f}", f"{one['solver']:.1%}", f"{one['verifier']:.1%}") for one in split)
+    shares = tuple((f"{row['identities']:.0f}", f"{row['solver']:.1%}", f"{row['verifier']:.1%}") for row in split)
     broken: dict[str, list[str]] = {}
-    for one in swept:
-        broken.setdefault(one["parameter"], []).append(", ".join(one["broken"]) or "holds")
+    for row in swept:
+        broken.setdefault(row["parameter"], []).append(", ".join(row["broken"]) or "holds")
     return (
         Table("Equilibrium", ("", ">"), settled),
         Table("Incentive properties of the defaults", ("", "holds", ">value"), holds),
