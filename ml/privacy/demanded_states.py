@@ -19,46 +19,50 @@ class OtherTensor(ArtifactError):
 
     def __init__(self, item: int, part: int) -> None:
         super().__init__(f"part {part} of encrypted tensor {item} does not match its commitment")
-        self.item, self.part = item, part
+        self.item = item
+        self.part = part
 
 
 def seal_tensor(seed: bytes, placement: bytes, item: int, content: bytes) -> bytes:
     """Encrypt a tensor for its holders."""
-    parts = [content[start : start + CHUNK_BYTES] for start in range(0, max(len(content), 1), CHUNK_BYTES)]
-    first, counts = 0, part_counts(len(content))
+    parts = _cut(content)
+    counts = part_counts(len(content))
+    first = 0
     for count in counts[:-1]:
-        names = [hash_part(len(content), first + place, parts[first + place]) for place in range(count)]
-        above = b"".join(names)
-        parts += [above[start : start + CHUNK_BYTES] for start in range(0, len(above), CHUNK_BYTES)]
+        hashes = [hash_part(len(content), first + index, parts[first + index]) for index in range(count)]
+        parent_level = b"".join(hashes)
+        parts += [parent_level[start : start + CHUNK_BYTES] for start in range(0, len(parent_level), CHUNK_BYTES)]
         first += count
     if len(counts) > 1:
         parts = [part.ljust(CHUNK_BYTES, b"\0") for part in parts]
-    return b"".join(_cover(seed, placement, item, place, part) for place, part in enumerate(parts))
+    return b"".join(_cover(seed, placement, item, index, part) for index, part in enumerate(parts))
 
 
 def open_tensor(seed: bytes, placement: bytes, item: int, sealed: bytes, size: int, root: bytes) -> bytes:
     """Decrypt the ``size`` bytes of the tensor with this ``root``. Raises `OtherTensor`."""
-    plain = [_cover(seed, placement, item, place, part) for place, part in enumerate(_cut(sealed))]
-    for place in reversed(range(len(plain))):
-        above = find_above(size, place)
-        named = root if above is None else name_of(size, place, plain[above])
-        if hash_part(size, place, plain[place]) != named:
-            raise OtherTensor(item, place)
+    plain = [_cover(seed, placement, item, index, part) for index, part in enumerate(_cut(sealed))]
+    for index in reversed(range(len(plain))):
+        parent = find_above(size, index)
+        expected = root if parent is None else name_of(size, index, plain[parent])
+        if hash_part(size, index, plain[index]) != expected:
+            raise OtherTensor(item, index)
     return b"".join(plain)[:size]
 
 
 def show_part(seed: bytes, placement: bytes, item: int, sealed: bytes, size: int, part: int) -> tuple[Part, ...]:
     """Build the evidence that proves to the chain that a part is wrong."""
-    above, tree, pieces = find_above(size, part), tensor_tree(sealed), _cut(sealed)
+    parent = find_above(size, part)
+    indices = (part,) if parent is None else (part, parent)
+    tree = tensor_tree(sealed)
+    pieces = _cut(sealed)
     return tuple(
-        Part(pieces[place], tree.path(place), vrf.prove(seed, part_input(placement, item, place)))
-        for place in ((part,) if above is None else (part, above))
+        Part(pieces[index], tree.path(index), vrf.prove(seed, part_input(placement, item, index))) for index in indices
     )
 
 
-def _cut(sealed: bytes) -> list[bytes]:
-    return [sealed[start : start + CHUNK_BYTES] for start in range(0, max(len(sealed), 1), CHUNK_BYTES)]
+def _cut(data: bytes) -> list[bytes]:
+    return [data[start : start + CHUNK_BYTES] for start in range(0, max(len(data), 1), CHUNK_BYTES)]
 
 
-def _cover(seed: bytes, placement: bytes, item: int, place: int, part: bytes) -> bytes:
-    return cover_part(vrf.output(vrf.prove(seed, part_input(placement, item, place))), part)
+def _cover(seed: bytes, placement: bytes, item: int, index: int, part: bytes) -> bytes:
+    return cover_part(vrf.output(vrf.prove(seed, part_input(placement, item, index))), part)

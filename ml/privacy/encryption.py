@@ -20,7 +20,8 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import WrongPassword, open_box, seal_box
 
 MAGIC = b"sealed\x00\x01"
-SALT_BYTES, TAG_BYTES = 15, 16
+SALT_BYTES = 15
+TAG_BYTES = 16
 HEADER_BYTES = len(MAGIC) + SALT_BYTES
 PIECE_BYTES = 1024 * 1024
 
@@ -35,8 +36,8 @@ def seal(key: bytes, data: bytes | Path, root: bytes | None = None) -> Iterator[
     root = root or (root_of_file(data) if isinstance(data, Path) else tensor_root(data))
     salt = blake2b(root, key=key, digest_size=SALT_BYTES, person=b"solvent:seal").digest()
     yield MAGIC + salt
-    for place, piece, is_last in _number(_cut(data, 0, PIECE_BYTES)):
-        yield seal_box(key, _nonce(salt, place, is_last), piece)
+    for index, piece, is_last in _enumerate_pieces(_cut(data, 0, PIECE_BYTES)):
+        yield seal_box(key, _nonce(salt, index, is_last), piece)
 
 
 def is_sealed(data: bytes | Path) -> bool:
@@ -53,31 +54,32 @@ def unseal(keys: Sequence[bytes], data: bytes | Path) -> Iterator[bytes]:
     Raises `ArtifactError` if no key fits, or the file was modified.
     """
     head = data[:HEADER_BYTES] if isinstance(data, bytes) else next(_cut(data, 0, HEADER_BYTES))
-    salt, key = head[len(MAGIC) :], b""
-    for place, piece, is_last in _number(_cut(data, HEADER_BYTES, PIECE_BYTES + TAG_BYTES)):
-        for one in (key,) if key else reversed(keys):
+    salt = head[len(MAGIC) :]
+    candidates = list(reversed(keys))
+    for index, piece, is_last in _enumerate_pieces(_cut(data, HEADER_BYTES, PIECE_BYTES + TAG_BYTES)):
+        for key in candidates:
             try:
-                plain = open_box(one, _nonce(salt, place, is_last), piece)
+                plain = open_box(key, _nonce(salt, index, is_last), piece)
             except WrongPassword:
                 continue
-            key = one
+            candidates = [key]  # all pieces have the key of the first
             yield plain
             break
         else:
             raise ArtifactError(
-                f"cannot decrypt piece {place} of the file with any of {len(keys)} keys: the key is wrong, or the "
+                f"cannot decrypt piece {index} of the file with any of {len(keys)} keys: the key is wrong, or the "
                 "file was modified"
             )
 
 
-def _nonce(salt: bytes, place: int, is_last: bool) -> bytes:
-    return salt + bytes([is_last]) + place.to_bytes(8, "big")
+def _nonce(salt: bytes, index: int, is_last: bool) -> bytes:
+    return salt + bytes([is_last]) + index.to_bytes(8, "big")
 
 
 def _cut(data: bytes | Path, start: int, length: int) -> Iterator[bytes]:
     """Return the bytes from ``start`` on in pieces, of which there is at least one."""
     if isinstance(data, bytes):
-        yield from (data[at : at + length] for at in range(start, max(len(data), start + 1), length))
+        yield from (data[offset : offset + length] for offset in range(start, max(len(data), start + 1), length))
         return
     with data.open("rb") as file:
         file.seek(start)
@@ -86,10 +88,12 @@ def _cut(data: bytes | Path, start: int, length: int) -> Iterator[bytes]:
             yield piece
 
 
-def _number(pieces: Iterator[bytes]) -> Iterator[tuple[int, bytes, bool]]:
+def _enumerate_pieces(pieces: Iterator[bytes]) -> Iterator[tuple[int, bytes, bool]]:
     """Yield each piece with its index, and whether it is the last."""
-    place, piece = 0, next(pieces)
+    index = 0
+    piece = next(pieces)
     for following in pieces:
-        yield place, piece, False
-        place, piece = place + 1, following
-    yield place, piece, True
+        yield index, piece, False
+        index += 1
+        piece = following
+    yield index, piece, True

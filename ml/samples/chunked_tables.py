@@ -19,7 +19,7 @@ def gather(batches: Iterable[Any]) -> Mapping[str, np.ndarray] | None:
     with ExitStack() as stack:
         numbers: dict[str, GrowingArray] = {}
         texts: dict[str, list[np.ndarray]] = {}
-        words: dict[str, str] = {}
+        interned: dict[str, str] = {}
         names: list[str] = []
         for batch in batches:
             names = batch.schema.names
@@ -27,13 +27,19 @@ def gather(batches: Iterable[Any]) -> Mapping[str, np.ndarray] | None:
                 if column.null_count:
                     return None
                 if str(column.type) in ("string", "large_string"):
-                    found = column.dictionary_encode()
-                    known = [words.setdefault(word, word) for word in found.dictionary.to_pylist()]
-                    texts.setdefault(name, []).append(np.array(known, object)[found.indices.to_numpy()])
+                    encoded = column.dictionary_encode()
+                    categories = [interned.setdefault(word, word) for word in encoded.dictionary.to_pylist()]
+                    texts.setdefault(name, []).append(np.array(categories, object)[encoded.indices.to_numpy()])
                 elif str(column.type) in NUMBERS:
                     if name not in numbers:
                         numbers[name] = stack.enter_context(GrowingArray(np.dtype(np.float64)))
                     numbers[name].append(column.to_numpy(zero_copy_only=False))
                 else:
                     return None
-        return {name: numbers[name].whole() if name in numbers else np.concatenate(texts[name]) for name in names}
+        columns = {}
+        for name in names:
+            if name in numbers:
+                columns[name] = numbers[name].whole()
+            else:
+                columns[name] = np.concatenate(texts[name])
+        return columns

@@ -19,8 +19,12 @@ Array = np.ndarray
 def as_array(value: Any) -> Array:
     """Convert a tensor, array, image, number or list of them to an array. Raises `DataMalformed`."""
     if isinstance(value, torch.Tensor):
-        tensor = value.detach().to("cpu").to_dense() if value.layout != torch.strided else value.detach().to("cpu")
-        return (tensor.float() if tensor.dtype == torch.bfloat16 else tensor).resolve_conj().resolve_neg().numpy()
+        tensor = value.detach().to("cpu")
+        if value.layout != torch.strided:
+            tensor = tensor.to_dense()
+        if tensor.dtype == torch.bfloat16:  # NumPy has no such type
+            tensor = tensor.float()
+        return tensor.resolve_conj().resolve_neg().numpy()
     try:
         return np.asarray(value)
     except ValueError as error:
@@ -33,7 +37,7 @@ def field_names(count: int) -> list[str]:
     """Name the fields of a tuple sample. The last one is the target."""
     if count < 3:
         return ["input", "target"][:count]
-    return [*(f"input{place}" for place in range(1, count)), "target"]
+    return [*(f"input{number}" for number in range(1, count)), "target"]
 
 
 def parts_of(sample: Any) -> dict[str, Array]:
@@ -46,27 +50,36 @@ def parts_of(sample: Any) -> dict[str, Array]:
         raise DataMalformed(f"a sample must be a tuple (input, target) or a mapping, got {type(sample).__name__}")
     if len(sample) == 2 and isinstance(sample[0], Mapping) and not isinstance(sample[1], Mapping):
         return {**parts_of(sample[0]), "target": as_array(sample[1])}
-    flat = [one for part in sample for one in (part if _is_several(part) else [part])]
+    flat: list[Any] = []
+    for part in sample:
+        if _is_input_tuple(part):
+            flat.extend(part)
+        else:
+            flat.append(part)
     return dict(zip(field_names(len(flat)), map(as_array, flat), strict=True))
 
 
-def _is_several(part: Any) -> bool:
+def _is_input_tuple(part: Any) -> bool:
     """Return whether part of a sample is a tuple of separate inputs, as in ((image, age), label)."""
-    return isinstance(part, tuple) and any(isinstance(one, torch.Tensor | Array) and one.ndim for one in part)
+    return isinstance(part, tuple) and any(isinstance(item, torch.Tensor | Array) and item.ndim for item in part)
 
 
 def build_fields(fields: Mapping[Any, Any], of_torch: bool = False) -> Dataset:
     """Convert named arrays to the chain's number types. ``of_torch`` marks those of a PyTorch dataset."""
-    strange = next((name for name in map(str, fields) if not is_field_name(name)), None)
-    if strange is not None:
-        raise DataMalformed(f"invalid field name {strange!r}: use 1 to {MAX_NAME} printable ASCII characters")
-    given = {str(name): as_array(array) for name, array in fields.items()}
-    types = {name: kind for name, array in given.items() if (kind := _torch_type(array, of_torch))}
-    arrays = {name: narrow(name, array) for name, array in given.items()}
-    flat = next((name for name, array in arrays.items() if array.ndim == 0), None)
-    if flat is not None:
-        raise DataMalformed(f"{flat} is a scalar; every field needs a first dimension that indexes samples")
-    return Dataset(arrays, types)
+    for name in map(str, fields):
+        if not is_field_name(name):
+            raise DataMalformed(f"invalid field name {name!r}: use 1 to {MAX_NAME} printable ASCII characters")
+    originals = {str(name): as_array(array) for name, array in fields.items()}
+    torch_types = {}
+    for name, array in originals.items():
+        torch_type = _torch_type(array, of_torch)
+        if torch_type:
+            torch_types[name] = torch_type
+    arrays = {name: narrow(name, array) for name, array in originals.items()}
+    for name, array in arrays.items():
+        if array.ndim == 0:
+            raise DataMalformed(f"{name} is a scalar; every field needs a first dimension that indexes samples")
+    return Dataset(arrays, torch_types)
 
 
 def _torch_type(array: np.ndarray, of_torch: bool) -> str:

@@ -20,8 +20,8 @@ from typing import IO
 
 from solvent.ml.training.datasets.errors import DataMalformed
 
-LOOKED_AT = 1 << 18
-"""The number of characters from which the format is inferred."""
+SNIFFED_BYTES = 1 << 18
+"""The number of bytes from which the format is inferred."""
 SEPARATORS = ",;\t|"
 SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\s*$', re.IGNORECASE)
 """Excel's optional first line, which specifies the separator."""
@@ -42,7 +42,7 @@ INDEX = "__index_level_{}__"
 
 
 @dataclass(frozen=True, slots=True)
-class Form:
+class TableFormat:
     """The format of a text table. ``columns`` are the names, and ``first`` is the first data line, from 1."""
 
     path: Path
@@ -68,8 +68,9 @@ def open_text(path: Path, encoding: str) -> IO[str]:
 
 
 def number_rows(lines: IO[str] | io.StringIO, separator: str, first: int = 1) -> Iterator[tuple[int, list[str]]]:
-    """Rows that are not empty, with the number of their first line."""
-    reader, line = csv.reader(lines, delimiter=separator, skipinitialspace=True), first
+    """Yield the rows that are not empty, each with the number of its first line."""
+    reader = csv.reader(lines, delimiter=separator, skipinitialspace=True)
+    line = first
     for row in reader:
         cells = [unicodedata.normalize("NFC", cell).strip() for cell in row]
         if any(cells):
@@ -77,30 +78,44 @@ def number_rows(lines: IO[str] | io.StringIO, separator: str, first: int = 1) ->
         line = first + reader.line_num
 
 
-def find_form(path: Path) -> Form:
+def detect_format(path: Path) -> TableFormat:
     """Detect the format of a text table. Raises `DataMalformed`."""
     encoding, text = _read_start(path)
-    told = SEPARATOR_LINE.match(text.split("\n", 1)[0])
-    separator = told[1] if told else _find_separator(text)
-    rows = list(number_rows(io.StringIO(text, newline=""), separator))[1 if told else 0 :]
+    separator_line = SEPARATOR_LINE.match(text.split("\n", 1)[0])
+    separator = separator_line[1] if separator_line else _find_separator(text)
+    rows = list(number_rows(io.StringIO(text, newline=""), separator))
+    if separator_line:
+        rows = rows[1:]
     width = Counter(len(row) for _, row in rows).most_common(1)[0][0] if rows else 0
-    start = next((place for place, (_, row) in enumerate(rows) if len(row) == width and _is_full(row)), None)
+    start = next((index for index, (_, row) in enumerate(rows) if len(row) == width and _is_full(row)), None)
     if width < 2 or start is None:
         raise DataMalformed(f"{path} is not a table: no line has several values separated by , ; | or tabs")
+
     line, names = rows[start]
-    is_heading = _is_heading(names, [row for _, row in rows[start + 1 : start + 4] if len(row) == width])
-    if start and not is_heading and (above := _index_heading(rows[start - 1][1], [row for _, row in rows[start:]])):
-        columns, body = above, rows[start:]
-    elif not is_heading:
-        columns, body = tuple(f"column{place}" for place in range(1, width + 1)), rows[start:]
-        if not any(row[-1] for _, row in body):  # a separator ends each line
-            columns = (*columns[:-1], "")
+    next_rows = [row for _, row in rows[start + 1 : start + 4] if len(row) == width]
+    if _is_heading(names, next_rows):
+        columns = (names[0] or INDEX.format(0), *names[1:])
+        body = rows[start + 1 :]
     else:
-        columns, body = (names[0] or INDEX.format(0), *names[1:]), rows[start + 1 :]
+        body = rows[start:]
+        row_above = rows[start - 1][1] if start else None
+        columns = _name_columns(row_above, [row for _, row in body])
     if not body:
         raise DataMalformed(f"{path} has column names on line {line}, and no rows below them")
     decimal = _find_decimal(path, body, separator)
-    return Form(path, encoding, separator, decimal, columns, body[0][0])
+    return TableFormat(path, encoding, separator, decimal, columns, body[0][0])
+
+
+def _name_columns(row_above: list[str] | None, body: list[list[str]]) -> tuple[str, ...]:
+    """Name the columns of a table whose first full row is data: by the row above it, or else by number."""
+    if row_above is not None:
+        heading = _index_heading(row_above, body)
+        if heading:
+            return heading
+    columns = tuple(f"column{number}" for number in range(1, len(body[0]) + 1))
+    if not any(row[-1] for row in body):  # a separator ends each line
+        return (*columns[:-1], "")
+    return columns
 
 
 def read_number(text: str, decimal: str) -> float | None:
@@ -108,7 +123,8 @@ def read_number(text: str, decimal: str) -> float | None:
     if decimal == "." and NUMBER.match(text):
         return float(text)
     plain = CURRENCY.sub("", BLANKS.sub("", unicodedata.normalize("NFKC", text)), count=1)
-    plain, scale = (plain[:-1], "e-2") if plain.endswith("%") else (plain, "")
+    scale = "e-2" if plain.endswith("%") else ""
+    plain = plain.removesuffix("%")
     thousands = "." if decimal == "," else ","
     if GROUPS[thousands].match(plain):
         plain = plain.replace(thousands, "")
@@ -123,17 +139,20 @@ def _is_heading(row: list[str], below: list[list[str]]) -> bool:
     numbers = [cell for cell in row if _is_number(cell)]
     if not numbers:
         return True
-    words = [place for place, cell in enumerate(row) if cell and not (_is_number(cell) or NO_VALUE.fullmatch(cell))]
-    if below and any(all(_is_number(other[place]) for other in below) for place in words):
+    text_columns = [
+        index for index, cell in enumerate(row) if cell and not (_is_number(cell) or NO_VALUE.fullmatch(cell))
+    ]
+    if below and any(all(_is_number(other[index]) for other in below) for index in text_columns):
         return True
     first = int(numbers[0]) if numbers[0].isdecimal() and int(numbers[0]) in YEARS else 0
-    return len(numbers) > 2 and numbers == [str(first + place) for place in range(len(numbers))]
+    return len(numbers) > 2 and numbers == [str(first + index) for index in range(len(numbers))]
 
 
 def _index_heading(row: list[str], below: list[list[str]]) -> tuple[str, ...] | None:
     """Return the column names if ``row`` names all columns but an index: pandas leaves the cells above a
     ``MultiIndex`` empty, and R writes no cell above its row names."""
-    width, names = len(below[0]), list(dropwhile(lambda cell: not cell, row))
+    width = len(below[0])
+    names = list(dropwhile(lambda cell: not cell, row))
     if len(names) < 2 or not all(names) or len(row) not in (width - 1, width) or not _is_heading(names, []):
         return None
     levels = width - len(names)
@@ -150,7 +169,7 @@ def _read_start(path: Path) -> tuple[str, str]:
     """Return the encoding and the first lines. Text that is not UTF-8 is read as Windows-1252."""
     try:
         with gzip.open(path) if path.suffix.lower() == ".gz" else path.open("rb") as file:
-            start = file.read(LOOKED_AT)
+            start = file.read(SNIFFED_BYTES)
     except (OSError, EOFError) as error:
         raise DataMalformed(f"{path} cannot be read: {error}") from None
     if start.startswith((b"\xff\xfe", b"\xfe\xff")):
@@ -160,9 +179,10 @@ def _read_start(path: Path) -> tuple[str, str]:
         try:
             start.decode(encoding)
         except UnicodeDecodeError as error:
-            encoding = "cp1252" if error.start < len(start) - 4 else encoding
+            if error.start < len(start) - 4:  # otherwise the last character may just be cut off
+                encoding = "cp1252"
     text = start.decode(encoding, errors="replace")
-    if len(start) == LOOKED_AT:
+    if len(start) == SNIFFED_BYTES:
         text = text[: max(text.rfind("\n"), text.rfind("\r")) + 1]
     return encoding, text
 
@@ -193,23 +213,31 @@ def _is_full(row: list[str]) -> bool:
 
 def _find_decimal(path: Path, body: list[tuple[int, list[str]]], separator: str) -> str:
     """Detect the decimal mark: 1,5 and 0,125 determine it, but 1,234 does not."""
-    doubtful = None
-    seen = set()
+    ambiguous = None
+    certain_marks = set()
     for line, row in body:
         for cell in row:
-            marks = [mark for mark in ",." if read_number(cell, mark) is not None] if "," in cell or "." in cell else []
+            if "," not in cell and "." not in cell:
+                continue
+            marks = [mark for mark in ",." if read_number(cell, mark) is not None]
             if len(marks) == 1:
-                seen.add(marks[0])
-            elif marks and doubtful is None:
-                doubtful = line, cell
-    if len(seen) == 1:
-        return seen.pop()
-    if seen:
+                certain_marks.add(marks[0])
+            elif marks and ambiguous is None:
+                ambiguous = line, cell
+    if len(certain_marks) == 1:
+        return certain_marks.pop()
+    if certain_marks:
         return "."
-    if doubtful is not None and not (separator == "," and "." in doubtful[1]):
-        line, cell = doubtful
+    if ambiguous is not None and not (separator == "," and "." in ambiguous[1]):
+        line, cell = ambiguous
         raise DataMalformed(
             f"line {line} of {path}: {cell} is ambiguous, because its separator could mark decimals or thousands; "
             "write numbers without thousands separators"
         )
     return "."
+
+
+# The names in releases up to 0.4.0.
+Form = TableFormat
+find_form = detect_format
+LOOKED_AT = SNIFFED_BYTES

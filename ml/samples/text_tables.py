@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 
 from solvent.ml.samples.chunked_tables import gather
-from solvent.ml.samples.table_format import CURRENCY, Form, find_form, read_number
+from solvent.ml.samples.table_format import CURRENCY, TableFormat, detect_format, read_number
 from solvent.ml.training.datasets.data import DataMalformed
 from solvent.ml.training.large_arrays import LARGE
 from solvent.ml.training.tensor_files import PIECE_BYTES
@@ -23,13 +23,13 @@ WORDS = {"true": 1.0, "false": 0.0}
 
 def read_text(path: Path) -> Columns:
     """Read a file's columns as numbers or text. Raises `DataMalformed` with the line and the value."""
-    form = find_form(path)
+    form = detect_format(path)
     twice = next((name for place, name in enumerate(form.columns) if name and name in form.columns[:place]), None)
     if twice is not None:
         raise DataMalformed(f"{path} has two columns called {twice!r}")
     try:
         columns = _read_clean(form) or _read_rows(form)
-    except UnicodeDecodeError:  # further down than `find_form` looks
+    except UnicodeDecodeError:  # further down than `detect_format` looks
         columns = _read_rows(replace(form, encoding="cp1252"))
     except csv.Error as error:
         raise DataMalformed(f"{path} is not a valid table: {error}") from None
@@ -47,7 +47,7 @@ def _ends_in_its_sum(column: np.ndarray) -> bool:
     return bool(np.isclose(column[:-1].sum(), column[-1], rtol=1e-4, atol=0))
 
 
-def _read_clean(form: Form) -> Columns | None:
+def _read_clean(form: TableFormat) -> Columns | None:
     """Read a clean file with pyarrow, which is much faster; None if a cell needs the slow path."""
     try:
         from pyarrow import csv as arrow
@@ -80,7 +80,7 @@ def _read_clean(form: Form) -> Columns | None:
     return columns
 
 
-def _read_rows(form: Form) -> Columns:
+def _read_rows(form: TableFormat) -> Columns:
     """Parse a file cell by cell, accepting spreadsheet formats."""
     columns = [_Column(form, name) for name in form.columns]
     for line, row in form.rows():
@@ -97,14 +97,14 @@ def _read_rows(form: Form) -> Columns:
     }
 
 
-def _read_cell(cell: str, form: Form) -> float | None:
+def _read_cell(cell: str, form: TableFormat) -> float | None:
     return WORDS.get(cell.lower(), read_number(cell, form.decimal))
 
 
 class _Column:
     """Numbers, or text where not one cell is a number. Mutable while it is read."""
 
-    def __init__(self, form: Form, name: str) -> None:
+    def __init__(self, form: TableFormat, name: str) -> None:
         self.form, self.name = form, name
         self.numbers, self.words = array("d"), list[str]()
         self.first_word, self.currencies = 0, set[str]()

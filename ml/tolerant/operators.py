@@ -15,7 +15,16 @@ from torch import Tensor
 from torch.nn import functional
 
 from solvent.ml.tolerant import layout_ops
-from solvent.ml.tolerant.layout_ops import NAN, Build, Function, known_places, number, same, seen, truncate
+from solvent.ml.tolerant.layout_ops import (
+    NAN,
+    Build,
+    Function,
+    float_from_bits,
+    mask_indices,
+    strided_view,
+    truncate,
+    without_attributes,
+)
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operator_base import Application
 from solvent.runtime.vm.operators_linear import FLAT_BLOCK
@@ -69,7 +78,7 @@ STEPS: dict[Opcode, Callable[..., Tensor]] = {
 
 def _map(node: Application, device: str) -> Function:
     line = decode_line(node.attributes, node.inputs)
-    constants = [torch.tensor(number(bits), device=device) for bits in line.constants]
+    constants = [torch.tensor(float_from_bits(bits), device=device) for bits in line.constants]
     shape = node.outputs[0].shape
 
     def function(*inputs: Tensor) -> tuple[Tensor, ...]:
@@ -86,7 +95,7 @@ def _relu_backward(grad: Tensor, x: Tensor) -> Tensor:
 
 
 def _sgd(node: Application, device: str) -> Function:
-    momentum, decay = map(number, node.attributes[:2])
+    momentum, decay = map(float_from_bits, node.attributes[:2])
 
     def function(parameter: Tensor, gradient: Tensor, buffer: Tensor, rate: Tensor) -> tuple[Tensor, Tensor]:
         gradient = torch.add(gradient, parameter, alpha=decay) if decay else gradient
@@ -109,8 +118,8 @@ def _batch_matmul(node: Application, device: str) -> Function:
     (first, second, rows, columns, inner), views = node.attributes[:5], node.attributes[5:15]
 
     def function(a: Tensor, b: Tensor) -> Tensor:
-        left = seen(a, views[0], (first, second, rows, inner), views[1:5])
-        right = seen(b, views[5], (first, second, inner, columns), views[6:10])
+        left = strided_view(a, views[0], (first, second, rows, inner), views[1:5])
+        right = strided_view(b, views[5], (first, second, inner, columns), views[6:10])
         product = left @ right
         return product.transpose(1, 2) if node.attributes[15] else product
 
@@ -165,7 +174,7 @@ def _log_softmax_backward(grad: Tensor, result: Tensor) -> tuple[Tensor, Tensor]
 
 
 def _softmax(node: Application, device: str) -> Function:
-    scale, rows, columns = number(node.attributes[0]), node.inputs[0].shape[-2:-1], node.inputs[0].shape[-1]
+    scale, rows, columns = float_from_bits(node.attributes[0]), node.inputs[0].shape[-2:-1], node.inputs[0].shape[-1]
     hidden = torch.ones((*rows, columns), dtype=torch.bool, device=device).triu(1) if node.attributes[1] else None
 
     def function(x: Tensor) -> tuple[Tensor, Tensor, Tensor]:
@@ -177,7 +186,7 @@ def _softmax(node: Application, device: str) -> Function:
 
 
 def _softmax_backward(node: Application, device: str) -> Function:
-    scale = number(node.attributes[0])
+    scale = float_from_bits(node.attributes[0])
 
     def function(grad: Tensor, result: Tensor) -> tuple[Tensor, Tensor]:
         dot = (grad * result).sum(-1, keepdim=True)
@@ -187,7 +196,7 @@ def _softmax_backward(node: Application, device: str) -> Function:
 
 
 def _layer_norm(node: Application, device: str) -> Function:
-    columns, epsilon = node.inputs[0].shape[-1:], number(node.attributes[0])
+    columns, epsilon = node.inputs[0].shape[-1:], float_from_bits(node.attributes[0])
 
     def function(x: Tensor, weight: Tensor | None = None, bias: Tensor | None = None) -> tuple[Tensor, Tensor, Tensor]:
         result, mean, deviation = torch.native_layer_norm(x, columns, weight, bias, epsilon)
@@ -206,7 +215,7 @@ def _layer_norm_backward(
 
 
 def _nll(logs: Tensor, label: Tensor) -> Tensor:
-    known, index = known_places(label, logs.shape[1])
+    known, index = mask_indices(label, logs.shape[1])
     return torch.where(known, -logs.gather(1, index[:, None])[:, 0], NAN)
 
 
@@ -248,7 +257,7 @@ _PLAIN: dict[str, Function] = {
 OPERATORS: dict[str, Build] = {
     **layout_ops.OPERATORS,
     **PRODUCTS,
-    **{name: same(function) for name, function in _PLAIN.items()},
+    **{name: without_attributes(function) for name, function in _PLAIN.items()},
     "map": _map,
     "sgd": _sgd,
     "softmax": _softmax,

@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from solvent.ml.workloads.round_schedule import Course, Scheme
 
 LATENCY_BLOCKS = 5
-"""A solver is drawn, accepts and registers, and the submitter sees it: on top of what the beacon waits for."""
+"""The blocks, besides the beacon's, in which a solver is drawn, accepts and registers, and the submitter sees that."""
 DRAWS = 32
-"""How often solvers are drawn to tell what one is paid on average."""
+"""The number of simulated draws from which a solver's mean price is estimated."""
 
 
-class Outlook(NamedTuple):
+class Forecast(NamedTuple):
     """A forecast: how many ``solvers`` would take a shard now, the expected cost in nano-SOLV, and the duration in
     seconds, in shards and with one worker ``alone``; None without solvers."""
 
@@ -40,21 +40,24 @@ def seconds_of_round(network: Parameters, shards: int = 1) -> float:
     for its lineage, and one for its holders if any; a development chain makes those blocks at once."""
     blocks = LATENCY_BLOCKS
     if not network.block.instant_finality:
-        blocks += network.consensus.beacon_outputs + (shards - 1) * (2 + bool(network.blobs.receipts))
+        blocks_per_shard = 3 if network.blobs.receipts else 2
+        blocks += network.consensus.beacon_outputs + (shards - 1) * blocks_per_shard
     return blocks * network.block.slot_milliseconds / 1000
 
 
 def seconds_waited(network: Parameters, scheme: Scheme) -> float:
     """Return the chain latency of all rounds and the last merge, in seconds."""
-    return sum(seconds_of_round(network, count) for count in (*map(len, map(scheme.shards_of, scheme.numbers)), 1))
+    task_counts = [len(scheme.shards_of(number)) for number in scheme.numbers]
+    task_counts.append(1)  # the last merge
+    return sum(seconds_of_round(network, count) for count in task_counts)
 
 
 def standing_asks(client: Client, offers: Sequence[Offer]) -> list[Ask]:
     """Return the asks of the solvers that could now take every one of these tasks."""
-    kinds = {one.spec: one for one in offers}.values()
+    distinct_offers = {offer.spec: offer for offer in offers}.values()
     first, *others = (
         find_solvers(client, offer.bundle, offer.spec, offer.estimate, offer.promise.requirements.slashable)
-        for offer in kinds
+        for offer in distinct_offers
     )
     return [ask for ask in first if all(ask in asks for asks in others)]
 
@@ -68,26 +71,35 @@ def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
 
 def look_ahead(
     client: Client, course: Course, offers: Sequence[Offer], among: Collection[bytes] | None = None
-) -> Outlook:
+) -> Forecast:
     """Forecast a training from its tasks, round by round and then the last merge, for all solvers or those ``among``
     some accounts. Shards without a solver of their own queue. A step is timed locally, standing in for a solver's core.
     """
     network: Parameters = client.read(system.PARAMETERS)
-    *rounds, last = (one.estimate for one in offers)
-    limit = rounds[0].solver_fee // rounds[0].gas
+    *rounds, last_merge = (offer.estimate for offer in offers)
+    price_limit = rounds[0].solver_fee // rounds[0].gas
     asks = [ask for ask in standing_asks(client, offers[:-1]) if among is None or ask.account in among]
     if not asks:
-        return Outlook(0)
-    scheme, shard, steps = course.scheme, course.whole, course.whole.record.steps
-    fees = [expected_fee(one, asks, limit) * len(scheme.shards_of(number)) for number, one in enumerate(rounds)]
-    step = time_step(shard, *programs(shard))
-    turns = -(-scheme.shards // len(asks))
-    wait, closing = seconds_of_round(network), last.challenge_blocks * network.block.slot_milliseconds / 1000
-    return Outlook(
+        return Forecast(0)
+    scheme = course.scheme
+    fee = expected_fee(last_merge, asks, price_limit)
+    for number, estimate in enumerate(rounds):
+        fee += expected_fee(estimate, asks, price_limit) * len(scheme.shards_of(number))
+
+    shard = course.whole
+    steps = shard.record.steps
+    step_seconds = time_step(shard, *programs(shard))
+    shards_per_solver = -(-scheme.shards // len(asks))
+    # A step with the full batch counts as one step of every shard.
+    critical_steps = (steps - scheme.alone) * shards_per_solver + scheme.alone * scheme.shards
+    window_seconds = last_merge.challenge_blocks * network.block.slot_milliseconds / 1000
+    return Forecast(
         solvers=len(asks),
-        fee=sum(fees) + expected_fee(last, asks, limit),
-        seconds=step * ((steps - scheme.alone) * turns + scheme.alone * scheme.shards)
-        + seconds_waited(network, scheme)
-        + closing,
-        alone=step * steps * scheme.shards + wait + closing,
+        fee=fee,
+        seconds=step_seconds * critical_steps + seconds_waited(network, scheme) + window_seconds,
+        alone=step_seconds * steps * scheme.shards + seconds_of_round(network) + window_seconds,
     )
+
+
+Outlook = Forecast
+"""The name in releases up to 0.4.0."""

@@ -59,7 +59,9 @@ class Scheme:
     @property
     def numbers(self) -> range:
         """The numbers of all rounds, including the single-worker round."""
-        return range(self.rounds + bool(self.alone))
+        if self.alone:
+            return range(self.rounds + 1)
+        return range(self.rounds)
 
     def is_start(self, number: int) -> bool:
         """Return whether a round is the initial single-worker round."""
@@ -75,18 +77,23 @@ class Scheme:
 
     def count(self, number: int) -> int:
         """Return a round's number for display: from 1, with 0 for the single-worker round."""
-        return number + (not self.alone)
+        return number if self.alone else number + 1
 
     def steps_of(self, number: int, steps: int) -> tuple[int, int]:
         """Return a round's first and last step, given the schedule's length."""
         if self.is_start(number):
             return 0, self.alone
-        shared, place = steps - self.alone, number - bool(self.alone)
-        return self.alone + shared * place // self.rounds, self.alone + shared * (place + 1) // self.rounds
+        sharded_steps = steps - self.alone
+        position = number - 1 if self.alone else number
+        first = self.alone + sharded_steps * position // self.rounds
+        last = self.alone + sharded_steps * (position + 1) // self.rounds
+        return first, last
 
     def read_by(self, number: int) -> range:
         """Return the rounds whose final states the merge before a round reads, the latest first."""
-        return range(number - 1, max(-1, number - 2 - (self.momentum > 0)), -1)
+        rounds_read = 2 if self.momentum > 0 else 1
+        earliest = max(0, number - rounds_read)
+        return range(number - 1, earliest - 1, -1)
 
     def seed(self, first: int, number: int, shard: int) -> int:
         """Return a shard's seed in a round. All shards share initial weights; later draws, such as dropout, differ."""
@@ -101,7 +108,10 @@ class Course:
         steps = whole.record.steps - scheme.alone
         if steps < scheme.rounds:
             raise InvalidRequest(f"{steps} steps in {scheme.rounds} rounds: use fewer rounds")
-        self.whole, self.scheme, self.folder, self.undivided = whole, scheme, folder, undivided
+        self.whole = whole
+        self.scheme = scheme
+        self.folder = folder
+        self.undivided = undivided
         if scheme.momentum and not optimized(self.layout):
             raise InvalidRequest("merging with momentum needs an optimizer with per-weight state, such as Adam")
 
@@ -127,7 +137,8 @@ class Course:
     def is_dealt(self) -> bool:
         """Whether each task gets exactly the samples that it trains on, because a round is shorter than an epoch. Each
         task draws its own order, so with all of a shard's samples it would repeat some before seeing others."""
-        longest = max(map(self.length_of, self.scheme.numbers[bool(self.scheme.alone) :]))
+        sharded_rounds = [number for number in self.scheme.numbers if not self.scheme.is_start(number)]
+        longest = max(map(self.length_of, sharded_rounds))
         return longest * self.whole.record.batch_size * self.scheme.shards < self.whole.record.samples
 
     @cached_property
@@ -139,8 +150,10 @@ class Course:
             raise InvalidRequest(
                 "the model depends on the batch size, so it cannot warm up on one solver: merge by mean"
             )
-        given = self.undivided.record
-        return Bundle(self.whole.folder, replace(self.whole.record, train=given.train, batch_size=given.batch_size))
+        full_batch = self.undivided.record
+        return Bundle(
+            self.whole.folder, replace(self.whole.record, train=full_batch.train, batch_size=full_batch.batch_size)
+        )
 
     def steps_of(self, number: int) -> tuple[int, int]:
         """Return the first and last step of a round. Rounds count from 0."""
@@ -155,15 +168,21 @@ class Course:
         """Return a shard's bundle for a round, given the ``ends`` of the rounds that `Scheme.read_by` names."""
         first, last = self.steps_of(number)
         folder = self.folder / f"shard-{shard}" / f"round-{number}"
-        merge, start = self._merge(self.layout, ends, shard) if any(ends) else (None, self.brought)
+        merge: Program | None = None
+        if any(ends):
+            merge, start = self._merge(self.layout, ends, shard)
+        else:
+            start = self.brought
         return next_steps(self._samples_of(number, shard), folder, first, last - first, merge, start)
 
     def _samples_of(self, number: int, shard: int) -> Bundle:
         """Return the task with a shard's samples for a round."""
-        is_start, shards = self.scheme.is_start(number), self.scheme.shards
+        is_start = self.scheme.is_start(number)
+        shards = self.scheme.shards
         if not self.is_dealt:
             return self.start if is_start else self.shards[shard]
-        (first, last), batch = self.steps_of(number), self.whole.record.batch_size * shards
+        first, last = self.steps_of(number)
+        batch = self.whole.record.batch_size * shards
         if is_start:
             return deal_samples(self.start, self.folder, range(min(last * batch, self.whole.record.samples)))
         return deal_samples(self.whole, self.folder, range(first * batch + shard, last * batch, shards))
@@ -178,15 +197,23 @@ class Course:
         """Return the last merge as a separate task, with one empty step. It keeps only the model."""
         layout = {name: kind for name, kind in self.layout.items() if name.startswith(MODEL)}
         program, start = self._merge(layout, [ends], 0)
-        record, folder = self.whole.record, self.folder / "merge"
+        record = self.whole.record
+        folder = self.folder / "merge"
         fields = {field.name: np.zeros((1, *field.shape), DTYPES[field.dtype]) for field in record.fields}
         folder.mkdir(parents=True, exist_ok=True)
         write_tensors(folder / DATA_FILE, fields)
         write_atomically(folder / SCALARS_FILE, b"")
         link_common(self.whole, folder)
-        changes = {"train": encode(_standing_still(layout)), "init": encode(program), "batch_size": 1, "steps": 1}
-        changes |= {"samples": 1, "data_root": data_root_of(fields, record.fields), "scalar_names": ()}
-        record = replace(record, **changes)
+        record = replace(
+            record,
+            train=encode(_identity_step(layout)),
+            init=encode(program),
+            batch_size=1,
+            steps=1,
+            samples=1,
+            data_root=data_root_of(fields, record.fields),
+            scalar_names=(),
+        )
         write_atomically(folder / RECORD_FILE, encode(record))
         return Held(folder, record, start)
 
@@ -198,9 +225,10 @@ class Course:
         """Return the final states that a merge reads, in order, and their weights, which are equal within a round. A
         shard continues with its own optimizer state, or with the first shard's if it was late."""
         latest = sorted(ends[0])
-        found = [one[number] for one in ends for number in sorted(one)]
+        states = [round_ends[number] for round_ends in ends for number in sorted(round_ends)]
         own = latest.index(shard) if shard in latest else 0
-        return found, Mix(len(latest), own, len(found) - len(latest), self.scheme.momentum, self.frozen)
+        earlier_count = len(states) - len(latest)
+        return states, Mix(len(latest), own, earlier_count, self.scheme.momentum, self.frozen)
 
 
 def layout_of_state(bundle: Bundle) -> Layout:
@@ -213,7 +241,7 @@ def find_frozen(bundle: Bundle) -> frozenset[str]:
     return find_untouched(check_bytes(bundle.record.train))
 
 
-def _standing_still(layout: Layout) -> Program:
+def _identity_step(layout: Layout) -> Program:
     """Return a training step that changes nothing."""
     names = sorted(layout)
     read = tuple(Input("state", name, layout[name][0], tuple(layout[name][1])) for name in names)
@@ -223,21 +251,23 @@ def _standing_still(layout: Layout) -> Program:
 MEAN: Final = "mean"
 MOMENTUM: Final = "momentum"
 Merging = Literal["mean", "momentum"]
-"""What a round starts from."""
-WHOLE, UNDIVIDED = "whole", "undivided"
-"""The folders of the compiled task in a workload's: with the batch of a shard, and with the whole one."""
+"""How the final states of a round are merged into the start of the next."""
+WHOLE = "whole"
+"""The subfolder of the task that is compiled with a shard's batch size."""
+UNDIVIDED = "undivided"
+"""The subfolder of the task that is compiled with the full batch size."""
 ALONE = 0.06
-"""The part of the steps that one trainer does first, where merges have momentum."""
+"""The fraction of the steps that a single worker trains first, if merges have momentum."""
 SCALING = ("square.", "rows.", "largest.", "sum.")
-"""What optimizers keep of the gradients' size, by its name in the training state."""
+"""The prefixes of the tensors in which adaptive optimizers track the size of the gradients."""
 ROUNDS: Final = {MEAN: 5, MOMENTUM: 40}
 """The default number of rounds, by kind of merge. Momentum carries over from one merge to the next."""
 FEW_PASSES = 8
-"""How often a training may see each sample for that."""
+"""The most epochs for which merges have momentum by default."""
 LEAST_STEPS = 10
 """The fewest steps of a default round."""
 Compile = Callable[[Path, int], Bundle]
-"""Compiles the task into a folder, with the batch of one of so many shards."""
+"""Compiles the task into a folder, with the batch size divided by a number of shards."""
 
 
 def plan_course(
@@ -246,7 +276,8 @@ def plan_course(
     """Plan a training in ``folder``, choosing ``merging`` and ``rounds`` if omitted. Raises `InvalidRequest`."""
     whole = compile_for(folder / WHOLE, shards)
     scheme = make_scheme(whole.record.steps, shards, rounds, merging or suited_merging(whole, shards))
-    return Course(whole, scheme, folder, compile_for(folder / UNDIVIDED, 1) if scheme.alone else None)
+    undivided = compile_for(folder / UNDIVIDED, 1) if scheme.alone else None
+    return Course(whole, scheme, folder, undivided)
 
 
 def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -> Scheme:
@@ -263,12 +294,15 @@ def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -
 
 def suited_merging(whole: Bundle, shards: int) -> Merging:
     """Choose momentum for adaptive optimizers in a training of a few epochs, if a merge can read twice the models."""
-    layout, record = layout_of_state(whole), whole.record
-    read = read_by_merge(layout, Mix(shards, before=shards, momentum=_momentum(shards), frozen=find_frozen(whole)))
-    has_room = 2 * shards <= MOST_ORIGINS and len(read) <= MAX_INPUTS
-    is_scaling = any(name.startswith(SCALING) for name in layout)
-    passes = record.steps * record.batch_size * shards / record.samples
-    return MOMENTUM if has_room and is_scaling and passes <= FEW_PASSES else MEAN
+    layout = layout_of_state(whole)
+    record = whole.record
+    merge_inputs = read_by_merge(
+        layout, Mix(shards, before=shards, momentum=_momentum(shards), frozen=find_frozen(whole))
+    )
+    merge_fits = 2 * shards <= MOST_ORIGINS and len(merge_inputs) <= MAX_INPUTS
+    is_adaptive = any(name.startswith(SCALING) for name in layout)
+    epochs = record.steps * record.batch_size * shards / record.samples
+    return MOMENTUM if merge_fits and is_adaptive and epochs <= FEW_PASSES else MEAN
 
 
 def _momentum(shards: int) -> float:

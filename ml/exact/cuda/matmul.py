@@ -15,7 +15,7 @@ from solvent.ml.exact.cuda.plan import Kernel, Launch, ceil_div, split_sums
 
 OPERATORS = ("matmul", "batch_matmul", "conv2d")
 MULTIPROCESSORS = 108
-"""Those of an A100. A launch should give each of them four warps."""
+"""The multiprocessors of an A100. A launch should give each of them four warps."""
 
 
 class Tile(NamedTuple):
@@ -29,7 +29,9 @@ class Tile(NamedTuple):
         return max(self.rows, 64) * self.columns // 64
 
 
-LARGE, SMALL, HALF = Tile(128, 64), Tile(64, 32), Tile(32, 32)
+LARGE = Tile(128, 64)
+SMALL = Tile(64, 32)
+HALF = Tile(32, 32)
 
 
 class Product(NamedTuple):
@@ -44,12 +46,13 @@ class Product(NamedTuple):
         return self.matrices * ceil_div(self.rows, tile.rows) * ceil_div(self.columns, tile.columns)
 
 
-def describe_product(one: Instruction) -> Product:
+def describe_product(instruction: Instruction) -> Product:
     """Return the sizes of a matmul, or of the matmul that a convolution is."""
-    if one.op == "conv2d":
-        (images, channels, height, width), (*window, groups) = one.sizes, one.strides[1]
+    if instruction.op == "conv2d":
+        images, channels, height, width = instruction.sizes
+        *window, groups = instruction.strides[1]
         return Product(groups, channels // groups, images * height * width, prod(window))
-    return Product(prod(one.sizes[:-3]), *one.sizes[-3:])
+    return Product(prod(instruction.sizes[:-3]), *instruction.sizes[-3:])
 
 
 def build_kernel(function: str, tile: Tile, arguments: Sequence[str]) -> Kernel:
@@ -60,11 +63,16 @@ def build_kernel(function: str, tile: Tile, arguments: Sequence[str]) -> Kernel:
     return Kernel(name, f'#include "products.cuh"\n{head} {{ {instance}(in, on); }}')
 
 
-def plan_product(one: Instruction, starts: Sequence[int]) -> tuple[Launch, ...]:
+def plan_product(instruction: Instruction, starts: Sequence[int]) -> tuple[Launch, ...]:
     """Return the launches of an instruction whose inputs begin at these bytes: the first choice that fills a GPU."""
-    sizes = describe_product(one)
-    function = "conv2d" if one.op == "conv2d" else "matmul"
-    arguments = _convolution(one, sizes, starts) if one.op == "conv2d" else _matmul(one, sizes, starts)
+    sizes = describe_product(instruction)
+    is_convolution = instruction.op == "conv2d"
+    if is_convolution:
+        function = "conv2d"
+        arguments = _convolution(instruction, sizes, starts)
+    else:
+        function = "matmul"
+        arguments = _matmul(instruction, sizes, starts)
 
     def plan_tile(tile: Tile) -> tuple[Launch, ...]:
         whole = Launch(build_kernel(function, tile, arguments), sizes.count_tiles(tile), tile.threads)
@@ -72,10 +80,12 @@ def plan_product(one: Instruction, starts: Sequence[int]) -> tuple[Launch, ...]:
         return (whole,) if fills_gpu(whole) else split_sums(whole, sizes.inner, elements)
 
     choices = [plan_tile(tile) for tile in list_tiles(sizes)]
-    found = next((some for some in choices if fills_gpu(some[0])), choices[-1])
-    if one.op == "conv2d" and found[0].blocks < MULTIPROCESSORS <= (halves := plan_tile(HALF))[0].blocks:
-        return halves  # more loads for each FMA, but no multiprocessor is idle
-    return found
+    chosen = next((launches for launches in choices if fills_gpu(launches[0])), choices[-1])
+    if is_convolution and chosen[0].blocks < MULTIPROCESSORS:
+        halves = plan_tile(HALF)
+        if halves[0].blocks >= MULTIPROCESSORS:
+            return halves  # more loads for each FMA, but no multiprocessor is idle
+    return chosen
 
 
 def list_tiles(sizes: Product) -> tuple[Tile, ...]:
@@ -88,30 +98,33 @@ def fills_gpu(launch: Launch) -> bool:
     return launch.blocks * launch.threads >= MULTIPROCESSORS * 4 * 32
 
 
-def _matmul(one: Instruction, sizes: Product, starts: Sequence[int]) -> tuple[str, ...]:
+def _matmul(instruction: Instruction, sizes: Product, starts: Sequence[int]) -> tuple[str, ...]:
     _, rows, columns, inner = sizes
-    if one.op == "matmul":
-        left = (1, rows) if one.scalars[0] else (inner, 1)
-        right = (inner, 1) if one.scalars[1] else (1, columns)
+    if instruction.op == "matmul":
+        left = (1, rows) if instruction.scalars[0] else (inner, 1)
+        right = (inner, 1) if instruction.scalars[1] else (1, columns)
         return _layout(starts[0], rows, inner, *left), _layout(starts[1], columns, inner, *right)
-    (a, b), (first, second) = one.strides, one.offsets or (0, 0)
+    left_strides, right_strides = instruction.strides
+    left_offset, right_offset = instruction.offsets or (0, 0)
     return (
-        _layout(starts[0] + 4 * first, rows, inner, a[2], a[3], a[:2]),
-        _layout(starts[1] + 4 * second, columns, inner, b[3], b[2], b[:2]),
+        _layout(starts[0] + 4 * left_offset, rows, inner, left_strides[2], left_strides[3], left_strides[:2]),
+        _layout(starts[1] + 4 * right_offset, columns, inner, right_strides[3], right_strides[2], right_strides[:2]),
     )
 
 
-def _convolution(one: Instruction, sizes: Product, starts: Sequence[int]) -> tuple[str, ...]:
-    image, (_, *taps, _), *windows = one.strides
+def _convolution(instruction: Instruction, sizes: Product, starts: Sequence[int]) -> tuple[str, ...]:
+    image, (_, *taps, _), *windows = instruction.strides
     reaches = [
-        stride * size + abs(before) + apart * count + spread * pixels
-        for (stride, before, spread, apart), size, count, pixels in zip(
-            windows, one.sizes[2:], taps, image[2:], strict=True
+        stride * size + abs(before) + dilation * count + spread * pixels
+        for (stride, before, spread, dilation), size, count, pixels in zip(
+            windows, instruction.sizes[2:], taps, image[2:], strict=True
         )
     ]
-    is_narrow = max(prod(image), prod(one.sizes), sizes.inner, *reaches) < plan.NARROW
+    is_narrow = max(prod(image), prod(instruction.sizes), sizes.inner, *reaches) < plan.NARROW
     weights = _layout(starts[1], sizes.rows, sizes.inner, sizes.inner, 1)
-    return weights, "int32_t" if is_narrow else "int64_t", str(any(window[2] > 1 for window in windows)).lower()
+    index_type = "int32_t" if is_narrow else "int64_t"
+    is_spread = any(window[2] > 1 for window in windows)
+    return weights, index_type, str(is_spread).lower()
 
 
 def _layout(start: int, count: int, inner: int, row: int, step: int, batch: Sequence[int] = ()) -> str:

@@ -74,12 +74,12 @@ class CheckpointStore:
         return root
 
     def roots(self) -> dict[int, bytes]:
-        """Step to state root of every checkpoint on disk, ascending."""
-        found = {}
+        """Return the state root of every checkpoint on disk, by ascending step."""
+        roots = {}
         for path in sorted(self.folder.glob("step-*.safetensors")):
             _, step, root = path.name.removesuffix(".safetensors").split("-")
-            found[int(step)] = bytes.fromhex(root)
-        return found
+            roots[int(step)] = bytes.fromhex(root)
+        return roots
 
     def read(self, step: int, root: bytes) -> bytes:
         """Return the bytes of one checkpoint's state file."""

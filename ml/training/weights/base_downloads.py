@@ -22,7 +22,11 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 def download_tensors(
-    url: str, wanted: Collection[base_files.Wanted], limit: int, reach: Reach, keep: Callable[[bytes, np.ndarray], None]
+    url: str,
+    wanted: Collection[base_files.TensorIdentity],
+    limit: int,
+    reach: Reach,
+    keep: Callable[[bytes, np.ndarray], None],
 ) -> int:
     """Give ``keep`` the root and content of each wanted tensor in a file or its shards; return the bytes downloaded.
 
@@ -44,7 +48,7 @@ def main(*allowed: str) -> None:
     start = check_bytes(bytes.fromhex(request["program"])).start_state
     layout = {name: (kind.dtype, tuple(kind.shape)) for name, _, kind in start}
     named = zip(layout.items(), request["roots"], strict=True)
-    wanted = [base_files.Wanted.of(name, *kind, bytes.fromhex(root)) for (name, kind), root in named if root]
+    wanted = [base_files.TensorIdentity.of(name, *kind, bytes.fromhex(root)) for (name, kind), root in named if root]
 
     def write(root: bytes, array: np.ndarray) -> None:
         out.write(root)

@@ -28,7 +28,9 @@ from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
 INDEX_ENDING = ".index.json"
 """The ending of the file that lists the shards of a model."""
-MOST_INDEX_BYTES, MOST_HEADER_BYTES, MOST_SHARDS = 4 * 1024 * 1024, 4 * 1024 * 1024, 256
+MOST_INDEX_BYTES = 4 * 1024 * 1024
+MOST_HEADER_BYTES = 4 * 1024 * 1024
+MOST_SHARDS = 256
 SHARD_NAME = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 FLOATS = ("f32", *HALF_FORMATS)
 SIZE_FACTOR = 3
@@ -37,7 +39,7 @@ Missing = dict[tuple[str, tuple[int, ...]], set[bytes]]
 """The roots that were not found yet, by format and shape."""
 
 
-class Wanted(NamedTuple):
+class TensorIdentity(NamedTuple):
     """A tensor to find: its format (``bf16``, ``f16`` or a state's dtype), its shape in that format, and its root."""
 
     format: str
@@ -45,7 +47,7 @@ class Wanted(NamedTuple):
     root: bytes
 
     @classmethod
-    def of(cls, name: str, dtype: str, shape: tuple[int, ...], root: bytes = b"") -> Wanted:
+    def of(cls, name: str, dtype: str, shape: tuple[int, ...], root: bytes = b"") -> TensorIdentity:
         """Describe a tensor of a state."""
         suffix = split_name(name, dtype, shape)[1]
         return cls(suffix or dtype, tuple(shape[:-1] if suffix else shape), root)
@@ -72,22 +74,24 @@ def parse_index(data: bytes) -> list[str]:
     raise ArtifactError(f"not a safetensors index: its `weight_map` must name 1 to {MOST_SHARDS} files in its folder")
 
 
-def find_tensors(path: Path, wanted: Iterable[Wanted]) -> Iterator[tuple[bytes, np.ndarray]]:
+def find_tensors(path: Path, wanted: Iterable[TensorIdentity]) -> Iterator[tuple[bytes, np.ndarray]]:
     """Yield the root and the content of each wanted tensor that a file has, as it is or cast to another float format.
 
     Raises `ArtifactError` if it is not a safetensors file.
     """
-    missing, stored = _group(wanted), map_file(path, skip_unsupported=True)
+    missing = _group(wanted)
+    stored = map_file(path, skip_unsupported=True)
     for name, kind in layout_of(stored).items():
-        yield from _match(missing, Wanted.of(name, *kind), stored[name])
+        yield from _match(missing, TensorIdentity.of(name, *kind), stored[name])
         page_out(stored[name])
 
 
 class Search:
     """`find_tensors` for files that arrive in pieces. Mutable. It holds one tensor at a time, of a wanted shape."""
 
-    def __init__(self, wanted: Iterable[Wanted], keep: Callable[[bytes, np.ndarray], None]) -> None:
-        self._missing, self._keep = _group(wanted), keep
+    def __init__(self, wanted: Iterable[TensorIdentity], keep: Callable[[bytes, np.ndarray], None]) -> None:
+        self._missing = _group(wanted)
+        self._keep = keep
         self._ranges = deque[tuple[int, int, Callable[[bytearray], None]]]()
         """The byte ranges that are still to be read, in order, each with its reader."""
         self._buffer = bytearray()
@@ -100,45 +104,50 @@ class Search:
     def take(self, offset: int, piece: bytes) -> None:
         """Read the next piece of a file, or at ``offset`` 0 the first of another. Raises `ArtifactError`."""
         if not offset:
-            self._ranges, self._buffer = deque([(0, LENGTH_BYTES, self._read_length)]), bytearray()
+            self._ranges = deque([(0, LENGTH_BYTES, self._read_length)])
+            self._buffer = bytearray()
         while self._ranges:
             begin, end, read = self._ranges[0]
             self._buffer += memoryview(piece)[max(begin - offset, 0) : end - offset]
             if end > offset + len(piece):
                 return
-            data, self._buffer = self._buffer, bytearray()
+            data = self._buffer
+            self._buffer = bytearray()
             self._ranges.popleft()
             read(data)
 
     def _read_length(self, data: bytearray) -> None:
-        if (length := int.from_bytes(data, "little")) > MOST_HEADER_BYTES:
+        length = int.from_bytes(data, "little")
+        if length > MOST_HEADER_BYTES:
             raise ArtifactError(f"not a safetensors file: its header would have {length} bytes")
         self._ranges.append((LENGTH_BYTES, LENGTH_BYTES + length, self._read_header))
 
     def _read_header(self, data: bytearray) -> None:
-        start, last = LENGTH_BYTES + len(data), 0
+        start = LENGTH_BYTES + len(data)
+        last = 0
         try:
             entries = (entry for name, entry in json.loads(data).items() if name != "__metadata__")
             for entry in sorted(entries, key=itemgetter("data_offsets")):
-                source = Wanted(entry["dtype"].lower(), tuple(map(index, entry["shape"])), b"")
+                source = TensorIdentity(entry["dtype"].lower(), tuple(map(index, entry["shape"])), b"")
                 begin, end = map(index, entry["data_offsets"])
                 if any(self._missing.get((target, source.shape)) for target in _list_targets(source.format)):
                     if begin < last or end - begin != tensor_bytes(*source.as_stored):
                         raise ValueError(f"a tensor of shape {list(source.shape)} has the bytes {begin} to {end}")
-                    self._ranges.append((start + begin, start + (last := end), partial(self._read_tensor, source)))
+                    self._ranges.append((start + begin, start + end, partial(self._read_tensor, source)))
+                    last = end
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ArtifactError(f"not a safetensors file: {error}") from None
 
-    def _read_tensor(self, source: Wanted, data: bytearray) -> None:
+    def _read_tensor(self, source: TensorIdentity, data: bytearray) -> None:
         dtype, shape = source.as_stored
         for root, array in _match(self._missing, source, np.frombuffer(data, DTYPES[dtype]).reshape(shape)):
             self._keep(root, array)
 
 
-def _group(wanted: Iterable[Wanted]) -> Missing:
+def _group(wanted: Iterable[TensorIdentity]) -> Missing:
     missing = Missing()
-    for one in wanted:
-        missing.setdefault((one.format, one.shape), set()).add(one.root)
+    for tensor in wanted:
+        missing.setdefault((tensor.format, tensor.shape), set()).add(tensor.root)
     return missing
 
 
@@ -146,12 +155,15 @@ def _list_targets(source: str) -> tuple[str, ...]:
     return FLOATS if source in FLOATS else (source,)
 
 
-def _match(missing: Missing, source: Wanted, stored: np.ndarray) -> Iterator[tuple[bytes, np.ndarray]]:
+def _match(missing: Missing, source: TensorIdentity, stored: np.ndarray) -> Iterator[tuple[bytes, np.ndarray]]:
     """Yield the forms of a file's tensor that are ``missing``, and remove their roots."""
     for target in _list_targets(source.format):
         roots = missing.get((target, source.shape))
-        for array in _cast(stored, source.format, target) if roots else ():
-            if roots and (root := tensor_root(view_content(array))) in roots:
+        if not roots:
+            continue
+        for array in _cast(stored, source.format, target):
+            root = tensor_root(view_content(array))
+            if root in roots:
                 roots.remove(root)
                 yield root, array
                 break
@@ -168,3 +180,7 @@ def _cast(array: np.ndarray, source: str, target: str) -> Iterator[np.ndarray]:
         yield wide if target == "f32" else narrow_floats(wide, target)
     if target == "f32":
         yield from (widen_halves(narrow_floats(wide, half), half) for half in HALF_FORMATS if half != source)
+
+
+Wanted = TensorIdentity
+"""The name in releases up to 0.4.0."""

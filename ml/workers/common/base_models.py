@@ -87,7 +87,8 @@ class BaseModel:
             checked_in(self._folder / root.hex()).add(describe_check(missing[root]))
 
         requests = [
-            base_files.Wanted.of(tensor.name, tensor.dtype, tensor.shape, tensor.root) for tensor in missing.values()
+            base_files.TensorIdentity.of(tensor.name, tensor.dtype, tensor.shape, tensor.root)
+            for tensor in missing.values()
         ]
         limit = base_files.compute_size_limit({tensor.name: (tensor.dtype, tensor.shape) for tensor in self._places})
         return download_tensors(self._url, requests, limit, reach, keep)

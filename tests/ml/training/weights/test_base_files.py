@@ -13,7 +13,7 @@ import torch
 from safetensors.torch import save_file
 
 from solvent.ml.training.tensors import ArtifactError
-from solvent.ml.training.weights.base_files import Search, Wanted, find_tensors, parse_index
+from solvent.ml.training.weights.base_files import Search, TensorIdentity, find_tensors, parse_index
 from solvent.runtime.commitments import tensor_root
 
 FORMATS = {torch.float32: "f32", torch.bfloat16: "bf16", torch.float16: "f16"}
@@ -21,12 +21,12 @@ TIES = torch.tensor([1 + 2**-8, 1 + 3 * 2**-8, 1 + 2**-11, -0.0, 1e-7, 7e4])
 VALUES = torch.cat([TIES, torch.randn(30, generator=torch.Generator().manual_seed(0))]).reshape(4, 9)
 
 
-def want(tensor: torch.Tensor) -> Wanted:
+def want(tensor: torch.Tensor) -> TensorIdentity:
     content = tensor.contiguous().reshape(-1).view(torch.uint8).numpy().tobytes()
-    return Wanted(FORMATS[tensor.dtype], tuple(tensor.shape), tensor_root(content))
+    return TensorIdentity(FORMATS[tensor.dtype], tuple(tensor.shape), tensor_root(content))
 
 
-def stream(data: bytes, wanted: list[Wanted], size: int) -> dict[bytes, bytes]:
+def stream(data: bytes, wanted: list[TensorIdentity], size: int) -> dict[bytes, bytes]:
     """Search a file that arrives in pieces of ``size``, after a start that broke off."""
     found = dict[bytes, bytes]()
     search = Search(wanted, lambda root, array: found.update({root: array.tobytes()}))
