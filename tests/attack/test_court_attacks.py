@@ -9,39 +9,39 @@ import pytest
 from solvent.runtime.pallets import disputes
 from solvent.runtime.pallets.disputes import lines
 from solvent.runtime.state import Map, MemoryBackend, State
-from tests.runtime.dispute.test_pallet import ALICE, HONEST, SALT, Court
+from tests.runtime.dispute.test_pallet import ALICE, HONEST, SALT, DisputeMarket
 from tests.runtime.market.market import SOLVERS, VERIFIERS
 from tests.support.chain import account
 
 
 def test_openings_about_proofs_that_are_settled_get_no_room_that_is_kept_for_disputes() -> None:
-    court = Court(HONEST)
-    opening = court.commitment()
+    market = DisputeMarket(HONEST)
+    opening = market.commitment()
     definition = disputes.PALLET.calls["commit"]
-    assert definition.is_operational(court.state, account(ALICE), opening)
-    court.until("settled", blocks=200)
-    assert not definition.is_operational(court.state, account(ALICE), opening)
+    assert definition.is_operational(market.state, account(ALICE), opening)
+    market.until("settled", blocks=200)
+    assert not definition.is_operational(market.state, account(ALICE), opening)
 
 
 @pytest.mark.extended
 def test_the_bookkeeping_of_a_crowd_of_disputes_is_as_small_as_that_of_one() -> None:
     """Were they listed in one value, each opening would cost more than the one before, and in the end no node could
     decode the value, so that the hook that needs it would stop the chain."""
-    court = Court(clock_blocks=20)
-    crowd = [suri for suri in (*SOLVERS, *VERIFIERS, ALICE) if suri not in (court.solver, *court.auditors())]
+    market = DisputeMarket(clock_blocks=20)
+    crowd = [suri for suri in (*SOLVERS, *VERIFIERS, ALICE) if suri not in (market.solver, *market.auditors())]
     challenges = [(who, segment) for who in crowd for segment in (2, 0, 1)]
-    court.author(*[(who, court.commitment(who, segment)) for who, segment in challenges])
-    court.to_hearing()
-    court.author(*[(who, disputes.Reveal(place, segment, SALT)) for place, (who, segment) in enumerate(challenges)])
-    count: int = disputes.NEXT.get(court.state)
+    market.author(*[(who, market.commitment(who, segment)) for who, segment in challenges])
+    market.to_hearing()
+    market.author(*[(who, disputes.Reveal(place, segment, SALT)) for place, (who, segment) in enumerate(challenges)])
+    count: int = disputes.NEXT.get(market.state)
     assert count == 3 * len(crowd) > 30
     values = [one for one in disputes.PALLET.storage.values() if isinstance(one, Map) and one is not disputes.GAMES]
     prefixes = [one.prefix for one in values]
-    assert max(len(data) for key, data in court.backend.entries.items() if key[:16] in prefixes) < 400
-    while court.record.status == "disputed":
-        court.skip(1)
-    assert {court.dispute(number).status for number in range(count)} == {"challenger_won"}
-    assert disputes.LINES.get(court.state, court.task) is None
+    assert max(len(data) for key, data in market.backend.entries.items() if key[:16] in prefixes) < 400
+    while market.record.status == "disputed":
+        market.skip(1)
+    assert {market.dispute(number).status for number in range(count)} == {"challenger_won"}
+    assert disputes.LINES.get(market.state, market.task) is None
 
 
 def test_disputes_leave_a_line_from_its_start_its_middle_and_its_end() -> None:

@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 from solvent.runtime.pallets import disputes
-from tests.runtime.dispute.test_pallet import ALICE, Court
+from tests.runtime.dispute.test_pallet import ALICE, DisputeMarket
 from tests.support.finality import finalized_by
 
 
 def test_a_leap_of_finality_over_the_whole_hearing_leaves_time_to_reveal() -> None:
     """Whoever can hold up finality for the length of a hearing would save a false proof, and take honest bonds."""
-    court = Court(reveal_blocks=6)
-    court.submit(ALICE, court.commitment())
-    court.to_hearing()
-    began = court.board.window
+    market = DisputeMarket(reveal_blocks=6)
+    market.submit(ALICE, market.commitment())
+    market.to_hearing()
+    began = market.board.window
     with finalized_by(lambda parent: began - 1 if parent < began + 20 else parent):
-        court.skip(18)
-        court.reject(ALICE, court.revelation(), "NotHeardYet")
-        while not court.number > began + 21:
-            court.skip(1)
-        assert court.board.commitments == 1
-        court.submit(ALICE, court.revelation())
-    court.skip(20)  # the clock of deadlines catches up, two blocks in each
-    court.play()
-    assert court.dispute().status == disputes.CHALLENGER_WON
-    assert court.voided().share > 0
+        market.skip(18)
+        market.reject(ALICE, market.revelation(), "NotHeardYet")
+        while not market.number > began + 21:
+            market.skip(1)
+        assert market.board.commitments == 1
+        market.submit(ALICE, market.revelation())
+    market.skip(20)  # the clock of deadlines catches up, two blocks in each
+    market.play()
+    assert market.dispute().status == disputes.CHALLENGER_WON
+    assert market.voided().share > 0

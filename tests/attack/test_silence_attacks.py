@@ -9,54 +9,54 @@ import pytest
 
 from solvent.ml.dispute.defender import Defender
 from solvent.runtime.pallets import proofs
-from tests.runtime.dispute.test_pallet import ALICE, CHEAT, HONEST, Court, run
+from tests.runtime.dispute.test_pallet import ALICE, CHEAT, HONEST, DisputeMarket, run
 from tests.runtime.market import referee
 from tests.runtime.market.market import WHISTLEBLOWERS, Market
 from tests.support.chain import account
 
 
-def fall_silent(court: Court) -> None:
+def fall_silent(dispute_market: DisputeMarket) -> None:
     """The solver says nothing until its clock is empty."""
-    court.skip(court.dispute().deadline - court.number + 2)
-    assert court.dispute().status == "challenger_won"
-    court.skip(1)
+    dispute_market.skip(dispute_market.dispute().deadline - dispute_market.number + 2)
+    assert dispute_market.dispute().status == "challenger_won"
+    dispute_market.skip(1)
 
 
-def statuses(court: Market) -> set[str]:
-    return {audit.status for audit in court.board.audits}
+def statuses(dispute_market: Market) -> set[str]:
+    return {audit.status for audit in dispute_market.board.audits}
 
 
 def test_a_solver_that_falls_silent_about_a_true_claim_ruins_no_verifier() -> None:
-    court = Court(HONEST)
-    verifiers, lock = court.auditors(), court.record.estimate.solver_lock
-    before = {suri: court.owned(suri) for suri in verifiers}
-    court.open(ALICE)
-    fall_silent(court)
-    assert statuses(court) == {"voided"}
+    dispute_market = DisputeMarket(HONEST)
+    verifiers, lock = dispute_market.auditors(), dispute_market.record.estimate.solver_lock
+    before = {suri: dispute_market.owned(suri) for suri in verifiers}
+    dispute_market.open(ALICE)
+    fall_silent(dispute_market)
+    assert statuses(dispute_market) == {"voided"}
     for suri in verifiers:
-        paid = court.audit(suri).gas * court.spec.price_limit
-        assert court.owned(suri) == before[suri] + paid > before[suri], "out of the solver's stake"
-        assert (court.worker(suri).locked, court.worker(suri).faults) == (0, 0)
-        assert account(suri) not in court.record.excluded, "it may audit the next proof"
-    assert court.owned(court.accused) < court.rich[court.accused] - lock + 10**9
-    assert [(one.role, one.amount) for one in court.record.slashes] == [("solver", lock)]
-    assert {one.role for one in court.record.payments} == {"challenger", "audit_repaid"}
-    court.to_window()
-    assert statuses(court) == {"passed"}
+        paid = dispute_market.audit(suri).gas * dispute_market.spec.price_limit
+        assert dispute_market.owned(suri) == before[suri] + paid > before[suri], "out of the solver's stake"
+        assert (dispute_market.worker(suri).locked, dispute_market.worker(suri).faults) == (0, 0)
+        assert account(suri) not in dispute_market.record.excluded, "it may audit the next proof"
+    assert dispute_market.owned(dispute_market.accused) < dispute_market.rich[dispute_market.accused] - lock + 10**9
+    assert [(one.role, one.amount) for one in dispute_market.record.slashes] == [("solver", lock)]
+    assert {one.role for one in dispute_market.record.payments} == {"challenger", "audit_repaid"}
+    dispute_market.to_window()
+    assert statuses(dispute_market) == {"passed"}
 
 
 def test_silence_costs_a_cheat_its_whole_lock_and_more_than_the_task_could_have_paid_to_it_and_a_helper() -> None:
-    court = Court(CHEAT)
-    estimate = court.record.estimate
-    court.open(ALICE)
-    fall_silent(court)
-    loss = estimate.solver_lock - court.record.payments[0].amount
-    everything = estimate.solver_fee + court.spec.verifiers * estimate.verifier_fee
+    dispute_market = DisputeMarket(CHEAT)
+    estimate = dispute_market.record.estimate
+    dispute_market.open(ALICE)
+    fall_silent(dispute_market)
+    loss = estimate.solver_lock - dispute_market.record.payments[0].amount
+    everything = estimate.solver_fee + dispute_market.spec.verifiers * estimate.verifier_fee
     assert estimate.solver_lock >= 2 * everything
     assert loss >= everything, "even if the challenger is the solver's own sock puppet"
 
 
-class Throwing(Court):
+class ThrownDisputeMarket(DisputeMarket):
     """A solver that has trained honestly, and in the dispute lies about the first of the segment's two steps."""
 
     def defender(self) -> Defender:
@@ -67,17 +67,19 @@ class Throwing(Court):
 
 
 def test_a_solver_that_throws_a_dispute_about_a_true_claim_ruins_no_verifier() -> None:
-    court = Throwing(HONEST)
-    before = {suri: court.owned(suri) for suri in court.auditors()}
-    court.open(ALICE)
-    court.play()
-    court.skip(1)
-    loss = proofs.LOSSES.get(court.state, proofs.LossKey(court.task, 1, account(court.accused)))
+    dispute_market = ThrownDisputeMarket(HONEST)
+    before = {suri: dispute_market.owned(suri) for suri in dispute_market.auditors()}
+    dispute_market.open(ALICE)
+    dispute_market.play()
+    dispute_market.skip(1)
+    loss = proofs.LOSSES.get(
+        dispute_market.state, proofs.LossKey(dispute_market.task, 1, account(dispute_market.accused))
+    )
     assert loss is not None
     assert loss.refuted == (2,), "the chain has computed that the solver was wrong"
-    assert [one.role for one in court.record.slashes] == ["solver"]
+    assert [one.role for one in dispute_market.record.slashes] == ["solver"]
     for suri, owned in before.items():
-        assert court.owned(suri) == owned + court.audit(suri).gas * court.spec.price_limit
+        assert dispute_market.owned(suri) == owned + dispute_market.audit(suri).gas * dispute_market.spec.price_limit
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Named, Node, Program
 from solvent.runtime.vm.types import TensorType
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
-from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, REAL, Court
+from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, REAL, DisputeMarket
 from tests.runtime.market.market import VERIFIERS, Market, init_program, secret_of, training_program
 
 
@@ -67,23 +67,23 @@ def weight_of(program: Program) -> int:
 
 def test_whoever_makes_a_call_about_a_program_pays_for_its_check_even_if_the_call_fails() -> None:
     """A node that has just started checks each program anew. Were that free, one cheap call could fill a block."""
-    court = Court(HONEST)
+    dispute_market = DisputeMarket(HONEST)
     train, init = map(weight_of, (training_program(), init_program()))
     challenges = ((ALICE, 2), (BOB, 1), (VERIFIERS[5], 0))
-    court.author(*[(who, court.commitment(who, segment)) for who, segment in challenges])
-    court.to_hearing()
-    calls = [(who, court.revelation(segment, 3 - number)) for number, (who, segment) in enumerate(challenges)]
+    dispute_market.author(*[(who, dispute_market.commitment(who, segment)) for who, segment in challenges])
+    dispute_market.to_hearing()
+    calls = [(who, dispute_market.revelation(segment, 3 - number)) for number, (who, segment) in enumerate(challenges)]
     for (who, args), check in zip(calls, (train, train, init), strict=True):
-        ctx = court.start_block()
-        before, raw = ctx.weight, court.sign(who, args)
+        ctx = dispute_market.start_block()
+        before, raw = ctx.weight, dispute_market.sign(who, args)
         receipt = apply_extrinsic(ctx, raw)
         assert receipt.ok, receipt.error
         stated = compute_extrinsic_weight(len(raw), CALLS["disputes.reveal"])
         assert ctx.weight - before == receipt.weight == stated + check, "nothing is counted that nobody pays for"
-        court.finish_block(ctx)
-    (number, dispute), *_ = disputes.DISPUTES.items(court.state)
+        dispute_market.finish_block(ctx)
+    (number, dispute), *_ = disputes.DISPUTES.items(dispute_market.state)
     illegal = disputes.Play(number, dispute.moves, Reveal(()))
-    receipt = court.reject(court.solver, illegal, "InvalidMove")
+    receipt = dispute_market.reject(dispute_market.solver, illegal, "InvalidMove")
     assert receipt.weight > CALLS["disputes.play"] + train
 
 
@@ -93,26 +93,28 @@ def test_a_dispute_weighs_the_distinct_nodes_of_its_program_not_all(monkeypatch:
     deep = replace(plain, nodes=plain.nodes + turns, state=(Named("w", 205),))
     monkeypatch.setattr("tests.runtime.dispute.test_pallet.REAL", replace(REAL, program=check_program(deep).root))
     monkeypatch.setattr("tests.runtime.market.market.training_program", lambda: deep)
-    court, check = Court(HONEST), tasks.check_weight(len(encode(deep)), len(plain.nodes) + 1)
-    court.submit(ALICE, court.commitment())
-    court.to_hearing()
-    opened = court.submit(ALICE, court.revelation())
-    ((number, dispute),) = disputes.DISPUTES.items(court.state)
-    moved = court.reject(court.solver, disputes.Play(number, dispute.moves, Reveal(())), "InvalidMove")
+    dispute_market, check = DisputeMarket(HONEST), tasks.check_weight(len(encode(deep)), len(plain.nodes) + 1)
+    dispute_market.submit(ALICE, dispute_market.commitment())
+    dispute_market.to_hearing()
+    opened = dispute_market.submit(ALICE, dispute_market.revelation())
+    ((number, dispute),) = disputes.DISPUTES.items(dispute_market.state)
+    moved = dispute_market.reject(
+        dispute_market.solver, disputes.Play(number, dispute.moves, Reveal(())), "InvalidMove"
+    )
     every = tasks.check_weight(len(encode(deep)), len(deep.nodes))
     for receipt, call in ((opened, "disputes.reveal"), (moved, "disputes.play")):
         assert check < receipt.weight - CALLS[call] < check + (every - check) // 4
 
 
 def test_a_move_about_a_program_fits_only_with_its_check() -> None:
-    court = Court(HONEST)
-    court.open()
-    turn = court.next_play()
+    dispute_market = DisputeMarket(HONEST)
+    dispute_market.open()
+    turn = dispute_market.next_play()
     assert turn is not None
-    raw = court.sign(*turn)
+    raw = dispute_market.sign(*turn)
     stated = compute_extrinsic_weight(len(raw), CALLS["disputes.play"])
-    check, limit = weight_of(training_program()), system.parameters(court.state).block.weight_limit
-    ctx = court.start_block()
+    check, limit = weight_of(training_program()), system.parameters(dispute_market.state).block.weight_limit
+    ctx = dispute_market.start_block()
     ctx.weight = limit - stated - check + 1
     with pytest.raises(InvalidExtrinsic, match="block is full"):
         apply_extrinsic(ctx, raw)

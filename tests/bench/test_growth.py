@@ -15,7 +15,7 @@ BOUNDED = {("system", "links"), ("disputes", "replays")}
 """Hashes of the latest 4096 blocks, and one figure for everybody who had a dispute of late."""
 
 
-class Visited(Work):
+class WorkWithNewAccounts(Work):
     """With each task comes somebody new, who sends something and closes the account. Mutable."""
 
     def work(self) -> None:
@@ -29,7 +29,10 @@ class Visited(Work):
 
 @pytest.mark.extended
 def test_nothing_grows_with_the_tasks_that_have_ended_but_what_remains_of_settled_ones() -> None:
-    with forgetting_after(system.RULES_VERSION, 300), Visited(system.RULES_VERSION, seed=1, segments=10) as work:
+    with (
+        forgetting_after(system.RULES_VERSION, 300),
+        WorkWithNewAccounts(system.RULES_VERSION, seed=1, segments=10) as work,
+    ):
         seen = []
         for _ in range(2):
             for _ in range(ROUND):

@@ -18,7 +18,7 @@ from tests.support.validators import CLOCK, FIRST_SLOT, START, Authorities, sess
 LATER = START + 1_000
 
 
-class Importing:
+class ImporterWithNetwork:
     """A network that makes blocks, and an empty ledger with an importer for them."""
 
     def __init__(self, folder: Path) -> None:
@@ -55,8 +55,8 @@ class Importing:
 
 
 @pytest.fixture
-def importing(tmp_path: Path) -> Iterator[Importing]:
-    both = Importing(tmp_path)
+def importing(tmp_path: Path) -> Iterator[ImporterWithNetwork]:
+    both = ImporterWithNetwork(tmp_path)
     yield both
     both.close()
 
@@ -69,7 +69,7 @@ def numbers(effects: list[ImportEffect]) -> list[int]:
     return [effect.header.number for effect in effects if isinstance(effect, Imported)]
 
 
-def test_blocks_in_order_are_executed_and_become_the_best(importing: Importing) -> None:
+def test_blocks_in_order_are_executed_and_become_the_best(importing: ImporterWithNetwork) -> None:
     for layer in importing.source.grow(3):
         effects = importing.send(layer.block)
         assert [type(effect) for effect in effects] == [NewBest, Imported]
@@ -77,7 +77,7 @@ def test_blocks_in_order_are_executed_and_become_the_best(importing: Importing) 
     assert importing.target.ledger.state_at(importing.target.ledger.head).get(b"") is None
 
 
-def test_an_orphan_waits_for_its_parent_and_asks_for_it(importing: Importing) -> None:
+def test_an_orphan_waits_for_its_parent_and_asks_for_it(importing: ImporterWithNetwork) -> None:
     first, second, third = importing.source.grow(3)
     assert importing.send(third.block) == [Missing(second.hash, 2, "peer")]
     assert importing.send(second.block, "other") == [Missing(first.hash, 1, "other")]
@@ -86,7 +86,7 @@ def test_an_orphan_waits_for_its_parent_and_asks_for_it(importing: Importing) ->
     assert not importing.importer.is_pending(third.hash)
 
 
-def test_parents_that_do_not_come_are_asked_for_again_one_at_a_time(importing: Importing) -> None:
+def test_parents_that_do_not_come_are_asked_for_again_one_at_a_time(importing: ImporterWithNetwork) -> None:
     first, _, third, _, fifth = importing.source.grow(5)
     importing.send(third.block)
     importing.send(fifth.block, "other")
@@ -100,7 +100,7 @@ def test_parents_that_do_not_come_are_asked_for_again_one_at_a_time(importing: I
     assert numbers(importing.importer.on_time(LATER + 4)) == []
 
 
-def test_a_block_sent_twice_is_executed_once(importing: Importing) -> None:
+def test_a_block_sent_twice_is_executed_once(importing: ImporterWithNetwork) -> None:
     [layer] = importing.source.grow(1)
     assert importing.importer.submit(layer.block, "one", LATER) == []
     assert importing.importer.submit(layer.block, "two", LATER) == []
@@ -108,7 +108,9 @@ def test_a_block_sent_twice_is_executed_once(importing: Importing) -> None:
     assert importing.send(layer.block) == []
 
 
-def test_an_early_block_waits_for_its_slot_and_a_later_one_is_dropped_without_blame(importing: Importing) -> None:
+def test_an_early_block_waits_for_its_slot_and_a_later_one_is_dropped_without_blame(
+    importing: ImporterWithNetwork,
+) -> None:
     [layer] = importing.source.grow(1)
     assert importing.send(layer.block, now=START - 5) == []
     assert not importing.importer.is_pending(layer.hash)
@@ -119,7 +121,7 @@ def test_an_early_block_waits_for_its_slot_and_a_later_one_is_dropped_without_bl
     assert numbers(importing.drive(importing.importer.on_time(START), START)) == [1]
 
 
-def lies(importing: Importing, layer: Layer) -> dict[str, Block]:
+def lies(importing: ImporterWithNetwork, layer: Layer) -> dict[str, Block]:
     header, body = layer.block.header, layer.block.body
     slot, output = header.digest[:2]
     assert isinstance(slot, Slot)
@@ -137,7 +139,7 @@ def lies(importing: Importing, layer: Layer) -> dict[str, Block]:
 
 
 @pytest.mark.parametrize("kind", ["seal", "vrf", "vrf of another slot", "state root", "no seal", "no digest"])
-def test_an_invalid_block_gets_its_sender_banned_and_is_remembered(importing: Importing, kind: str) -> None:
+def test_an_invalid_block_gets_its_sender_banned_and_is_remembered(importing: ImporterWithNetwork, kind: str) -> None:
     [layer] = importing.source.grow(1)
     block = lies(importing, layer)[kind]
     hash_ = header_hash(block.header)
@@ -148,7 +150,7 @@ def test_an_invalid_block_gets_its_sender_banned_and_is_remembered(importing: Im
     assert numbers(importing.send(layer.block)) == [1]
 
 
-def test_a_body_that_is_not_the_headers_does_not_taint_the_block(importing: Importing) -> None:
+def test_a_body_that_is_not_the_headers_does_not_taint_the_block(importing: ImporterWithNetwork) -> None:
     [layer] = importing.source.grow(1)
     forged = Block(layer.block.header, layer.block.body[:-1])
     assert points(importing.send(forged, "liar")) == [("liar", 100)]
@@ -156,7 +158,7 @@ def test_a_body_that_is_not_the_headers_does_not_taint_the_block(importing: Impo
     assert numbers(importing.send(layer.block)) == [1]
 
 
-def test_what_descends_from_an_invalid_block_falls_with_it(importing: Importing) -> None:
+def test_what_descends_from_an_invalid_block_falls_with_it(importing: ImporterWithNetwork) -> None:
     first, second = importing.source.grow(2)
     bad = lies(importing, first)["state root"]
     child = Block(importing.reseal(replace(second.header, parent=header_hash(bad.header))), second.block.body)
@@ -167,7 +169,7 @@ def test_what_descends_from_an_invalid_block_falls_with_it(importing: Importing)
     assert points(importing.send(grandchild, "late")) == [("late", 100)]
 
 
-def test_a_block_that_notes_too_much_as_final_is_held_until_it_is_or_is_old(importing: Importing) -> None:
+def test_a_block_that_notes_too_much_as_final_is_held_until_it_is_or_is_old(importing: ImporterWithNetwork) -> None:
     source = importing.source
     first, second = source.grow(2)
     source.finalize(second.hash)
@@ -182,7 +184,7 @@ def test_a_block_that_notes_too_much_as_final_is_held_until_it_is_or_is_old(impo
     assert numbers(importing.drive(importing.importer.on_finalized(now), now)) == [3]
 
 
-def test_a_held_block_goes_on_when_it_is_old_or_below_a_promised_one(importing: Importing) -> None:
+def test_a_held_block_goes_on_when_it_is_old_or_below_a_promised_one(importing: ImporterWithNetwork) -> None:
     source = importing.source
     source.finalize(source.grow(1)[0].hash)
     layers = source.grow(3, FIRST_SLOT + 1)
@@ -198,7 +200,7 @@ def test_a_held_block_goes_on_when_it_is_old_or_below_a_promised_one(importing: 
     assert numbers(importing.drive(importing.importer.on_time(old), old)) == [4]
 
 
-def test_blocks_at_or_below_the_finalized_height_are_ignored(importing: Importing) -> None:
+def test_blocks_at_or_below_the_finalized_height_are_ignored(importing: ImporterWithNetwork) -> None:
     layers = importing.source.grow(2)
     rival = importing.source.grow(1, FIRST_SLOT + 9)[0]
     for layer in layers:
@@ -209,7 +211,7 @@ def test_blocks_at_or_below_the_finalized_height_are_ignored(importing: Importin
     assert importing.send(stale, "peer") == []
 
 
-def test_two_blocks_for_one_slot_are_an_equivocation(importing: Importing) -> None:
+def test_two_blocks_for_one_slot_are_an_equivocation(importing: ImporterWithNetwork) -> None:
     one = importing.source.build(FIRST_SLOT)
     other = Block(importing.reseal(replace(one.header, state_root=bytes(32))), one.block.body)
     importing.send(one.block)
@@ -217,7 +219,7 @@ def test_two_blocks_for_one_slot_are_an_equivocation(importing: Importing) -> No
     assert Equivocation(one.header, other.header) in effects
 
 
-def test_execution_can_be_paused_between_extrinsics(importing: Importing) -> None:
+def test_execution_can_be_paused_between_extrinsics(importing: ImporterWithNetwork) -> None:
     [layer] = importing.source.grow(1)
     importing.importer.submit(layer.block, "peer", LATER)
     steps = 0
@@ -231,7 +233,7 @@ def test_execution_can_be_paused_between_extrinsics(importing: Importing) -> Non
 
 
 def test_the_waiting_set_is_bounded_for_each_peer_and_for_all(tmp_path: Path) -> None:
-    both = Importing(tmp_path)
+    both = ImporterWithNetwork(tmp_path)
     limits = ImportLimits(waiting=6, waiting_per_peer=3)
     both.importer = Importer(both.target.ledger, CLOCK, limits=limits)
     layers = both.source.grow(12)
@@ -246,7 +248,7 @@ def test_the_waiting_set_is_bounded_for_each_peer_and_for_all(tmp_path: Path) ->
     both.close()
 
 
-def test_a_malformed_first_item_is_an_invalid_block(importing: Importing) -> None:
+def test_a_malformed_first_item_is_an_invalid_block(importing: ImporterWithNetwork) -> None:
     [layer] = importing.source.grow(1)
     with pytest.raises(InvalidBlock, match="malformed"):
         noted_finality(Block(layer.header, (b"\xff",)))

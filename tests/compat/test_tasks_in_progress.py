@@ -81,7 +81,7 @@ def challenge_a_true_proof(market: PalletMarket) -> bytes:
     return market.submit(SUBMITTER, PLAN)
 
 
-class Story(NamedTuple):
+class UpgradeScenario(NamedTuple):
     """How a task begins, what must be under way at some upgrade, and who wins if the solver is to be slashed."""
 
     begin: Callable[[PalletMarket], bytes]
@@ -91,15 +91,15 @@ class Story(NamedTuple):
 
 
 STORIES = [
-    Story(train_honestly, "mainnet", "window"),
-    Story(audit_in_shares, "testnet", "audit passed"),
-    Story(train_tolerantly, "testnet", "profiling"),
-    Story(serve_on_demand, "mainnet", "demand answered"),
-    Story(serve_readers_on_demand, "testnet", "demand unanswered"),
-    Story(withhold, "testnet", "demand unanswered", winner=VERIFIER),
-    Story(skip_a_segment, "testnet", "dispute waits for defender", winner=VERIFIER),
-    Story(skip_a_segment_with_an_accomplice, "testnet", "hearing", winner=STRANGER),
-    Story(challenge_a_true_proof, "testnet", "dispute waits for challenger"),
+    UpgradeScenario(train_honestly, "mainnet", "window"),
+    UpgradeScenario(audit_in_shares, "testnet", "audit passed"),
+    UpgradeScenario(train_tolerantly, "testnet", "profiling"),
+    UpgradeScenario(serve_on_demand, "mainnet", "demand answered"),
+    UpgradeScenario(serve_readers_on_demand, "testnet", "demand unanswered"),
+    UpgradeScenario(withhold, "testnet", "demand unanswered", winner=VERIFIER),
+    UpgradeScenario(skip_a_segment, "testnet", "dispute waits for defender", winner=VERIFIER),
+    UpgradeScenario(skip_a_segment_with_an_accomplice, "testnet", "hearing", winner=STRANGER),
+    UpgradeScenario(challenge_a_true_proof, "testnet", "dispute waits for challenger"),
 ]
 
 
@@ -128,7 +128,7 @@ def count_tokens(market: PalletMarket) -> int:
     return sum(units.free + units.held for _, units in balances.ACCOUNTS.items(market.state))
 
 
-def require_right_end(market: PalletMarket, task: bytes, story: Story) -> None:
+def require_right_end(market: PalletMarket, task: bytes, story: UpgradeScenario) -> None:
     market.run(lambda: has_ended(market, task))
     record = market.task(task)
     stake = record.estimate.solver_lock
@@ -147,7 +147,7 @@ def require_right_end(market: PalletMarket, task: bytes, story: Story) -> None:
     market.check()
 
 
-def upgrade_at_each_stage(story: Story, is_wanted: Callable[[frozenset[str]], bool]) -> None:
+def upgrade_at_each_stage(story: UpgradeScenario, is_wanted: Callable[[frozenset[str]], bool]) -> None:
     stages: set[frozenset[str]] = set()
     with playing(story.preset, version=4, market={"forced_rarity": 2**31}) as market:
         task = story.begin(market)
@@ -167,16 +167,16 @@ def upgrade_at_each_stage(story: Story, is_wanted: Callable[[frozenset[str]], bo
     assert any(story.reaches in stage for stage in stages), stages
 
 
-def name_story(story: Story) -> str:
+def name_story(story: UpgradeScenario) -> str:
     return story.begin.__name__
 
 
 @pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_rightly_after_an_upgrade_in_its_decisive_stage(story: Story) -> None:
+def test_a_task_ends_rightly_after_an_upgrade_in_its_decisive_stage(story: UpgradeScenario) -> None:
     upgrade_at_each_stage(story, lambda stage: story.reaches in stage)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_rightly_after_an_upgrade_in_any_stage(story: Story) -> None:
+def test_a_task_ends_rightly_after_an_upgrade_in_any_stage(story: UpgradeScenario) -> None:
     upgrade_at_each_stage(story, lambda stage: True)

@@ -45,7 +45,7 @@ NOTICE = 8
 """Blocks from the operators' restart to the upgrade."""
 
 
-class Mixed(NetworkMarket):
+class MixedReleaseMarket(NetworkMarket):
     """A market whose first nodes run today's code, and ``released`` more of its validators a release. Mutable."""
 
     def __init__(self, folder: Path, released: int, name: str = "0.1.0", genesis: dict[str, Any] | None = None) -> None:
@@ -88,7 +88,7 @@ class Mixed(NetworkMarket):
         self.released.remove(old)
         return machine
 
-    def __enter__(self) -> Mixed:
+    def __enter__(self) -> MixedReleaseMarket:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -125,14 +125,14 @@ def replay(market: NetworkMarket, ledger: Ledger) -> None:
 
 
 @pytest.fixture
-def market(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Mixed]:
-    with Mixed(tmp_path, request.param) as market:
+def market(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MixedReleaseMarket]:
+    with MixedReleaseMarket(tmp_path, request.param) as market:
         yield market
 
 
 @pytest.mark.parametrize("market", [1], indirect=True)
 def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_behind(
-    market: Mixed, tmp_path: Path
+    market: MixedReleaseMarket, tmp_path: Path
 ) -> None:
     (old,) = market.released
     bundle = small_bundle(tmp_path / "bundle")
@@ -189,7 +189,7 @@ def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_b
 
 
 @pytest.mark.parametrize("market", [2], indirect=True)
-def test_where_too_many_stay_behind_nothing_is_final_until_one_of_them_follows(market: Mixed) -> None:
+def test_where_too_many_stay_behind_nothing_is_final_until_one_of_them_follows(market: MixedReleaseMarket) -> None:
     """Two of five validators run 0.1.0: the others have three fifths of the stake, and need two thirds."""
     ledger, (first, second) = market.machines[0].ledger, market.released
     market.run(lambda: market.machines[0].ledger.finalized_number >= 3)
@@ -218,7 +218,7 @@ def genesis_with_short_votes(preset: str) -> dict[str, Any]:
     return {"id": config["id"], "name": config["name"], "raw": raw}
 
 
-def vote_for(market: Mixed, version: int) -> int:
+def vote_for(market: MixedReleaseMarket, version: int) -> int:
     """Carry a referendum on a runtime version. Returns the height from which it may be enacted."""
     voter, deposit = market.session("Whistleblower", "voter"), governance.figures(market.state).proposal_deposit
     assert voter.call("democracy", democracy.Propose(democracy.ScheduleRules(version, 0), deposit)).ok
@@ -234,7 +234,7 @@ def vote_for(market: Mixed, version: int) -> int:
 def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_advice(
     tmp_path: Path, preset: str, votes: tuple[int, ...]
 ) -> None:
-    with Mixed(tmp_path, 1, "0.2.0", genesis_with_short_votes(preset)) as market:
+    with MixedReleaseMarket(tmp_path, 1, "0.2.0", genesis_with_short_votes(preset)) as market:
         (old,), ledger = market.released, market.machines[0].ledger
         for rehearsal in votes[:-1]:
             rehearsed = vote_for(market, rehearsal)
@@ -264,7 +264,7 @@ def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_adv
 def test_a_network_leaves_version_4_in_a_dispute_and_its_validator_of_0_4_0_stops_there(tmp_path: Path) -> None:
     height = 33  # in the middle of the dispute
     genesis = build_genesis(PEOPLE, {}, VALIDATORS + 1) | {"upgrades": {"4": 1, str(draft_version()): height}}
-    with Mixed(tmp_path, 1, "0.4.0", genesis) as market:
+    with MixedReleaseMarket(tmp_path, 1, "0.4.0", genesis) as market:
         (old,) = market.released
         ledger = market.machines[0].ledger
         market.run(lambda: market.number >= 2)

@@ -17,7 +17,7 @@ from solvent.client import Client
 from tests.explorer.browser import DESKTOP, MISSING, Browser, is_available
 from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
-from tests.rpc.story import GuardedStory
+from tests.rpc.story import HolderAndJackpotChain
 
 STEPS = 40
 DEMO_SECONDS = 240.0
@@ -126,12 +126,12 @@ def recorded(window: Browser) -> Iterator[RecordedNode]:
 
 
 @pytest.fixture(scope="session")
-def guarded_story(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> GuardedStory:
-    return GuardedStory(tmp_path_factory.mktemp("guarded"))
+def guarded_story(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> HolderAndJackpotChain:
+    return HolderAndJackpotChain(tmp_path_factory.mktemp("guarded"))
 
 
 @pytest.fixture
-def guarded(guarded_story: GuardedStory, window: Browser) -> Iterator[GuardedStory]:
+def guarded(guarded_story: HolderAndJackpotChain, window: Browser) -> Iterator[HolderAndJackpotChain]:
     """A chain with holders, a withheld state and a forced error, with the browser looking at it."""
     with StagedNode(guarded_story.view) as node:
         window.base = node.url

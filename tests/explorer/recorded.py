@@ -200,9 +200,9 @@ def thin(value: Any) -> Any:
 
 if __name__ == "__main__":
     from solvent.client import Client
-    from tests.runtime.pallets.governance.assembly import Assembly
+    from tests.runtime.pallets.governance.assembly import ReferendumHistory
 
     with tempfile.TemporaryDirectory() as folder:
-        found = thin({**record(Client(sys.argv[1]).call), **record_votes(Assembly(Path(folder)).result)})
+        found = thin({**record(Client(sys.argv[1]).call), **record_votes(ReferendumHistory(Path(folder)).result)})
     lines = [f"{json.dumps(name)}: {json.dumps(answer, separators=(',', ':'))}" for name, answer in found.items()]
     RECORDING.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")

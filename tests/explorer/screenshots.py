@@ -21,7 +21,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.explorer.browser import MISSING, Browser, is_available
 from tests.explorer.conftest import Chain
 from tests.explorer.staged import StagedNode
-from tests.rpc.story import GuardedStory, LedgerChain
+from tests.rpc.story import HolderAndJackpotChain, LedgerChain
 from tests.support.network import running_network
 
 DESKTOP_WIDTH = 1280
@@ -88,7 +88,7 @@ def capture_demo(camera: Camera, folder: Path) -> None:
 def capture_witness(camera: Camera, folder: Path) -> None:
     # The story's blocks are a second apart, and would otherwise be dated 1970.
     with patch.object(LedgerChain, "began", 1000 * (int(time.time()) - STORY_BLOCKS)):
-        story = GuardedStory(folder)
+        story = HolderAndJackpotChain(folder)
     with StagedNode(story.view) as node:
         camera.open(node.url, f"task/0x{story.second.hex()}")
         camera.save("witness", section("Witnesses"), section("Checkpoint demands"))

@@ -12,19 +12,19 @@ from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
 from tests.explorer.test_layout import MIXED_COMPONENTS
 from tests.explorer.test_rare import HOSTILE, U64_MAX
-from tests.runtime.pallets.governance.assembly import Assembly
+from tests.runtime.pallets.governance.assembly import ReferendumHistory
 from tests.support.chain import account
 
 pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module")
-def one_assembly(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Assembly:
-    return Assembly(tmp_path_factory.mktemp("assembly"))
+def one_assembly(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> ReferendumHistory:
+    return ReferendumHistory(tmp_path_factory.mktemp("assembly"))
 
 
 @pytest.fixture
-def assembly(one_assembly: Assembly, window: Browser) -> Iterator[Assembly]:
+def assembly(one_assembly: ReferendumHistory, window: Browser) -> Iterator[ReferendumHistory]:
     """A chain on which people govern, with the browser looking at it."""
     with StagedNode(one_assembly.view) as node:
         window.base = node.url
@@ -38,7 +38,9 @@ def width(window: Browser, selector: str) -> float:
     return float(window.script(code, selector))
 
 
-def test_a_vote_shows_how_it_stands_what_it_needs_and_how_long_it_lasts(assembly: Assembly, window: Browser) -> None:
+def test_a_vote_shows_how_it_stands_what_it_needs_and_how_long_it_lasts(
+    assembly: ReferendumHistory, window: Browser
+) -> None:
     vote = assembly.result("governance_referendum", 3)
     window.open("governance")
     window.wait_for("Referendum #3", "The treasury's share of all fees", "not passing", "108 seconds left")
@@ -50,7 +52,7 @@ def test_a_vote_shows_how_it_stands_what_it_needs_and_how_long_it_lasts(assembly
     assert window.errors(NO_SOCKET) == []
 
 
-def test_who_decides_next_is_listed_by_time(assembly: Assembly, window: Browser) -> None:
+def test_who_decides_next_is_listed_by_time(assembly: ReferendumHistory, window: Browser) -> None:
     window.open("governance")
     window.wait_for("Upcoming")
     assert [one.text for one in window.all("ol.agenda strong:first-child")] == [
@@ -64,7 +66,9 @@ def test_who_decides_next_is_listed_by_time(assembly: Assembly, window: Browser)
     window.wait_for("Council election", "in 6 minutes", "pays 90\u202fSOLV to")
 
 
-def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(assembly: Assembly, window: Browser) -> None:
+def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(
+    assembly: ReferendumHistory, window: Browser
+) -> None:
     window.open("governance")
     window.wait_for("Runners-up", "1 of 2", "Two talks about disputes", "received 10\u202f000", "paid 210", "owed 150")
     assert [one.text for one in window.all(".member.seated .name")] == ["//Alice", "//Bob", "//Charlie"]
@@ -72,7 +76,9 @@ def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(assembly: 
     assert window.one(".purse .to-pay").get_attribute("d")
 
 
-def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(assembly: Assembly, window: Browser) -> None:
+def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(
+    assembly: ReferendumHistory, window: Browser
+) -> None:
     window.open("governance")
     window.one("td a[href='#/referendum/0']").click()
     window.wait_for("enacted", "Started by", "What every extrinsic costs", "the lower the turnout")
@@ -84,14 +90,16 @@ def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(assembly: 
     window.wait_for("No such referendum")
 
 
-def test_a_search_finds_a_referendum_by_its_number(assembly: Assembly, window: Browser) -> None:
+def test_a_search_finds_a_referendum_by_its_number(assembly: ReferendumHistory, window: Browser) -> None:
     window.open("search/%233")
     window.one("a[href='#/referendum/3']").click()
     window.wait_for("Progress")
     assert window.one("h1").text == "#3"
 
 
-def test_accounts_and_events_lead_to_votes_and_say_when_tokens_are_free(assembly: Assembly, window: Browser) -> None:
+def test_accounts_and_events_lead_to_votes_and_say_when_tokens_are_free(
+    assembly: ReferendumHistory, window: Browser
+) -> None:
     window.open(f"account/{to_ss58(account('//Dave'))}")
     window.wait_for("delegated to this account", "× 3", "in 108 seconds", "council candidacy", "when it ends")
     assert window.all("section[key='section-Votes'] a[href='#/referendum/3']")
@@ -104,7 +112,7 @@ def test_accounts_and_events_lead_to_votes_and_say_when_tokens_are_free(assembly
     window.wait_for("Approval threshold")
 
 
-def test_no_page_about_votes_is_wider_than_a_phone(assembly: Assembly, window: Browser) -> None:
+def test_no_page_about_votes_is_wider_than_a_phone(assembly: ReferendumHistory, window: Browser) -> None:
     window.resize(PHONE)
     for path in ("governance", "referendum/3", "referendum/2", f"account/{to_ss58(account('//Dave'))}"):
         window.open(path)

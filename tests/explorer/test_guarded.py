@@ -7,7 +7,7 @@ import pytest
 from solvent.runtime.crypto import to_ss58
 from tests.explorer.browser import PHONE, Browser
 from tests.explorer.test_layout import MIXED_COMPONENTS
-from tests.rpc.story import GuardedStory
+from tests.rpc.story import HolderAndJackpotChain
 from tests.scenarios.market import HOLDERS
 from tests.support.chain import account
 
@@ -17,7 +17,7 @@ NO_SOCKET = "WebSocket connection to"
 
 
 def test_a_task_shows_its_verifiers_witness_from_the_seal_to_the_jackpot(
-    guarded: GuardedStory, window: Browser
+    guarded: HolderAndJackpotChain, window: Browser
 ) -> None:
     window.open(f"task/0x{guarded.first.hex()}")
     window.wait_for("Witnesses", "Committed", "Witness revealed", "Jackpot", "was a forced error")
@@ -25,7 +25,9 @@ def test_a_task_shows_its_verifiers_witness_from_the_seal_to_the_jackpot(
     assert window.errors(NO_SOCKET) == []
 
 
-def test_a_withheld_state_is_followed_from_its_demand_to_the_slash(guarded: GuardedStory, window: Browser) -> None:
+def test_a_withheld_state_is_followed_from_its_demand_to_the_slash(
+    guarded: HolderAndJackpotChain, window: Browser
+) -> None:
     window.open(f"task/0x{guarded.second.hex()}")
     window.wait_for(
         "Checkpoint demands",
@@ -41,7 +43,7 @@ def test_a_withheld_state_is_followed_from_its_demand_to_the_slash(guarded: Guar
 
 
 def test_a_holder_leads_to_its_receipts_and_those_to_the_whole_committee(
-    guarded: GuardedStory, window: Browser
+    guarded: HolderAndJackpotChain, window: Browser
 ) -> None:
     window.open("holders")
     window.wait_for("Holders", "3 of 5", "Placements", "available", "released")
@@ -54,7 +56,7 @@ def test_a_holder_leads_to_its_receipts_and_those_to_the_whole_committee(
 
 
 def test_whoever_looks_for_jackpots_sees_where_to_bet_and_what_was_found(
-    guarded: GuardedStory, window: Browser
+    guarded: HolderAndJackpotChain, window: Browser
 ) -> None:
     window.open("jackpots")
     window.wait_for("Challenge fee", "open to challenges", "Results", "found the forced error")
@@ -64,7 +66,7 @@ def test_whoever_looks_for_jackpots_sees_where_to_bet_and_what_was_found(
     assert window.errors(NO_SOCKET) == []
 
 
-def test_these_pages_fit_a_phone_too(guarded: GuardedStory, window: Browser) -> None:
+def test_these_pages_fit_a_phone_too(guarded: HolderAndJackpotChain, window: Browser) -> None:
     window.resize(PHONE)
     for path in ("holders", "jackpots", f"placement/0x{guarded.first.hex()}", f"task/0x{guarded.first.hex()}"):
         window.open(path)

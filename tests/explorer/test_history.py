@@ -17,7 +17,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.explorer.browser import NO_SOCKET, Browser
 from tests.explorer.recorded import RecordedNode, Refused
 from tests.explorer.staged import StagedNode
-from tests.rpc.story import GuardedStory, LedgerChain
+from tests.rpc.story import HolderAndJackpotChain, LedgerChain
 from tests.rpc.view import View
 from tests.scenarios.market import BALANCES, SUBMITTER
 from tests.support.chain import account
@@ -128,7 +128,7 @@ def test_the_csv_file_has_the_whole_history_with_exact_amounts(owner: View, wind
 
 @pytest.mark.parametrize("suri", [SUBMITTER, "//Mallory", "//Whistle"])
 def test_the_changes_add_up_through_escrows_slashes_and_jackpots(
-    guarded: GuardedStory, window: Browser, tmp_path: Path, suri: str
+    guarded: HolderAndJackpotChain, window: Browser, tmp_path: Path, suri: str
 ) -> None:
     window.open(f"account/{to_ss58(account(suri))}")
     now = balances.account(guarded.chain.state, account(suri))

@@ -129,7 +129,7 @@ LOADERS: dict[str, Callable[[Path], torch.Tensor]] = {
 }
 
 
-class Gallery(NamedTuple):
+class CertifiedFolders(NamedTuple):
     """A market, each kind's task file and certified folder, and a ``spare`` folder of files that loaders act on."""
 
     notebook: Notebook
@@ -156,7 +156,7 @@ def certify(notebook: Notebook, text: str, folder: Path, steps: int | None = Non
 
 
 @pytest.fixture(scope="module")
-def gallery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gallery]:
+def gallery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CertifiedFolders]:
     root = tmp_path_factory.mktemp("gallery")
     with pytest.MonkeyPatch.context() as patches, closing(Notebook(root, patches)) as notebook:
         patches.chdir(root)
@@ -170,10 +170,10 @@ def gallery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gallery]:
         Path("spare/added_tokens.json").write_text('{"w0 w2": 1}')
         Path("spare/additional_chat_templates").mkdir()
         Path("spare/additional_chat_templates/default.jinja").write_text("w9")
-        yield Gallery(notebook, root, root / "spare")
+        yield CertifiedFolders(notebook, root, root / "spare")
 
 
-def get_folder(gallery: Gallery, kind: str) -> Path:
+def get_folder(gallery: CertifiedFolders, kind: str) -> Path:
     folder = gallery.root / kind
     return folder if folder.exists() else certify(gallery.notebook, TASKS[kind], folder)
 
@@ -272,7 +272,7 @@ CHANGES = [
 @pytest.mark.parametrize("trials", [50, pytest.param(500, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("kind", TASKS)
 def test_a_changed_folder_that_is_verified_loads_as_the_untouched_one(
-    gallery: Gallery, tmp_path: Path, kind: str, trials: int
+    gallery: CertifiedFolders, tmp_path: Path, kind: str, trials: int
 ) -> None:
     original = get_folder(gallery, kind)
     genesis = gallery.notebook.site.genesis
@@ -298,7 +298,7 @@ def test_a_changed_folder_that_is_verified_loads_as_the_untouched_one(
     assert verdicts == {None, Unconfirmed, InvalidCertificate}
 
 
-def test_the_spare_files_do_change_what_a_loader_does(gallery: Gallery, tmp_path: Path) -> None:
+def test_the_spare_files_do_change_what_a_loader_does(gallery: CertifiedFolders, tmp_path: Path) -> None:
     original = get_folder(gallery, "transformers")
     for pattern in ("adapter_*", "*.jinja"):
         folder = Path(shutil.copytree(original, tmp_path / pattern.strip("*")))
@@ -309,7 +309,7 @@ def test_the_spare_files_do_change_what_a_loader_does(gallery: Gallery, tmp_path
         assert not verify_folder(folder, gallery.notebook.site.genesis, accept_unconfirmed=True).ok
 
 
-def test_a_modules_tensor_counts_only_in_the_modules_own_file(gallery: Gallery, tmp_path: Path) -> None:
+def test_a_modules_tensor_counts_only_in_the_modules_own_file(gallery: CertifiedFolders, tmp_path: Path) -> None:
     folder = Path(shutil.copytree(get_folder(gallery, "sentence"), tmp_path / "model"))
     module_path = folder / "2_Dense/model.safetensors"
     module = {name: tensor.clone() for name, tensor in load_file(module_path).items()}
@@ -329,7 +329,7 @@ def test_a_modules_tensor_counts_only_in_the_modules_own_file(gallery: Gallery, 
 
 
 @pytest.mark.parametrize("kind", TASKS)
-def test_the_task_file_confirms_an_honest_folder(gallery: Gallery, kind: str) -> None:
+def test_the_task_file_confirms_an_honest_folder(gallery: CertifiedFolders, kind: str) -> None:
     folder = get_folder(gallery, kind)
     document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"), "--replay", "all")
     assert document["ok"], document
@@ -337,14 +337,18 @@ def test_the_task_file_confirms_an_honest_folder(gallery: Gallery, kind: str) ->
     assert (UNALTERED_MODEL in document["assumed"]) == (kind != "plain")
 
 
-def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(gallery: Gallery, tmp_path: Path) -> None:
+def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(
+    gallery: CertifiedFolders, tmp_path: Path
+) -> None:
     text = TASKS["adapter"] + "OPTIONS |= {'gradient_accumulation_steps': 2}"
     folder = certify(gallery.notebook, text, tmp_path / "model", steps=3)
     document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"))
     assert document["ok"], document
 
 
-def test_a_scripts_adapter_is_confirmed_by_a_file_that_draws_the_same_weights(gallery: Gallery, tmp_path: Path) -> None:
+def test_a_scripts_adapter_is_confirmed_by_a_file_that_draws_the_same_weights(
+    gallery: CertifiedFolders, tmp_path: Path
+) -> None:
     text = COMMON + TASKS["adapter"].replace("    settings =", "    torch.manual_seed(5)\n    settings =")
     file = tmp_path / "task.py"
     file.write_text(text)
@@ -370,7 +374,7 @@ def test_a_scripts_adapter_is_confirmed_by_a_file_that_draws_the_same_weights(ga
     ],
 )
 def test_a_dishonest_configuration_fails_against_the_innocent_task_file(
-    gallery: Gallery, tmp_path: Path, kind: str, lie: str, key: str
+    gallery: CertifiedFolders, tmp_path: Path, kind: str, lie: str, key: str
 ) -> None:
     innocent = tmp_path / "innocent.py"
     innocent.write_text(COMMON + TASKS[kind])
@@ -381,7 +385,7 @@ def test_a_dishonest_configuration_fails_against_the_innocent_task_file(
     assert f"differs in `{key}`" in document["error"]
 
 
-def test_a_trainer_that_picks_its_best_part_is_confirmed(gallery: Gallery, tmp_path: Path) -> None:
+def test_a_trainer_that_picks_its_best_part_is_confirmed(gallery: CertifiedFolders, tmp_path: Path) -> None:
     file = tmp_path / "task.py"
     file.write_text(COMMON + PICKING)
     solvent.train(runpy.run_path(str(file))["build"](), certify=tmp_path / "model", **gallery.notebook.terms)
@@ -390,7 +394,7 @@ def test_a_trainer_that_picks_its_best_part_is_confirmed(gallery: Gallery, tmp_p
     assert "Of the schedule's 4 steps, the training ran 0 to 2." in document["warnings"]
 
 
-def test_a_configuration_with_22000_labels_is_certified(gallery: Gallery, tmp_path: Path) -> None:
+def test_a_configuration_with_22000_labels_is_certified(gallery: CertifiedFolders, tmp_path: Path) -> None:
     folder = certify(gallery.notebook, LABELLED, tmp_path / "model")
     file = folder.with_suffix(".py")
     document = verify(gallery.notebook.site, folder, "--task", file)

@@ -31,7 +31,7 @@ from tests.support.node import dev_process, solvent
 ALICE, BOB = derive_seed("//Alice"), public_key(derive_seed("//Bob"))
 
 
-class Witness:
+class ReportedChain:
     """What a node has told of its chain; it must say the same after every restart. Mutable.
 
     ``by_slot`` also takes down the best blocks, final or not, by their slot: a validator that makes another one for a
@@ -62,7 +62,7 @@ class Witness:
             assert client.block_hash(number) == hash_
 
 
-def torment(client: Client, witness: Witness, random: Random, kill: Callable[[], None], blocks: int) -> None:
+def torment(client: Client, witness: ReportedChain, random: Random, kill: Callable[[], None], blocks: int) -> None:
     """Send transfers until some more blocks are final, then kill the node in the middle of a burst of further ones."""
     target = witness.look(client) + random.randint(1, blocks)
     while witness.look(client) < target:
@@ -97,7 +97,7 @@ def replay(path: Path, copy: Path, genesis: Path | None = None) -> None:
 
 
 def kill_development_nodes(folder: Path, seed: int, kills: int) -> None:
-    random, witness = Random(seed), Witness(by_slot=False)
+    random, witness = Random(seed), ReportedChain(by_slot=False)
     for _ in range(kills):
         with (
             dev_process("--base-path", str(folder / "node"), "--quiet") as (process, url),
@@ -115,7 +115,7 @@ def kill_development_nodes(folder: Path, seed: int, kills: int) -> None:
 
 
 def kill_validators(folder: Path, seed: int, kills: int) -> None:
-    random, witness = Random(seed), Witness(by_slot=True)
+    random, witness = Random(seed), ReportedChain(by_slot=True)
     with Family(folder / "logs") as family, contextlib.closing(Network(folder / "net", 1, family)) as network:
         member, client = network.members[0], network.clients[0]
         for _ in range(kills):
@@ -159,7 +159,7 @@ def test_a_validator_that_is_killed_often_loses_nothing_final_and_never_contradi
 
 def test_the_witness_notices_a_lost_block(tmp_path: Path) -> None:
     """What these tests rest on: a node that went back is caught."""
-    witness = Witness(by_slot=False)
+    witness = ReportedChain(by_slot=False)
     witness.final = {5: b"\x05" * 32}
     with Database(tmp_path / "db") as database:
         ledger = open_ledger(database, development_genesis())

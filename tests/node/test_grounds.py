@@ -25,7 +25,7 @@ Place = tuple[int, int]
 """Set and round."""
 
 
-class Story:
+class ScriptedDelivery:
     """Decides who hears what in a simulation, until the round of the story has been voted on. Mutable."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -89,7 +89,7 @@ class Story:
         raise AssertionError("not everybody has precommitted")
 
 
-def play(story: Story) -> tuple[int, int]:
+def play(story: ScriptedDelivery) -> tuple[int, int]:
     """Up to the crash, and a minute after it; what was final in between, and in the end."""
     place = story.run_until_split()
     low, high = (story.said(machine, "precommit", place) for machine in (story.second, story.first))
@@ -107,12 +107,12 @@ def play(story: Story) -> tuple[int, int]:
 
 @pytest.mark.extended
 def test_a_vote_that_only_one_node_knew_of_survives_its_crash(monkeypatch: pytest.MonkeyPatch) -> None:
-    before, after = play(Story(monkeypatch))
+    before, after = play(ScriptedDelivery(monkeypatch))
     assert after >= before + 10
 
 
 def test_without_what_votes_rested_on_finality_would_stop_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
     recall = VoteMemory.recall
     monkeypatch.setattr(VoteMemory, "recall", lambda self: Memory(None, recall(self).signed))
-    before, after = play(Story(monkeypatch))
+    before, after = play(ScriptedDelivery(monkeypatch))
     assert after == before

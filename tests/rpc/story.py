@@ -34,7 +34,7 @@ class LedgerChain(LedgerConnection):
         return super().submit(seed(key) if isinstance(key, str) else key, "", record)
 
 
-class Story:
+class DisputedTaskChain:
     """A settled task with one dispute on its way."""
 
     def __init__(self, folder: Path) -> None:
@@ -56,7 +56,7 @@ class Story:
         return response["result"]
 
 
-class GuardedStory:
+class HolderAndJackpotChain:
     """What a market shows whose holders keep what others might withhold, and whose pot pays for errors that are found.
 
     The ``first`` task settles, with a verifier that had to err and a whistleblower that found out, and with a holder

@@ -33,7 +33,7 @@ from solvent.runtime.pallets.tasks import PaymentRole, TaskStatus
 from solvent.runtime.pallets.tasks.storage import LIVE
 from solvent.runtime.state import Map, State
 from tests.rpc.schemas import document
-from tests.rpc.story import GuardedStory, Story
+from tests.rpc.story import DisputedTaskChain, HolderAndJackpotChain
 from tests.rpc.view import View, ask
 from tests.support.chain import account
 
@@ -131,7 +131,9 @@ def in_record(storage: Map[Any, Any], key: Any, change: Callable[[Any, str], Any
     return lambda state, word: storage.put(state, key, change(storage.get(state, key), word))
 
 
-def places(story: Story, guarded: GuardedStory) -> dict[type[StrEnum], tuple[View, Set, list[tuple[Any, ...]]]]:
+def places(
+    story: DisputedTaskChain, guarded: HolderAndJackpotChain
+) -> dict[type[StrEnum], tuple[View, Set, list[tuple[Any, ...]]]]:
     """Enum of a pallet -> a chain, what puts a word into a record of it, and calls that must show the word."""
     name, task, verifier = story.name, ("tasks_get", story.task), account("//Verifier1")
     placement = "0x" + guarded.first.hex()
@@ -210,7 +212,7 @@ def places(story: Story, guarded: GuardedStory) -> dict[type[StrEnum], tuple[Vie
     "enum", [enum for enum in ENUMS if ".pallets." in enum.__module__], ids=lambda enum: enum.__name__
 )
 def test_a_record_with_any_word_is_shown_even_with_one_of_a_later_release(
-    enum: type[StrEnum], story: Story, guarded: GuardedStory, monkeypatch: pytest.MonkeyPatch
+    enum: type[StrEnum], story: DisputedTaskChain, guarded: HolderAndJackpotChain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     found = places(story, guarded).get(enum)
     assert found is not None, f"say in `places` which record holds a {enum.__name__}, and which methods show it"
@@ -231,7 +233,9 @@ def test_the_claim_and_the_money_of_every_kind_of_dispute_can_be_read() -> None:
 # --- the index
 
 
-def test_the_index_counts_tasks_and_disputes_in_every_status_and_knows_who_is_paid_for_work(story: Story) -> None:
+def test_the_index_counts_tasks_and_disputes_in_every_status_and_knows_who_is_paid_for_work(
+    story: DisputedTaskChain,
+) -> None:
     counted = story.result("explorer_statistics")
     assert set(counted["tasks"]) == {"total", *TaskStatus}
     assert set(counted["disputes"]) == {"total", *DisputeStatus}

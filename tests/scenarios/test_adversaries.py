@@ -32,7 +32,7 @@ FEES = TOKEN // 5
 """More than what anybody here pays for calls, and a fiftieth of what a task pays."""
 
 
-class Theatre:
+class ScenarioCache:
     """The stages, and what was played on them. Mutable: every story is told once."""
 
     def __init__(self, folder: Path) -> None:
@@ -52,8 +52,8 @@ class Theatre:
 
 
 @pytest.fixture(scope="module")
-def theatre(tmp_path_factory: pytest.TempPathFactory) -> Theatre:
-    return Theatre(tmp_path_factory.mktemp("adversaries"))
+def scenarios(tmp_path_factory: pytest.TempPathFactory) -> ScenarioCache:
+    return ScenarioCache(tmp_path_factory.mktemp("adversaries"))
 
 
 def require_justice(stage: Stage, outcome: Outcome) -> None:
@@ -71,37 +71,39 @@ def require_justice(stage: Stage, outcome: Outcome) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("case", QUICK, ids=lambda case: case.title)
-def test_an_adversary_is_found_out_and_everybody_else_is_whole(theatre: Theatre, case: Case) -> None:
-    require_justice(theatre.stage(case), theatre.tell(case))
+def test_an_adversary_is_found_out_and_everybody_else_is_whole(scenarios: ScenarioCache, case: Case) -> None:
+    require_justice(scenarios.stage(case), scenarios.tell(case))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", OTHERS, ids=lambda case: case.title)
-def test_every_other_adversary_is_found_out_as_well(theatre: Theatre, case: Case) -> None:
-    require_justice(theatre.stage(case), theatre.tell(case))
+def test_every_other_adversary_is_found_out_as_well(scenarios: ScenarioCache, case: Case) -> None:
+    require_justice(scenarios.stage(case), scenarios.tell(case))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", [case for case in TOLERANT if case.escapes], ids=lambda case: case.title)
-def test_a_deviation_within_the_tolerance_is_paid_as_docs_tolerance_says(theatre: Theatre, case: Case) -> None:
-    outcome = theatre.tell(case)
+def test_a_deviation_within_the_tolerance_is_paid_as_docs_tolerance_says(scenarios: ScenarioCache, case: Case) -> None:
+    outcome = scenarios.tell(case)
     assert (outcome.status, outcome.slashes, outcome.rewards) == ("settled", {}, {})
-    assert outcome.gains[FAMILY[SOLVER]] > theatre.stage(case).honest["Solver"] - FEES
+    assert outcome.gains[FAMILY[SOLVER]] > scenarios.stage(case).honest["Solver"] - FEES
 
 
 @pytest.mark.slow
-def test_a_leap_that_no_verifier_drew_is_found_by_its_magnitude_and_costs_the_solver_its_lock(theatre: Theatre) -> None:
-    outcome = theatre.tell(Case(SOLVER, "understate", setting=LONG))
+def test_a_leap_that_no_verifier_drew_is_found_by_its_magnitude_and_costs_the_solver_its_lock(
+    scenarios: ScenarioCache,
+) -> None:
+    outcome = scenarios.tell(Case(SOLVER, "understate", setting=LONG))
     assert (outcome.caught_by, outcome.reason) == ("Whistleblower", "wrong result")
     assert set(outcome.slashes) == {FAMILY[SOLVER]}, "the verifier was right about what it drew"
     assert outcome.rewards["Whistleblower"] == outcome.slashes[FAMILY[SOLVER]] // 2
 
 
 @pytest.mark.slow
-def test_training_in_tf32_is_paid_and_a_segment_that_was_left_out_is_found(theatre: Theatre) -> None:
+def test_training_in_tf32_is_paid_and_a_segment_that_was_left_out_is_found(scenarios: ScenarioCache) -> None:
     case = Case(SOLVER, "skip", setting=MIDDLE)
-    outcome = theatre.tell(case)
-    assert theatre.stage(case).honest["Solver"] > 20 * FEES
+    outcome = scenarios.tell(case)
+    assert scenarios.stage(case).honest["Solver"] > 20 * FEES
     assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
     assert outcome.reason == "accusation stood"
 
@@ -116,8 +118,8 @@ def test_no_strategy_is_without_a_story() -> None:
 
 
 @pytest.mark.extended
-def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(theatre: Theatre) -> None:
-    outcome = theatre.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
+def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(scenarios: ScenarioCache) -> None:
+    outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
     stake = outcome.slashes[FAMILY[SOLVER]]
     assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
     assert FAMILY[WHISTLEBLOWER] not in outcome.rewards
@@ -125,8 +127,8 @@ def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(theatre: Thea
 
 
 @pytest.mark.slow
-def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(theatre: Theatre) -> None:
-    outcome = theatre.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
+def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(scenarios: ScenarioCache) -> None:
+    outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
     solver_stake = outcome.slashes[FAMILY[SOLVER]]
     verifier_stake = outcome.slashes[FAMILY[VERIFIER]]
     # Both whistleblowers refute the proof and the verifier's pass, and each of two winners gets a quarter of a stake.
@@ -136,7 +138,7 @@ def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(theat
 
 
 @pytest.mark.extended
-def test_a_witness_of_wrong_states_is_refuted_in_one_operation(theatre: Theatre) -> None:
-    outcome = theatre.tell(Case(VERIFIER, "false-witness"))
+def test_a_witness_of_wrong_states_is_refuted_in_one_operation(scenarios: ScenarioCache) -> None:
+    outcome = scenarios.tell(Case(VERIFIER, "false-witness"))
     assert (outcome.caught_by, outcome.reason) == ("Whistleblower", "wrong result")
     assert set(outcome.slashes) == {FAMILY[VERIFIER]}, "the solver was honest"

@@ -14,7 +14,7 @@ from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.disputes import CHALLENGER_WON, DEFENDER_WON
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import BOND, DirectChain, Market
-from tests.scenarios.test_interruptions import Mortal
+from tests.scenarios.test_interruptions import RestartingMarket
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, seed
 
@@ -99,7 +99,7 @@ def test_a_rubber_stamping_verifier_is_slashed_with_the_solver_it_passed(market:
 
 @pytest.mark.extended
 def test_a_whistleblower_that_is_killed_after_every_turn_still_commits_reveals_and_wins(tmp_path: Path) -> None:
-    market = Mortal(tmp_path)
+    market = RestartingMarket(tmp_path)
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "corrupt")
     market.whistleblower("//Whistle", extra_segments=0)

@@ -70,7 +70,7 @@ def submit_for(market: Market, tiny: Tiny, state: Tensors | None = None) -> byte
 
 
 @dataclass
-class Stranger:
+class NodeOperator:
     """Somebody with a whole node: its blobs, every entry of its state, and every block that there was."""
 
     market: Market
@@ -106,7 +106,7 @@ def test_chosen_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weig
     assert compute_state_root(state) == task.final_root
     for worker in (strange, watching):
         assert not {"refused", "accepted", "recheck"} & {*worker.session.journal.names()}
-    stranger = Stranger(market)
+    stranger = NodeOperator(market)
     assert stranger.finds(tiny.inputs.fields["pixels"]) == []
     assert stranger.finds_weights(state) == []
     readers = market.chain.read(groups.READERS, name)
@@ -120,7 +120,7 @@ def test_chosen_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weig
     # The same task for everybody: all of it lies open, and ends in the same bits.
     plain = market.submit(tiny)
     assert market.run_until(plain, "settled").final_root == task.final_root
-    stranger = Stranger(market)
+    stranger = NodeOperator(market)
     assert len(stranger.finds(tiny.inputs.fields["pixels"])) == len(tiny.inputs.fields["pixels"])
     assert stranger.finds_weights(state) == sorted(state)
 
@@ -141,7 +141,7 @@ def test_a_dispute_opens_the_numbers_that_it_is_about_and_no_other_sample(market
     assert (verdict.reason, verdict.evidence.opcode) == ("wrong_result", "FMA_F32")
     assert task.solver == account("//Solver1")
     assert compute_state_root(fetch_final_state(cast(Client, market.chain), name)) == task.final_root
-    opened = Stranger(market).finds(tiny.inputs.fields["pixels"])
+    opened = NodeOperator(market).finds(tiny.inputs.fields["pixels"])
     assert len(opened) <= 1, "a dispute is about one element, which one sample at most goes into as it is"
 
 
@@ -323,7 +323,7 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_hold
         with pytest.raises(ArtifactError, match="a newer key"):
             seed_behind(old, public)
     state = solver.materials(name, task).store
-    stranger = Stranger(market)
+    stranger = NodeOperator(market)
     assert stranger.finds(tiny.inputs.fields["pixels"]) == []
     assert [stranger.finds_weights(state.load(step, root)) for step, root in state.roots().items()] == [[]] * 4
 

@@ -40,7 +40,7 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, groups, proofs, tasks
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_closed import CHOSEN, Stranger, market_with_holders
+from tests.scenarios.test_closed import CHOSEN, NodeOperator, market_with_holders
 from tests.scenarios.test_workloads import DirectStage
 from tests.support.chain import account, seed
 
@@ -139,7 +139,7 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
         == stage.market.task(merged).final_root
     )
     assert np.array_equal(state[FROZEN], bundle.start[FROZEN])
-    assert (Stranger(stage.market).finds_weights({FROZEN: state[FROZEN]}) == []) == bool(readers)
+    assert (NodeOperator(stage.market).finds_weights({FROZEN: state[FROZEN]}) == []) == bool(readers)
 
 
 @pytest.mark.extended
@@ -200,7 +200,7 @@ def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_th
 
     assert sum(one.blob in market.chain.blobs for one in listed.states) == 2, "the model, and where the audit began"
     store = solver.materials(name, task).store
-    stranger = Stranger(market)
+    stranger = NodeOperator(market)
     for step, root in store.roots().items():
         weights = {name: array for name, array in store.load(step, root).items() if name.endswith("weight")}
         assert stranger.finds_weights({name: array for name, array in weights.items() if array.any()}) == []

@@ -27,7 +27,7 @@ from tests.support.audit import require_sound_chain
 from tests.support.chain import TestChain, account
 
 
-class Mortal(Market):
+class RestartingMarket(Market):
     """A market whose workers are killed after every single turn: they begin anew with their folder and the chain."""
 
     def run(self, until: Callable[[], bool], blocks: int = 0) -> None:
@@ -61,7 +61,7 @@ class Snapshot:
 
 @pytest.mark.extended
 def test_workers_killed_after_every_turn_still_audit_dispute_and_settle(tmp_path: Path) -> None:
-    market = Mortal(tmp_path)
+    market = RestartingMarket(tmp_path)
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
     name = market.submit(tiny_task())

@@ -21,7 +21,7 @@ from solvent.runtime.pallets.disputes import CHALLENGER_WON
 APART_SECONDS = 40.0
 
 
-class Torn(NetworkMarket):
+class PartitionedMarket(NetworkMarket):
     """A market whose first validator may lose sight of the others. Mutable."""
 
     is_torn = False
@@ -44,7 +44,7 @@ class Torn(NetworkMarket):
 def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_path: Path) -> None:
     """The solver speaks to the validator that is alone for a while, the verifier to another one. Invariants and the
     money are checked after every block, those of the fork that is left included."""
-    market = Torn(tmp_path / "market", first_morning(PEOPLE))
+    market = PartitionedMarket(tmp_path / "market", first_morning(PEOPLE))
     name = begin_dispute(market, small_bundle(tmp_path / "bundle"))
     market.run(lambda: market.dispute().moves >= 4 and market.dispute().waits_for == "defender")
 

@@ -182,7 +182,7 @@ def test_a_leap_that_its_solver_understates_is_refuted_without_a_replay(market: 
     assert market.payments(name)[WHISTLE, "challenger"] == market.task(name).estimate.solver_lock // 2
 
 
-class Boaster(SolverStrategy):
+class OverstatingStrategy(SolverStrategy):
     """Trains rightly, and has the first segment audited in the place of another one by overstating it."""
 
     def magnitudes(self, materials: Materials, moved: tuple[int, ...]) -> tuple[int, ...]:
@@ -194,7 +194,7 @@ class Boaster(SolverStrategy):
 
 def test_a_verifier_challenges_the_magnitude_of_a_segment_that_it_found_to_be_trained(market: Market) -> None:
     market.verifier("//Verifier1")
-    market.solver("//Mallory").strategy = Boaster()
+    market.solver("//Mallory").strategy = OverstatingStrategy()
     name = market.submit(long_task())
     market.run(lambda: bool(market.slashes(name)))
     assert market.chain.read(proofs.AUDITS, name).required == (1,)

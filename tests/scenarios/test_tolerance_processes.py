@@ -37,7 +37,7 @@ def build():
 PARAMETERS = {"market": {"accusation_blocks": 20, "forced_rarity": 2**31}}
 
 
-class Place:
+class NodeWithWorkers:
     """A node, its client, and workers that come and go. Mutable."""
 
     def __init__(self, folder: Path, family: Family, client: Client) -> None:
@@ -83,16 +83,16 @@ class Place:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Iterator[Place]:
+def place(tmp_path: Path) -> Iterator[NodeWithWorkers]:
     genesis = tmp_path / "genesis.json"
     genesis.write_text(json.dumps({**development_genesis(), "parameters": PARAMETERS}), encoding="utf-8")
     with Family(tmp_path / "logs") as family, connect_to_new_node(family, tmp_path, "--chain", str(genesis)) as client:
-        yield Place(tmp_path, family, client)
+        yield NodeWithWorkers(tmp_path, family, client)
     require_sound_chain(tmp_path / "chain")
 
 
 @pytest.mark.slow
-def test_ordinary_kernels_are_paid_a_cheat_is_slashed_and_a_liar_refuted_on_a_real_node(place: Place) -> None:
+def test_ordinary_kernels_are_paid_a_cheat_is_slashed_and_a_liar_refuted_on_a_real_node(place: NodeWithWorkers) -> None:
     place.start("verifier", "verifier")
     place.start("solver", "solver")
     name = place.submit(tolerant_task("bf16", 100_000_000, 1))
@@ -121,7 +121,9 @@ def test_ordinary_kernels_are_paid_a_cheat_is_slashed_and_a_liar_refuted_on_a_re
 
 
 @pytest.mark.slow
-def test_a_file_submitted_in_tf32_is_trained_and_paid_and_who_leaves_a_segment_out_is_slashed(place: Place) -> None:
+def test_a_file_submitted_in_tf32_is_trained_and_paid_and_who_leaves_a_segment_out_is_slashed(
+    place: NodeWithWorkers,
+) -> None:
     place.start("verifier", "verifier")
     place.start("solver", "solver")
     name = place.submit_file("tf32")

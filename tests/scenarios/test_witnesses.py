@@ -10,7 +10,7 @@ from solvent.runtime.pallets import balances, disputes, jackpot, proofs, tasks, 
 from solvent.runtime.pallets.proofs.storage import REVEALING, WINDOW
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import DirectChain, Market
-from tests.scenarios.test_interruptions import Mortal
+from tests.scenarios.test_interruptions import RestartingMarket
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, seed
 
@@ -26,7 +26,7 @@ def rich_pot(kind: type[Market], folder: Path, rarity: int) -> Market:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("kind", [Market, Mortal])
+@pytest.mark.parametrize("kind", [Market, RestartingMarket])
 def test_a_forced_error_is_found_and_pays_the_jackpot_even_if_everybody_is_killed_all_the_time(
     tmp_path: Path, kind: type[Market]
 ) -> None:

@@ -35,7 +35,7 @@ SESSION = SESSION_SLOTS * CLOCK.slot_milliseconds / 1000
 """Seconds."""
 
 
-class Ear:
+class SignatureRecorder:
     """Hears everything that is signed with Alice's keys, from whichever machine. Mutable."""
 
     def __init__(self, network: PassiveNetwork) -> None:
@@ -114,7 +114,7 @@ def run_until_in_office(network: PassiveNetwork, key: SeedSigner) -> None:
     raise AssertionError("the new key did not come into office")
 
 
-def assert_it_works_with(network: PassiveNetwork, ear: Ear, key: SeedSigner) -> None:
+def assert_it_works_with(network: PassiveNetwork, ear: SignatureRecorder, key: SeedSigner) -> None:
     """The validator makes blocks and votes with that key, finality goes on, and nobody broke a rule."""
     since = CLOCK.slot_at(network.now)
     network.run(2 * SESSION)
@@ -129,7 +129,7 @@ def assert_it_works_with(network: PassiveNetwork, ear: Ear, key: SeedSigner) -> 
 
 @pytest.mark.extended
 def test_a_new_key_takes_over_while_the_node_runs(network: PassiveNetwork) -> None:
-    ear = Ear(network)
+    ear = SignatureRecorder(network)
     network.nodes["Alice"].chain.keys.add(NEW)
     announce(network, NEW)
     network.run(SESSION)
@@ -142,7 +142,7 @@ def test_a_new_key_takes_over_while_the_node_runs(network: PassiveNetwork) -> No
 
 @pytest.mark.extended
 def test_crashes_before_and_after_the_new_key_comes_into_office_change_nothing(network: PassiveNetwork) -> None:
-    ear, alice = Ear(network), network.nodes["Alice"]
+    ear, alice = SignatureRecorder(network), network.nodes["Alice"]
     alice.signers.append(NEW)  # it is on the disk
     announce(network, NEW)
     network.disconnect("Alice")
@@ -161,7 +161,7 @@ def test_crashes_before_and_after_the_new_key_comes_into_office_change_nothing(n
 @pytest.mark.extended
 def test_a_key_that_was_never_announced_signs_nothing(network: PassiveNetwork) -> None:
     stranger = network.add("Stranger", [NEW])
-    ear = Ear(network)
+    ear = SignatureRecorder(network)
     network.run(SESSION)
     assert stranger.chain.ledger.finalized_number >= 5
     assert NEW.public not in set.union(*ear.voters.values())
@@ -170,7 +170,7 @@ def test_a_key_that_was_never_announced_signs_nothing(network: PassiveNetwork) -
 
 @pytest.mark.extended
 def test_a_second_machine_with_the_same_key_hears_the_first_before_it_signs(network: PassiveNetwork) -> None:
-    ear = Ear(network)
+    ear = SignatureRecorder(network)
     twin = network.add("Twin", [OLD], quiet_slots=3)
     network.run(SESSION)
     assert any(isinstance(effect, KeyInUse) and effect.key == OLD.public for effect in twin.effects)
@@ -200,7 +200,7 @@ def test_a_quiet_validator_signs_when_nobody_else_was_heard(network: PassiveNetw
     alice.quiet_slots = 6
     network.restart("Alice")
     signed_before = {signed.vote for signed in remembered(alice) if isinstance(signed, SignedVote)}
-    ear = Ear(network)
+    ear = SignatureRecorder(network)
     network.connect("Alice")
     began = network.now
     network.run(10)
@@ -243,7 +243,7 @@ def test_a_node_whose_blocks_were_purged_does_not_vote_again_on_its_way_back(
     network.nodes["Alice"].chain.keys.add(NEW)
     announce(network, NEW)
     run_until_in_office(network, NEW)
-    ear, alice = Ear(network), network.nodes["Alice"]
+    ear, alice = SignatureRecorder(network), network.nodes["Alice"]
     network.run(SESSION)
     reached = alice.chain.finality.set_id
     assert reached >= 1

@@ -21,7 +21,7 @@ from tests.chain.grandpa.world import GENESIS_HASH, Blocks, KnownTree, authoriti
 VOTERS = VoterSet(authorities(1, 1, 1, 1))
 
 
-class Story:
+class EquivocationScenario:
     """Four voters on a chain of five blocks: two precommitted the third, one the fifth, one equivocated."""
 
     def __init__(self) -> None:
@@ -44,15 +44,15 @@ class Story:
 
 
 @pytest.fixture
-def story() -> Story:
-    return Story()
+def story() -> EquivocationScenario:
+    return EquivocationScenario()
 
 
 def judge(justification: Justification) -> None:
     verify_justification(justification, VOTERS, 0, GENESIS_HASH, verify_hash)
 
 
-def test_a_quorum_for_one_block_needs_no_headers(story: Story) -> None:
+def test_a_quorum_for_one_block_needs_no_headers(story: EquivocationScenario) -> None:
     justification = story.justify(*[(voter, story.chain[2]) for voter in range(4)])
     assert len(justification.precommits) == 3
     assert justification.ancestry == ()
@@ -61,19 +61,19 @@ def test_a_quorum_for_one_block_needs_no_headers(story: Story) -> None:
     assert decode_gossip(encode(justification)) == justification
 
 
-def test_precommits_for_later_blocks_count_by_their_headers(story: Story) -> None:
+def test_precommits_for_later_blocks_count_by_their_headers(story: EquivocationScenario) -> None:
     justification = story.justify((0, story.chain[2]), (1, story.chain[4]), (2, story.chain[3]))
     assert [header.number for header in justification.ancestry] == [4, 5]
     judge(justification)
 
 
-def test_an_equivocator_counts_for_every_block(story: Story) -> None:
+def test_an_equivocator_counts_for_every_block(story: EquivocationScenario) -> None:
     justification = story.justify((0, story.chain[2]), (1, story.chain[2]), (3, story.fork), (3, story.chain[0]))
     assert len(justification.precommits) == 4
     judge(justification)
 
 
-def test_less_than_a_quorum_builds_and_proves_nothing(story: Story) -> None:
+def test_less_than_a_quorum_builds_and_proves_nothing(story: EquivocationScenario) -> None:
     few = story.round((0, story.chain[2]), (1, story.chain[2]), (2, story.fork))
     assert build_justification(few, story.chain[2], VOTERS, story.tree) is None
     whole = story.justify(*[(voter, story.chain[2]) for voter in range(3)])
@@ -81,7 +81,7 @@ def test_less_than_a_quorum_builds_and_proves_nothing(story: Story) -> None:
         judge(replace(whole, precommits=whole.precommits[:2]))
 
 
-def test_every_way_to_bend_a_justification_is_refused(story: Story) -> None:
+def test_every_way_to_bend_a_justification_is_refused(story: EquivocationScenario) -> None:
     whole = story.justify((0, story.chain[2]), (1, story.chain[4]), (2, story.chain[3]))
     votes, headers = whole.precommits, whole.ancestry
     stranger = replace(votes[0], voter=key(9))
@@ -115,7 +115,7 @@ def test_every_way_to_bend_a_justification_is_refused(story: Story) -> None:
     judge(whole)
 
 
-def test_a_justification_is_of_one_chain_and_one_set_of_keys(story: Story) -> None:
+def test_a_justification_is_of_one_chain_and_one_set_of_keys(story: EquivocationScenario) -> None:
     whole = story.justify(*[(voter, story.chain[2]) for voter in range(3)])
     with pytest.raises(InvalidJustification, match="signature"):
         verify_justification(whole, VOTERS, 0, b"h" * 32, verify_hash)
@@ -123,7 +123,7 @@ def test_a_justification_is_of_one_chain_and_one_set_of_keys(story: Story) -> No
         verify_justification(whole, VoterSet(authorities(1, 1, 1, 9)), 0, GENESIS_HASH, verify_hash)
 
 
-def test_damaged_bytes_never_make_another_justification(story: Story) -> None:
+def test_damaged_bytes_never_make_another_justification(story: EquivocationScenario) -> None:
     whole = story.justify((0, story.chain[2]), (1, story.chain[4]), (2, story.chain[3]))
     data, source = encode(whole), random.Random(5)
     for _ in range(400):

@@ -19,7 +19,7 @@ from tests.chain.grandpa.world import GENESIS_HASH, Blocks, HashSigner, KnownTre
 
 
 @dataclass
-class Seat:
+class RecordedVoter:
     """One voter of four, the messages it published, and what it recorded."""
 
     index: int | None
@@ -93,7 +93,7 @@ def blocks() -> Blocks:
 
 def test_a_lone_voter_finalizes_the_best_chain_by_itself(blocks: Blocks) -> None:
     head = blocks.grow(blocks.genesis, 3)[-1]
-    seat = Seat(0, KnownTree.of_all(blocks), (1,))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks), (1,))
     effects = seat.wait(2.5)
     assert seat.finalized() == [head]
     assert [effect.message for effect in effects if isinstance(effect, fx.Broadcast)][-1] == only(fx.Finalize, effects)[
@@ -106,7 +106,7 @@ def test_a_lone_voter_finalizes_the_best_chain_by_itself(blocks: Blocks) -> None
 
 def test_a_round_of_four_goes_by_the_rules(blocks: Blocks) -> None:
     head = blocks.grow(blocks.genesis, 2)[-1]
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     seat.wait(1.9)
     assert seat.votes("prevote", 1) == set()
     seat.wait(0.2)
@@ -127,7 +127,7 @@ def test_a_round_of_four_goes_by_the_rules(blocks: Blocks) -> None:
 
 def test_every_vote_is_recorded_before_it_is_published(blocks: Blocks) -> None:
     blocks.grow(blocks.genesis, 2)
-    seat = Seat(0, KnownTree.of_all(blocks), (1,))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks), (1,))
     seat.wait(20)
     recorded: list[object] = []
     for effect in seat.effects:
@@ -141,7 +141,7 @@ def test_every_vote_is_recorded_before_it_is_published(blocks: Blocks) -> None:
 
 def test_an_observer_finalizes_and_signs_nothing(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
-    seat = Seat(None, KnownTree.of_all(blocks))
+    seat = RecordedVoter(None, KnownTree.of_all(blocks))
     seat.hear(*votes_of((0, 1, 2), "prevote", 1, head, 1), *votes_of((0, 1, 2), "precommit", 1, head, 1))
     seat.wait(20)
     assert seat.finalized() == [head]
@@ -171,7 +171,7 @@ def tell_the_example(blocks: Blocks) -> tuple[list[bytes], list[bytes]]:
     voters 0 and 1 finalized.
     """
     x = blocks.extend(blocks.genesis, 1)
-    alice, bob, charlie = (Seat(index, KnownTree(blocks, {blocks.genesis, x})) for index in range(3))
+    alice, bob, charlie = (RecordedVoter(index, KnownTree(blocks, {blocks.genesis, x})) for index in range(3))
     for seat in (alice, bob, charlie):
         seat.wait(2.1)
         assert seat.votes("prevote", 1) == {x}
@@ -204,12 +204,12 @@ def numbered(blocks: Blocks, targets: set[bytes]) -> tuple[bytes, int]:
 
 def test_a_restarted_voter_repeats_its_votes_and_signs_no_others(blocks: Blocks) -> None:
     old = blocks.extend(blocks.genesis, 1)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     seat.wait(2.1)
     (recorded,) = only(fx.RecordVote, seat.effects)
     assert isinstance(recorded, fx.RecordVote)
     tree = KnownTree(blocks, {blocks.genesis, old, *blocks.grow(blocks.genesis, 3, salt=2)})
-    again = Seat(0, tree, memory=Memory(None, (recorded.signed,)))
+    again = RecordedVoter(0, tree, memory=Memory(None, (recorded.signed,)))
     again.wait(3)
     assert fx.Broadcast(recorded.signed) in again.effects
     assert again.votes("prevote", 1) == set()
@@ -219,7 +219,7 @@ def test_a_restarted_voter_repeats_its_votes_and_signs_no_others(blocks: Blocks)
 
 def test_a_restart_between_rounds_keeps_the_lock(blocks: Blocks) -> None:
     x = blocks.extend(blocks.genesis, 1)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     seat.wait(2.1)
     seat.hear(*votes_of((1, 2), "prevote", 1, x, 1))
     seat.hear(vote(1, "precommit", 1, x, 1), vote(3, "precommit", 1, blocks.genesis, 0))
@@ -228,14 +228,14 @@ def test_a_restart_between_rounds_keeps_the_lock(blocks: Blocks) -> None:
     seat.wait(2.1)
     assert seat.votes("prevote", 2) == {x}
     tree = KnownTree(blocks, {blocks.genesis, x, *blocks.grow(blocks.genesis, 4, salt=2)})
-    again = Seat(0, tree, memory=recall(seat))
+    again = RecordedVoter(0, tree, memory=recall(seat))
     assert again.voter.round == 2
     again.hear(*votes_of((1, 2, 3), "prevote", 2, blocks.genesis, 0))
     again.wait(20)
     assert again.votes("precommit", 2) == set()
 
 
-def recall(seat: Seat) -> Memory:
+def recall(seat: RecordedVoter) -> Memory:
     """What is on the disk of a seat that crashes now."""
     grounds = [effect.grounds for effect in seat.effects if isinstance(effect, fx.RecordGrounds)]
     signed = [effect.signed for effect in seat.effects if isinstance(effect, fx.RecordVote)]
@@ -244,7 +244,7 @@ def recall(seat: Seat) -> Memory:
 
 def test_prevotes_behind_a_precommit_survive_a_crash_and_reach_the_others(blocks: Blocks) -> None:
     low, high = blocks.grow(blocks.genesis, 2)
-    seat, other = Seat(0, KnownTree.of_all(blocks)), Seat(1, KnownTree.of_all(blocks))
+    seat, other = RecordedVoter(0, KnownTree.of_all(blocks)), RecordedVoter(1, KnownTree.of_all(blocks))
     for one in (seat, other):
         one.wait(2.1)
         one.hear(vote(1, "prevote", 1, high, 2), vote(2, "prevote", 1, low, 1), vote(0, "prevote", 1, high, 2))
@@ -254,7 +254,7 @@ def test_prevotes_behind_a_precommit_survive_a_crash_and_reach_the_others(blocks
     assert other.votes("precommit", 1) == {low}
     other.hear(*votes_of((0,), "precommit", 1, high, 2), *votes_of((2,), "precommit", 1, low, 1))
     assert other.voter.round == 1
-    again = Seat(0, KnownTree.of_all(blocks), memory=recall(seat))
+    again = RecordedVoter(0, KnownTree.of_all(blocks), memory=recall(seat))
     request = next(effect.request for effect in other.wait(20) if isinstance(effect, fx.RequestCatchUp))
     assert other.voter.round == 1
     for effect in again.voter.on_catch_up_request(request):
@@ -267,27 +267,27 @@ def test_prevotes_behind_a_precommit_survive_a_crash_and_reach_the_others(blocks
 def test_old_votes_that_lowered_the_lock_survive_a_crash(blocks: Blocks) -> None:
     x = blocks.extend(blocks.genesis, 1)
     y = blocks.grow(blocks.genesis, 3, salt=2)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     seat.hear(*votes_of((1, 2, 3), "prevote", 1, x, 1), *votes_of((1,), "precommit", 1, x, 1))
     seat.hear(*votes_of((2, 3), "precommit", 1, blocks.genesis, 0))
     assert seat.voter.round == 2
     seat.hear(vote(0, "precommit", 1, blocks.genesis, 0))
     seat.wait(2.1)
     assert seat.votes("prevote", 2) == {y[-1]}
-    again = Seat(0, KnownTree.of_all(blocks), memory=recall(seat))
+    again = RecordedVoter(0, KnownTree.of_all(blocks), memory=recall(seat))
     again.hear(*votes_of((1, 2), "prevote", 2, y[-1], 3))
     assert again.votes("precommit", 2) == {y[-1]}
 
 
 def test_a_lock_outlives_the_fork_that_its_votes_were_for(blocks: Blocks) -> None:
     x, y = blocks.extend(blocks.genesis, 1), blocks.extend(blocks.genesis, 2)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     seat.hear(*votes_of((1, 2, 3), "prevote", 1, x, 1))
     seat.hear(vote(1, "precommit", 1, x, 1), vote(3, "precommit", 1, y, 1))
     seat.wait(2.1)
     assert seat.voter.round == 2
     seat.wait(2.1)
-    again = Seat(0, KnownTree(blocks, {blocks.genesis, x}), memory=recall(seat))
+    again = RecordedVoter(0, KnownTree(blocks, {blocks.genesis, x}), memory=recall(seat))
     again.hear(*votes_of((1, 2), "prevote", 2, x, 1))
     assert again.votes("precommit", 2) == {x}
 
@@ -295,7 +295,7 @@ def test_a_lock_outlives_the_fork_that_its_votes_were_for(blocks: Blocks) -> Non
 def test_a_restart_without_the_round_before_signs_nothing_until_it_has_caught_up(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
     mine = vote(0, "prevote", 7, head, 1)
-    seat = Seat(0, KnownTree.of_all(blocks), memory=Memory(None, (mine,)))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks), memory=Memory(None, (mine,)))
     assert seat.voter.round == 7
     seat.hear(*votes_of((1, 2), "prevote", 7, head, 1))
     seat.wait(20)
@@ -307,7 +307,7 @@ def test_a_restart_without_the_round_before_signs_nothing_until_it_has_caught_up
 
 def test_a_vote_of_its_own_key_from_elsewhere_is_not_contradicted(blocks: Blocks) -> None:
     x, y = blocks.extend(blocks.genesis, 1), blocks.extend(blocks.genesis, 2)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     for target in (x, y):
         other = seat.hear(vote(0, "prevote", 1, target, 1))
         assert isinstance(other[0], fx.RecordVote if target == x else fx.ReportEquivocation)
@@ -320,7 +320,7 @@ def propose(voter: int, round_: int, block: bytes, number: int) -> SignedProposa
     return SignedProposal(proposal, key(voter), HashSigner(key(voter)).sign(proposal_message(GENESIS_HASH, proposal)))
 
 
-def undecided_first_round(blocks: Blocks, seat: Seat) -> tuple[bytes, bytes, bytes]:
+def undecided_first_round(blocks: Blocks, seat: RecordedVoter) -> tuple[bytes, bytes, bytes]:
     """Bring a seat into round 2 with the ghost X2 and the estimate X1; Y is the longest chain above X1."""
     x1, x2 = blocks.grow(blocks.genesis, 2, salt=1)
     y = blocks.grow(x1, 4, salt=2)[-1]
@@ -331,7 +331,7 @@ def undecided_first_round(blocks: Blocks, seat: Seat) -> tuple[bytes, bytes, byt
 
 
 def test_a_primarys_proposal_between_estimate_and_ghost_is_followed(blocks: Blocks) -> None:
-    seat = Seat(0, KnownTree(blocks))
+    seat = RecordedVoter(0, KnownTree(blocks))
     _, x2, _ = undecided_first_round(blocks, seat)
     assert fx.Relay(propose(2, 2, x2, 2)) in seat.hear(propose(2, 2, x2, 2))
     seat.wait(2.1)
@@ -339,7 +339,7 @@ def test_a_primarys_proposal_between_estimate_and_ghost_is_followed(blocks: Bloc
 
 
 def test_a_proposal_elsewhere_is_not_followed(blocks: Blocks) -> None:
-    seat = Seat(0, KnownTree(blocks))
+    seat = RecordedVoter(0, KnownTree(blocks))
     _, x2, y = undecided_first_round(blocks, seat)
     assert only(fx.Penalize, seat.hear(propose(1, 2, x2, 2)))
     assert only(fx.Penalize, seat.hear(replace(propose(2, 2, x2, 2), signature=bytes(64))))
@@ -350,7 +350,7 @@ def test_a_proposal_elsewhere_is_not_followed(blocks: Blocks) -> None:
 
 
 def test_the_primary_proposes_its_estimate_while_that_is_not_final(blocks: Blocks) -> None:
-    seat = Seat(2, KnownTree(blocks))
+    seat = RecordedVoter(2, KnownTree(blocks))
     x1, x2 = blocks.grow(blocks.genesis, 2, salt=1)
     seat.tree.known.update(blocks.headers)
     seat.wait(2.1)
@@ -363,7 +363,7 @@ def test_the_primary_proposes_its_estimate_while_that_is_not_final(blocks: Block
 
 def test_votes_for_unknown_blocks_are_asked_for_and_counted_later(blocks: Blocks) -> None:
     head = blocks.grow(blocks.genesis, 2)[-1]
-    seat = Seat(0, KnownTree(blocks))
+    seat = RecordedVoter(0, KnownTree(blocks))
     assert fx.NeedBlock(head, 2) in seat.hear(vote(1, "prevote", 1, head, 2))
     seat.hear(*votes_of((2, 3), "prevote", 1, head, 2), *votes_of((1, 2, 3), "precommit", 1, head, 2))
     assert fx.NeedBlock(head, 2) in seat.wait(9)
@@ -375,7 +375,7 @@ def test_votes_for_unknown_blocks_are_asked_for_and_counted_later(blocks: Blocks
 
 def test_what_no_honest_peer_sends_is_scored(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     good = vote(1, "prevote", 1, head, 1)
     for bad in (
         vote(9, "prevote", 1, head, 1),
@@ -393,7 +393,7 @@ def test_what_no_honest_peer_sends_is_scored(blocks: Blocks) -> None:
 
 def test_an_equivocation_is_reported_once_and_both_votes_are_relayed(blocks: Blocks) -> None:
     x, y, z = (blocks.extend(blocks.genesis, salt) for salt in range(3))
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     one, two, three = (vote(1, "prevote", 1, target, 1) for target in (x, y, z))
     effects = seat.hear(one, two, three)
     (report,) = only(fx.ReportEquivocation, effects)
@@ -404,7 +404,7 @@ def test_an_equivocation_is_reported_once_and_both_votes_are_relayed(blocks: Blo
 
 def test_a_voter_left_behind_asks_and_catches_up(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
-    seat, ahead = Seat(0, KnownTree.of_all(blocks)), Seat(None, KnownTree.of_all(blocks))
+    seat, ahead = RecordedVoter(0, KnownTree.of_all(blocks)), RecordedVoter(None, KnownTree.of_all(blocks))
     votes = [one for stage in ("prevote", "precommit") for one in votes_of((1, 2, 3), stage, 8, head, 1)]
     catch_up = CatchUp(0, 8, tuple(votes[:3]), tuple(votes[3:]))
     ahead.hear(catch_up)
@@ -424,7 +424,7 @@ def test_a_voter_left_behind_asks_and_catches_up(blocks: Blocks) -> None:
 
 def test_a_catch_up_that_does_not_complete_its_round_leads_nowhere_and_blames_nobody(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     prevotes = tuple(votes_of((1, 2, 3), "prevote", 8, head, 1))
     precommits = tuple(votes_of((1, 2, 3), "precommit", 8, head, 1))
     misstated = tuple(votes_of((1, 2, 3), "precommit", 8, head, 7))
@@ -441,7 +441,7 @@ def test_a_catch_up_that_does_not_complete_its_round_leads_nowhere_and_blames_no
 
 def test_a_catch_up_that_no_honest_peer_could_send_is_scored(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     prevotes = tuple(votes_of((1, 2, 3), "prevote", 8, head, 1))
     precommits = tuple(votes_of((1, 2, 3), "precommit", 8, head, 1))
     for bad in (
@@ -456,7 +456,7 @@ def test_a_catch_up_that_no_honest_peer_could_send_is_scored(blocks: Blocks) -> 
 
 def test_a_catch_up_waits_for_its_blocks(blocks: Blocks) -> None:
     head = blocks.grow(blocks.genesis, 4)[-1]
-    seat = Seat(0, KnownTree(blocks))
+    seat = RecordedVoter(0, KnownTree(blocks))
     votes = [tuple(votes_of((1, 2, 3), stage, 5, head, 4)) for stage in ("prevote", "precommit")]
     assert fx.NeedBlock(head, 4) in seat.hear(CatchUp(0, 5, *votes))
     assert seat.voter.round == 1
@@ -473,7 +473,7 @@ def justification(blocks: Blocks, block: bytes, round_: int = 3) -> Justificatio
 
 def test_a_justification_finalizes_at_once_or_when_its_block_is_here(blocks: Blocks) -> None:
     low, middle, high = blocks.grow(blocks.genesis, 3)
-    seat = Seat(3, KnownTree(blocks, {blocks.genesis, low}))
+    seat = RecordedVoter(3, KnownTree(blocks, {blocks.genesis, low}))
     seat.hear(justification(blocks, low))
     assert seat.finalized() == [low]
     assert seat.hear(justification(blocks, low)) == []
@@ -487,7 +487,7 @@ def test_a_justification_finalizes_at_once_or_when_its_block_is_here(blocks: Blo
 @pytest.mark.parametrize("forgotten", [False, True])
 def test_a_conflicting_justification_is_a_fault_that_stops_the_voter(blocks: Blocks, forgotten: bool) -> None:
     x, y = blocks.extend(blocks.genesis, 1), blocks.extend(blocks.genesis, 2)
-    seat = Seat(3, KnownTree.of_all(blocks))
+    seat = RecordedVoter(3, KnownTree.of_all(blocks))
     seat.hear(justification(blocks, x))
     if forgotten:
         seat.tree.known.remove(y)
@@ -501,7 +501,7 @@ def test_a_conflicting_justification_is_a_fault_that_stops_the_voter(blocks: Blo
 def test_nobody_votes_above_the_block_that_ends_the_set_and_then_the_set_ends() -> None:
     blocks = Blocks(change_period=2)
     chain = blocks.grow(blocks.genesis, 5)
-    seat = Seat(0, KnownTree.of_all(blocks), (1,))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks), (1,))
     seat.wait(2.1)
     assert seat.votes("prevote", 1) == {chain[1]}
     assert seat.finalized() == [chain[1]]
@@ -516,7 +516,7 @@ def test_nobody_votes_above_the_block_that_ends_the_set_and_then_the_set_ends() 
 
 def test_rounds_and_memory_stay_bounded(blocks: Blocks) -> None:
     blocks.extend(blocks.genesis)
-    seat = Seat(0, KnownTree.of_all(blocks), (1,))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks), (1,))
     seat.wait(200)
     assert seat.voter.round > 50
     assert len(seat.voter._rounds.held()) <= 3
@@ -525,7 +525,7 @@ def test_rounds_and_memory_stay_bounded(blocks: Blocks) -> None:
 
 def test_own_votes_are_repeated_for_those_who_missed_them(blocks: Blocks) -> None:
     blocks.extend(blocks.genesis)
-    seat = Seat(0, KnownTree.of_all(blocks))
+    seat = RecordedVoter(0, KnownTree.of_all(blocks))
     seat.wait(3)
     (mine,) = [effect.signed for effect in seat.effects if isinstance(effect, fx.RecordVote)]
     assert only(fx.Broadcast, seat.wait(9)).count(fx.Broadcast(mine)) == 3
@@ -534,7 +534,7 @@ def test_own_votes_are_repeated_for_those_who_missed_them(blocks: Blocks) -> Non
 def test_a_justification_heard_from_another_is_not_published_again(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
     for spared in (False, True):
-        seat = Seat(0, KnownTree.of_all(blocks))
+        seat = RecordedVoter(0, KnownTree.of_all(blocks))
         seat.hear(*votes_of((1, 2, 3), "prevote", 1, head, 1), *votes_of((1, 2, 3), "precommit", 1, head, 1))
         assert seat.finalized() == [head]
         if spared:

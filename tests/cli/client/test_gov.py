@@ -17,7 +17,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.governance_parameters import WATCHED
 from solvent.runtime.pallets import democracy
 from solvent.runtime.releases.versions import draft_version
-from tests.runtime.pallets.governance.assembly import Assembly
+from tests.runtime.pallets.governance.assembly import ReferendumHistory
 from tests.support.chain import account
 from tests.support.node import dev_process, poll_head, solvent
 
@@ -83,7 +83,7 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
 
 @pytest.mark.extended
 def test_motions_and_locks_are_told_in_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    client = Mock(call=Assembly(tmp_path).result, read=lambda _: WATCHED)
+    client = Mock(call=ReferendumHistory(tmp_path).result, read=lambda _: WATCHED)
     (motion, *_) = client.call("governance_council")["motions"]
     (payment, *_) = client.call("governance_treasury")["payments"]
     tell_motion(client, {**motion, "decision": None, "action": "RejectPayment", "request": payment["number"]})

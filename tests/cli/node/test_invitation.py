@@ -42,7 +42,7 @@ HASH = compute_genesis_hash(local_genesis())
 INVITED = Invitation(URL, HASH)
 
 
-class Founder:
+class StubNode:
     """What the node at any URL answers, or the error that it raises. Mutable."""
 
     def __init__(self) -> None:
@@ -54,13 +54,13 @@ class Founder:
         return self.answer
 
     @contextmanager
-    def connect(self, url: str, **_: float) -> Iterator[Founder]:
+    def connect(self, url: str, **_: float) -> Iterator[StubNode]:
         yield self
 
 
 @pytest.fixture
-def founder(monkeypatch: pytest.MonkeyPatch) -> Founder:
-    founder = Founder()
+def founder(monkeypatch: pytest.MonkeyPatch) -> StubNode:
+    founder = StubNode()
     monkeypatch.setattr(invitation, "Client", founder.connect)
     return founder
 
@@ -99,14 +99,14 @@ def test_a_mutated_join_url_is_refused_or_names_a_plain_folder() -> None:
 @pytest.mark.parametrize(
     ("host", "where"), [("192.0.2.1", "ip4/192.0.2.1"), ("[::1]", "ip6/::1"), ("a.example", "dns/a.example")]
 )
-def test_a_node_on_all_interfaces_is_dialled_at_the_urls_host(founder: Founder, host: str, where: str) -> None:
+def test_a_node_on_all_interfaces_is_dialled_at_the_urls_host(founder: StubNode, host: str, where: str) -> None:
     genesis = load_invited(Invitation(f"http://{host}:9944", HASH), None)
     assert genesis["bootnodes"] == [f"/{where}/tcp/30333/p2p/First", OTHER]
     assert genesis["upgrades"] == {"2": 1}
     assert str(parse_public_address(f"{host}:30333")) == f"/{where}/tcp/30333"
 
 
-def test_what_warp_sync_would_trust_is_not_taken_from_the_node(founder: Founder) -> None:
+def test_what_warp_sync_would_trust_is_not_taken_from_the_node(founder: StubNode) -> None:
     founder.answer |= {"launched": 1, "checkpoint": "0x" + "11" * 32}
     assert not {"launched", "checkpoint"} & load_invited(INVITED, None).keys()
 
@@ -121,27 +121,27 @@ def test_what_warp_sync_would_trust_is_not_taken_from_the_node(founder: Founder)
         (RpcFailed(-32601, "Method not found"), "--chain and --bootnodes"),
     ],
 )
-def test_another_or_no_genesis_is_refused(founder: Founder, tmp_path: Path, answer: Any, words: str) -> None:
+def test_another_or_no_genesis_is_refused(founder: StubNode, tmp_path: Path, answer: Any, words: str) -> None:
     founder.answer = answer
     with pytest.raises(JoinFailed, match=words):
         load_invited(INVITED, tmp_path)
     assert not list(tmp_path.iterdir())
 
 
-def test_a_dead_join_url_is_not_answered_with_a_development_chain(founder: Founder) -> None:
+def test_a_dead_join_url_is_not_answered_with_a_development_chain(founder: StubNode) -> None:
     founder.answer = NodeUnreachable("no node answers (refused); check the URL, or start a node with `solvent dev`")
     with pytest.raises(NodeUnreachable, match=r"\(refused\); check the URL, and .* RPC port is open$"):
         load_invited(INVITED, None)
 
 
-def test_a_development_chain_cannot_be_joined(founder: Founder) -> None:
+def test_a_development_chain_cannot_be_joined(founder: StubNode) -> None:
     founder.answer = development_genesis()
     with pytest.raises(JoinFailed, match="development chain"):
         load_invited(Invitation(URL), None)
 
 
 def test_a_pinned_genesis_holds_whatever_the_node_says_later(
-    founder: Founder, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    founder: StubNode, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pinned = load_invited(Invitation(URL), tmp_path)
     assert f"0x{HASH.hex()} is trusted on first use" in capsys.readouterr().err

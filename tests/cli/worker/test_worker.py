@@ -163,7 +163,7 @@ def test_a_port_that_is_taken_is_refused_by_its_option(tmp_path: Path) -> None:
         serve_metrics(session_of(tmp_path), "solver", port)
 
 
-class Asked:
+class IndexedNodeClient:
     """The RPC of a node that keeps an index, as the report's client sees it."""
 
     def __init__(self, view: Any) -> None:
@@ -174,7 +174,7 @@ class Asked:
 
 
 @pytest.fixture(scope="module")
-def cheated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[LedgerChain, Asked]]:
+def cheated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[LedgerChain, IndexedNodeClient]]:
     """A task whose first solver cheated and lost, and whose second one was paid."""
     folder = tmp_path_factory.mktemp("cheated")
     market: Any = Market(folder, chain=LedgerChain())
@@ -188,13 +188,13 @@ def cheated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[LedgerCh
     view = View(market.chain, folder)
     while view.indexes.advance():
         pass
-    yield market.chain, Asked(view)
+    yield market.chain, IndexedNodeClient(view)
     view.indexes.close()
 
 
 @pytest.mark.parametrize("suri", ["//Solver1", "//Mallory", "//Verifier1", "//Verifier2"])
 def test_the_net_of_an_earnings_report_is_what_the_account_has_more_or_less(
-    cheated: tuple[LedgerChain, Asked], suri: str
+    cheated: tuple[LedgerChain, IndexedNodeClient], suri: str
 ) -> None:
     chain, asked = cheated
     report = collect_earnings(asked, account(suri))  # type: ignore[arg-type]
@@ -208,7 +208,7 @@ def test_the_net_of_an_earnings_report_is_what_the_account_has_more_or_less(
 
 
 def test_an_earnings_report_names_tasks_roles_and_penalties(
-    cheated: tuple[LedgerChain, Asked], capsys: pytest.CaptureFixture[str]
+    cheated: tuple[LedgerChain, IndexedNodeClient], capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, asked = cheated
     honest, cheat = (collect_earnings(asked, account(suri)) for suri in ("//Solver1", "//Mallory"))  # type: ignore[arg-type]
@@ -233,7 +233,7 @@ def test_the_bond_of_a_false_accusation_counts_in_the_report_and_in_the_sums_of_
     while view.indexes.advance():
         pass
     for who in (account("//Solver1"), account("//Verifier1")):
-        report, sums = collect_earnings(Asked(view), who), view.indexes.sums(who)  # type: ignore[arg-type]
+        report, sums = collect_earnings(IndexedNodeClient(view), who), view.indexes.sums(who)  # type: ignore[arg-type]
         money = balances.account(market.chain.state, who)
         assert report.net == money.free + money.held - BALANCE
         assert (sums.earned, sums.slashed) == (report.roles.total(), report.penalties) != (0, 0)
@@ -259,7 +259,7 @@ def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(t
         pass
     reports = {}
     for who in (account("//Whistle"), account("//Solver1"), holder):
-        report = reports[who] = collect_earnings(Asked(view), who)  # type: ignore[arg-type]
+        report = reports[who] = collect_earnings(IndexedNodeClient(view), who)  # type: ignore[arg-type]
         money, today = balances.account(chain.state, who), view.indexes.takings(who, now, 0)
         assert report.net == today.earned - today.slashed - today.fees == money.free + money.held - BALANCE
         assert list(report.tasks) == ["0x" + name.hex()]
@@ -278,7 +278,7 @@ def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_wh
     market.run_until(name, "training")
     assert (market.task(name).solver, market.task(name).excluded) == (account("//Solver2"), ())
     view = View(market.chain, tmp_path)
-    (role,) = Asked(view).call("workers_standing", session.address)["roles"]
+    (role,) = IndexedNodeClient(view).call("workers_standing", session.address)["roles"]
     view.indexes.close()
     assert role["passedBy"] == [
         {"reason": "the task needs 6 MiB of disk, above the limit of 1 (--max-disk)", "tasks": 1}

@@ -47,7 +47,7 @@ OFFER = Offer(1, 1000 * TOKEN)
 
 
 @dataclass
-class Rig:
+class ProxiedSolver:
     """A node that makes blocks only for extrinsics, and a solver behind a proxy whose turns the test gives."""
 
     node: Node
@@ -99,18 +99,18 @@ class Rig:
 
 
 @pytest.fixture
-def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
+def proxied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProxiedSolver]:
     for module, name in ((caching, "FRESH_SECONDS"), (monitors, "HEALTH_SECONDS"), (monitors, "FINES_SECONDS")):
         monkeypatch.setattr(module, name, 0.0)
     monkeypatch.setattr(monitors, "INDEX_SECONDS", 0.0)
     with running_node(tmp_path / "node", seal_seconds=3600.0) as (node, direct), in_front_of(direct.url) as front:
-        rig = Rig(node, direct, front, tmp_path / "work")
-        rig.start()
-        verifier = Session(direct, derive_seed("//Verifier"), tmp_path / "verifier", rig.journal, rig.jobs)
+        proxied = ProxiedSolver(node, direct, front, tmp_path / "work")
+        proxied.start()
+        verifier = Session(direct, derive_seed("//Verifier"), tmp_path / "verifier", proxied.journal, proxied.jobs)
         for _ in range(2):
             attend(verifier, workers.VERIFIER, OFFER)
-            rig.turn()
-        yield rig
+            proxied.turn()
+        yield proxied
 
 
 def test_heartbeats_wait_for_a_slow_node_without_delaying_the_training() -> None:
@@ -132,124 +132,132 @@ def test_heartbeats_wait_for_a_slow_node_without_delaying_the_training() -> None
 
 
 @pytest.mark.extended
-def test_accepted_tasks_are_trained_without_the_node_nearest_deadline_first(rig: Rig) -> None:
-    names = [rig.assign(salt) for salt in (1, 2)]
+def test_accepted_tasks_are_trained_without_the_node_nearest_deadline_first(proxied: ProxiedSolver) -> None:
+    names = [proxied.assign(salt) for salt in (1, 2)]
     for name in reversed(names):
-        rig.solver._work(name, "assigned")
-    rig.jobs.limit = 0
-    rig.turn()
-    rig.front.is_down, rig.jobs.limit = True, 1
+        proxied.solver._work(name, "assigned")
+    proxied.jobs.limit = 0
+    proxied.turn()
+    proxied.front.is_down, proxied.jobs.limit = True, 1
     for _ in names:
-        rig.solver.turn_offline()
-        rig.jobs.stop()
-    finished = [one["task"] for one in rig.events("progress") if one["step"] == STEPS]
+        proxied.solver.turn_offline()
+        proxied.jobs.stop()
+    finished = [one["task"] for one in proxied.events("progress") if one["step"] == STEPS]
     assert finished == [name.hex() for name in reversed(names)]
-    rig.front.is_down, rig.jobs.limit = False, 2
-    rig.turn()
-    assert len(rig.events("proof_registered")) == 2
+    proxied.front.is_down, proxied.jobs.limit = False, 2
+    proxied.turn()
+    assert len(proxied.events("proof_registered")) == 2
 
 
 @pytest.mark.extended
-def test_a_turn_costs_two_calls_however_many_tasks_wait(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_turn_costs_two_calls_however_many_tasks_wait(
+    proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for salt in range(OFFER.capacity):
-        rig.solver._work(rig.assign(salt), "assigned")
+        proxied.solver._work(proxied.assign(salt), "assigned")
     monkeypatch.setattr(caching, "FRESH_SECONDS", 3600.0)
-    rig.jobs.limit = 0
+    proxied.jobs.limit = 0
     for _ in range(2):
-        rig.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
-        rig.front.methods.clear()
-        rig.client.refresh()
-        rig.turn()
-    assert rig.front.methods == ["chain_getHeader", "state_queryStorageAt"]
+        proxied.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
+        proxied.front.methods.clear()
+        proxied.client.refresh()
+        proxied.turn()
+    assert proxied.front.methods == ["chain_getHeader", "state_queryStorageAt"]
 
 
 @pytest.mark.extended
 def test_a_solver_under_a_rate_limit_accepts_its_tasks_and_gives_its_calls_their_deadlines(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch
+    proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    names = [rig.assign(salt) for salt in range(3)]
-    deadlines = {rig.direct.read(tasks.TASKS, name).deadline for name in names}
+    names = [proxied.assign(salt) for salt in range(3)]
+    deadlines = {proxied.direct.read(tasks.TASKS, name).deadline for name in names}
     verdicts, admit, queued = itertools.cycle([True] * 4 + [False]), Pacer.admit, set[float]()
     monkeypatch.setattr(pacing, "FIRST_RATE", 10_000.0)
     monkeypatch.setattr(pacing, "LOWEST_RATE", 1000.0)
     monkeypatch.setattr(Pacer, "admit", lambda *given: queued.add(pacing._DEADLINE.get()) or admit(*given))
     monkeypatch.setattr(Gate, "may_call", lambda *_: next(verdicts))
-    rig.turn()
-    assert sorted(one["task"] for one in rig.events("accepted")) == sorted(name.hex() for name in names)
-    assert rig.events("refused") == []
+    proxied.turn()
+    assert sorted(one["task"] for one in proxied.events("accepted")) == sorted(name.hex() for name in names)
+    assert proxied.events("refused") == []
     assert deadlines <= queued
 
 
 @pytest.mark.extended
-def test_a_restarted_solver_gives_its_proof_to_a_node_that_lacks_it(rig: Rig, tmp_path: Path) -> None:
-    name = rig.assign(1)
-    rig.turn()
-    rig.turn()
-    manifest = rig.direct.read(proofs.PROOFS, name).manifest
-    stored, uploaded = rig.direct.get_blob(manifest), list[bytes]()
-    rig.start()
-    rig.client._put_blob = lambda data, seed, root: uploaded.append(data) or rig.direct.put_blob(data, seed, root)  # type: ignore[method-assign, func-returns-value, arg-type]
-    rig.turn()
-    rig.turn()
+def test_a_restarted_solver_gives_its_proof_to_a_node_that_lacks_it(proxied: ProxiedSolver, tmp_path: Path) -> None:
+    name = proxied.assign(1)
+    proxied.turn()
+    proxied.turn()
+    manifest = proxied.direct.read(proofs.PROOFS, name).manifest
+    stored, uploaded = proxied.direct.get_blob(manifest), list[bytes]()
+    proxied.start()
+    proxied.client._put_blob = lambda data, seed, root: (
+        uploaded.append(data) or proxied.direct.put_blob(data, seed, root)
+    )  # type: ignore[method-assign, func-returns-value, arg-type]
+    proxied.turn()
+    proxied.turn()
     assert uploaded.count(stored) == 1
     assert len(uploaded) > 1, "and the model"
 
 
 @pytest.mark.extended
-def test_each_obstacle_shows_in_the_log_the_metrics_and_the_status(rig: Rig) -> None:
+def test_each_obstacle_shows_in_the_log_the_metrics_and_the_status(proxied: ProxiedSolver) -> None:
     def causes() -> list[str]:
-        rig.monitor.look_at_node()
-        rig.monitor.look()
-        [process] = read_processes(rig.work_dir, rig.session.account)
+        proxied.monitor.look_at_node()
+        proxied.monitor.look()
+        [process] = read_processes(proxied.work_dir, proxied.session.account)
         found = [one["cause"] for one in process["obstacles"]]
-        assert rig.metrics("solvent_worker_obstacles") == {(cause,): 1 for cause in found}
+        assert proxied.metrics("solvent_worker_obstacles") == {(cause,): 1 for cause in found}
         return found
 
     def fail() -> bool:
         raise SolventError("the disk is full")
 
     assert causes() == []
-    rig.front.health = {"problems": ["the node has no peers"]}
+    proxied.front.health = {"problems": ["the node has no peers"]}
     assert causes() == ["node_without_peers"]
-    rig.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
+    proxied.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
     assert causes() == [], "a chain with one validator finalizes without peers"
-    rig.front.health = {"problems": ["the best block is 90 seconds old"]}
+    proxied.front.health = {"problems": ["the best block is 90 seconds old"]}
     assert causes() == ["node_stalled"]
-    rig.front.health, rig.front.is_down = {}, True
+    proxied.front.health, proxied.front.is_down = {}, True
     with suppress(NodeUnreachable):
-        rig.turn()
+        proxied.turn()
     assert causes() == ["node_away"]
-    rig.front.is_down, rig.front.statuses = False, [429]
-    rig.client.call("system_name")
-    rig.jobs.run(bytes(32), fail)
-    rig.jobs.stop()
+    proxied.front.is_down, proxied.front.statuses = False, [429]
+    proxied.client.call("system_name")
+    proxied.jobs.run(bytes(32), fail)
+    proxied.jobs.stop()
     assert causes() == ["job_failed", "rate_limited"]
-    logged = [one["cause"] for one in rig.events("obstructed")]
+    logged = [one["cause"] for one in proxied.events("obstructed")]
     assert logged == ["node_without_peers", "node_stalled", "node_away", "rate_limited"]
-    assert "the disk is full" in rig.events("refused")[0]["error"]
+    assert "the disk is full" in proxied.events("refused")[0]["error"]
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("has_index", [True, False])
 def test_a_fine_during_a_restart_is_reported_once_with_its_reason_and_cause(
-    rig: Rig, has_index: bool, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    proxied: ProxiedSolver, has_index: bool, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rig.monitor.look_for_fines()
-    rig.monitor.look()
-    name = rig.assign(1)
-    rig.until(lambda: rig.status(name) != "assigned")
-    amount = rig.direct.read(workers.WORKERS, (rig.session.account, workers.SOLVER)).slashed
+    proxied.monitor.look_for_fines()
+    proxied.monitor.look()
+    name = proxied.assign(1)
+    proxied.until(lambda: proxied.status(name) != "assigned")
+    amount = proxied.direct.read(workers.WORKERS, (proxied.session.account, workers.SOLVER)).slashed
     if not has_index:
-        monkeypatch.setattr(rig.node, "indexes", None)
+        monkeypatch.setattr(proxied.node, "indexes", None)
     reason = "acceptance missed" if has_index else "unknown"
     for expected in ([(amount, reason, "the worker was not running")], []):
-        rig.start()
-        attend(rig.session, workers.SOLVER, OFFER)
-        for look in (rig.monitor.look_for_fines, rig.monitor.look) * 2:
+        proxied.start()
+        attend(proxied.session, workers.SOLVER, OFFER)
+        for look in (proxied.monitor.look_for_fines, proxied.monitor.look) * 2:
             look()
-        assert [(one["amount"], one["reason"], one["cause"]) for one in rig.events("fined")] == expected
-        assert rig.metrics("solvent_worker_fined_units") == ({(reason, "not_running"): amount} if expected else {})
-    print_status(status_document(rig.direct, rig.session.account, read_processes(rig.work_dir, rig.session.account)))
+        assert [(one["amount"], one["reason"], one["cause"]) for one in proxied.events("fined")] == expected
+        assert proxied.metrics("solvent_worker_fined_units") == ({(reason, "not_running"): amount} if expected else {})
+    print_status(
+        status_document(
+            proxied.direct, proxied.session.account, read_processes(proxied.work_dir, proxied.session.account)
+        )
+    )
     shown = " ".join(capsys.readouterr().out.split())
     assert shown.count(f"Reason: {reason}. Likely cause: the worker was not running") == shown.count("fined") == 1
 

@@ -141,7 +141,7 @@ def test_no_fee_is_paid_for_an_offer_that_has_no_place(tmp_path: Path, offer: Of
     assert ensure_registered(session, "solver", Offer(1, BOND + 1)).bond == BOND + 1
 
 
-class Foreseeing(DirectChain):
+class DryRunChain(DirectChain):
     """A chain whose node says what would become of a call."""
 
     def foresee(self, seed32: bytes, pallet: str, args: Record, anchor: object = None) -> Failure | None:  # type: ignore[override]
@@ -150,7 +150,7 @@ class Foreseeing(DirectChain):
 
 def test_a_call_that_cannot_succeed_costs_no_fee() -> None:
     session = Script().session
-    object.__setattr__(session, "chain", Foreseeing())
+    object.__setattr__(session, "chain", DryRunChain())
     before = session.chain.read(balances.ACCOUNTS, session.account)
     for _ in range(2):
         with pytest.raises(CallFailed, match=r"UnknownTask: .*there is none"):

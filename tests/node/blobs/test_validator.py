@@ -24,7 +24,7 @@ from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.node.blobs.test_holder import wait
-from tests.runtime.pallets.blobs.test_validators import ALICE, Validated, key
+from tests.runtime.pallets.blobs.test_validators import ALICE, ValidatorHolderMarket, key
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import pallet_of
 from tests.support.network import running_network
@@ -136,7 +136,7 @@ def test_it_reports_a_state_whose_roots_name_blobs_too_large_for_any_store(
 
 
 def test_a_solver_that_stalls_many_states_delays_only_its_own() -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     state, first = market.state, market.record_of(market.segment)
     placement = blobs.PLACEMENTS.get(state, market.name)
     assert placement is not None
@@ -164,7 +164,7 @@ def test_the_oldest_state_that_fits_is_admitted_and_then_the_smallest() -> None:
 
 
 def test_a_smaller_state_takes_the_room_of_a_stalled_fetch(tmp_path: Path) -> None:
-    market, store = Validated().answered(), BlobStore(tmp_path, 20, 20)
+    market, store = ValidatorHolderMarket().answered(), BlobStore(tmp_path, 20, 20)
     state, first = market.state, market.record_of(market.segment)
     placement, fallback = blobs.PLACEMENTS.get(state, market.name), blobs.FALLBACKS.get(state, market.name)
     fetching: set[bytes] = set()

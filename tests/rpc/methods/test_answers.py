@@ -17,7 +17,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, tasks
 from tests.rpc.schemas import document, require_answer
-from tests.rpc.story import Story
+from tests.rpc.story import DisputedTaskChain
 from tests.rpc.view import ask
 from tests.runtime.pallets.governance.town import LOWER_FEE
 from tests.scenarios.market import SUBMITTER
@@ -27,7 +27,7 @@ UNANSWERED = {"grandpa_roundState": "no finality votes", "faucet_request": "no f
 """Methods that this chain has no answer to, and what they say; another test gives them one."""
 
 
-def transfer(story: Story, suri: str) -> str:
+def transfer(story: DisputedTaskChain, suri: str) -> str:
     """An extrinsic that could be in the next block."""
     call, nonce = (
         build_call(balances.Transfer(account("//Verifier1"), 5)),
@@ -39,7 +39,7 @@ def transfer(story: Story, suri: str) -> str:
     )
 
 
-def parameters(story: Story) -> dict[str, list[list[Any]]]:
+def parameters(story: DisputedTaskChain) -> dict[str, list[list[Any]]]:
     """Method -> parameters to ask it with; methods that are not named take none."""
     ledger, state, spec = story.chain.ledger, story.chain.state, story.record.spec
     key, head = "0x" + balances.ACCOUNTS.key(account(SUBMITTER)).hex(), "0x" + ledger.head.hex()
@@ -108,7 +108,7 @@ def parameters(story: Story) -> dict[str, list[list[Any]]]:
 
 
 @pytest.mark.extended
-def test_every_method_answers_in_the_shape_that_it_declares(story: Story) -> None:
+def test_every_method_answers_in_the_shape_that_it_declares(story: DisputedTaskChain) -> None:
     asked = parameters(story)
     for name, method in TABLE.methods.items():
         if method.ends or method.notification:
@@ -118,7 +118,7 @@ def test_every_method_answers_in_the_shape_that_it_declares(story: Story) -> Non
             assert "result" in answer or UNANSWERED.get(name, "?") in answer["error"]["message"], (name, answer)
 
 
-def test_every_subscription_notifies_in_the_shape_that_it_declares(story: Story) -> None:
+def test_every_subscription_notifies_in_the_shape_that_it_declares(story: DisputedTaskChain) -> None:
     asked = parameters(story)
     for name, method in TABLE.methods.items():
         if not method.notification:
@@ -131,7 +131,7 @@ def test_every_subscription_notifies_in_the_shape_that_it_declares(story: Story)
                 require_answer(name, json.loads(json.dumps(result)), notified=True)
 
 
-def test_the_shapes_say_more_than_that_there_is_an_answer(story: Story) -> None:
+def test_the_shapes_say_more_than_that_there_is_an_answer(story: DisputedTaskChain) -> None:
     assert all(each["result"]["schema"] for each in document()["methods"])
     shown = story.result("disputes_get", 0)
     for name in ("claim", "moves", "levels", "leaf", "verdict", "payments"):

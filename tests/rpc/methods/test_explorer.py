@@ -13,7 +13,7 @@ import pytest
 from solvent.following import follow_loss, follow_task, wait_until_final
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import disputes, system, tasks
-from tests.rpc.story import LedgerChain, Story
+from tests.rpc.story import DisputedTaskChain, LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task
@@ -21,7 +21,7 @@ from tests.support.chain import account
 from tests.support.node import running_node, solvent
 
 
-def test_the_descent_of_a_dispute_narrows_to_the_operation_that_the_solver_falsified(story: Story) -> None:
+def test_the_descent_of_a_dispute_narrows_to_the_operation_that_the_solver_falsified(story: DisputedTaskChain) -> None:
     shown = story.result("disputes_get", 0)
     verdict = story.chain.read(disputes.VERDICTS, 0)
     assert shown["status"] == "challenger_won"
@@ -40,7 +40,7 @@ def test_the_descent_of_a_dispute_narrows_to_the_operation_that_the_solver_falsi
     assert sorted(number for level in shown["levels"] for number in level["moves"]) == list(range(len(shown["moves"])))
 
 
-def test_the_leaf_shows_the_instructions_operands_and_both_results(story: Story) -> None:
+def test_the_leaf_shows_the_instructions_operands_and_both_results(story: DisputedTaskChain) -> None:
     shown = story.result("disputes_get", 0)
     leaf, evidence = shown["leaf"], shown["verdict"]["evidence"]
     [disputed] = [instruction for instruction in leaf["instructions"] if instruction["disputed"]]
@@ -58,14 +58,14 @@ def test_the_leaf_shows_the_instructions_operands_and_both_results(story: Story)
     assert float(leaf["claimedDecimal"]) != float(leaf["computedDecimal"])
 
 
-def test_the_money_of_a_dispute_adds_up(story: Story) -> None:
+def test_the_money_of_a_dispute_adds_up(story: DisputedTaskChain) -> None:
     shown = story.result("disputes_get", 0)
     slashed = sum(int(slash["amount"]) for slash in shown["slashes"])
     assert slashed == sum(int(payment["amount"]) for payment in shown["payments"]) > 0
     assert {slash["account"] for slash in shown["slashes"]} == {to_ss58(account("//Mallory"))}
 
 
-def test_a_timeline_tells_the_whole_life_in_order(story: Story) -> None:
+def test_a_timeline_tells_the_whole_life_in_order(story: DisputedTaskChain) -> None:
     pages, cursor = [], None
     while True:
         page = story.result("tasks_timeline", story.task, 7, cursor)
@@ -101,7 +101,7 @@ def test_a_timeline_tells_the_whole_life_in_order(story: Story) -> None:
     assert {entry["attempt"] for entry in pages if entry["kind"] == "settled"} == {2}
 
 
-def test_the_loss_curve_has_a_line_for_each_attempt(story: Story) -> None:
+def test_the_loss_curve_has_a_line_for_each_attempt(story: DisputedTaskChain) -> None:
     points = story.result("tasks_progress", story.task)
     assert {point["attempt"] for point in points} == {1, 2}
     for attempt in (1, 2):
@@ -110,7 +110,7 @@ def test_the_loss_curve_has_a_line_for_each_attempt(story: Story) -> None:
         assert mine[-1]["loss"] < mine[0]["loss"]
 
 
-def test_a_task_shows_its_segments_audits_and_payments(story: Story) -> None:
+def test_a_task_shows_its_segments_audits_and_payments(story: DisputedTaskChain) -> None:
     shown = story.result("tasks_get", story.task)
     assert shown["status"] == "settled"
     assert [segment["segment"] for segment in shown["proof"]["segments"]] == [0, 1, 2, 3]
@@ -123,7 +123,7 @@ def test_a_task_shows_its_segments_audits_and_payments(story: Story) -> None:
     assert story.result("proofs_get", story.task) == shown["proof"]
 
 
-def test_tasks_and_disputes_are_listed_by_their_status(story: Story) -> None:
+def test_tasks_and_disputes_are_listed_by_their_status(story: DisputedTaskChain) -> None:
     [task] = story.result("tasks_list")["items"]
     assert task["task"] == story.task
     assert story.result("tasks_list", "settled")["items"] == [task]
@@ -134,7 +134,7 @@ def test_tasks_and_disputes_are_listed_by_their_status(story: Story) -> None:
     assert story.result("disputes_list", "open")["items"] == []
 
 
-def test_statistics_agree_with_the_chain(story: Story) -> None:
+def test_statistics_agree_with_the_chain(story: DisputedTaskChain) -> None:
     shown = story.result("explorer_statistics")
     assert shown["tasks"]["total"] == shown["tasks"]["settled"] == 1
     assert shown["disputes"]["challenger_won"] == shown["disputes"]["total"] == 1
@@ -144,7 +144,7 @@ def test_statistics_agree_with_the_chain(story: Story) -> None:
     assert shown["events"] == sum(block["events"] for block in blocks)
 
 
-def test_earnings_sum_up_to_what_the_worker_list_says(story: Story) -> None:
+def test_earnings_sum_up_to_what_the_worker_list_says(story: DisputedTaskChain) -> None:
     for worker in story.result("workers_list")["items"]:
         earnings = story.result("workers_earnings", worker["account"], 100)["items"]
         paid = sum(int(item["amount"]) for item in earnings if item["kind"] == "paid")
@@ -153,7 +153,7 @@ def test_earnings_sum_up_to_what_the_worker_list_says(story: Story) -> None:
         assert str(slashed) == worker["slashed"]
 
 
-def test_search_finds_numbers_addresses_hashes_and_their_first_digits(story: Story) -> None:
+def test_search_finds_numbers_addresses_hashes_and_their_first_digits(story: DisputedTaskChain) -> None:
     def kinds(query: str) -> set[tuple[str, str]]:
         return {(match["kind"], match["id"]) for match in story.result("explorer_search", query)}
 
@@ -193,7 +193,7 @@ def test_search_finds_tasks_by_the_beginning_of_the_names_that_they_bear(tmp_pat
     view.indexes.close()
 
 
-def test_an_extrinsic_and_its_block_tell_the_same(story: Story) -> None:
+def test_an_extrinsic_and_its_block_tell_the_same(story: DisputedTaskChain) -> None:
     listed = story.result("explorer_extrinsics", 1)["items"][0]
     alone = story.result("explorer_extrinsic", listed["hash"])
     block = story.result("explorer_block", listed["block"])
@@ -204,7 +204,7 @@ def test_an_extrinsic_and_its_block_tell_the_same(story: Story) -> None:
     assert story.result("explorer_block", 10**9) is None
 
 
-def test_an_accounts_history_names_everything_that_touched_it(story: Story) -> None:
+def test_an_accounts_history_names_everything_that_touched_it(story: DisputedTaskChain) -> None:
     mallory = to_ss58(account("//Mallory"))
     history = story.result("explorer_accountHistory", mallory, 100)["items"]
     assert any(event["name"] == "Slashed" for item in history for event in item["events"])
@@ -214,13 +214,13 @@ def test_an_accounts_history_names_everything_that_touched_it(story: Story) -> N
         assert item["signed"] or any(mallory in str(event["fields"]) for event in item["events"])
 
 
-def test_the_holds_of_an_account_add_up_to_what_is_held(story: Story) -> None:
+def test_the_holds_of_an_account_add_up_to_what_is_held(story: DisputedTaskChain) -> None:
     for suri in ("//Mallory", "//Verifier1", "//Solver1", SUBMITTER):
         shown = story.result("explorer_account", to_ss58(account(suri)))
         assert sum(int(hold["amount"]) for hold in shown["holds"]) == int(shown["held"])
 
 
-def test_events_of_one_kind_come_in_pages(story: Story) -> None:
+def test_events_of_one_kind_come_in_pages(story: DisputedTaskChain) -> None:
     everything, cursor = [], None
     while True:
         page = story.result("explorer_events", "tasks", 5, cursor)
@@ -237,7 +237,7 @@ def test_events_of_one_kind_come_in_pages(story: Story) -> None:
     assert ask(story.view, "explorer_events", "nothing")["error"]["data"]["parameter"] == "kind"
 
 
-def test_without_an_index_the_methods_that_need_one_say_so(story: Story) -> None:
+def test_without_an_index_the_methods_that_need_one_say_so(story: DisputedTaskChain) -> None:
     indexes, story.view.indexes = story.view.indexes, None  # type: ignore[assignment]
     try:
         assert ask(story.view, "tasks_timeline", story.task)["error"]["code"] == -32002
@@ -261,7 +261,7 @@ def test_the_command_line_shows_the_market_of_a_running_node(tmp_path: Path) -> 
         assert solvent("query", "dispute", "0", "--url", client.url).returncode == 1
 
 
-def test_a_followed_task_is_told_whole_and_once(story: Story) -> None:
+def test_a_followed_task_is_told_whole_and_once(story: DisputedTaskChain) -> None:
     class Offline:
         """A client over the view, whose subscription finds the task over."""
 

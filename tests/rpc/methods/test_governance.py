@@ -17,21 +17,21 @@ from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay, Payment
 from solvent.runtime.parameters import PARTS, TOKEN
 from solvent.runtime.state import State
-from tests.rpc.story import LedgerChain, Story
+from tests.rpc.story import DisputedTaskChain, LedgerChain
 from tests.rpc.view import View, ask
-from tests.runtime.pallets.governance.assembly import GIFT, Assembly
-from tests.runtime.pallets.governance.town import LOWER_FEE, Town
+from tests.runtime.pallets.governance.assembly import GIFT, ReferendumHistory
+from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
 from tests.support.chain import account
 
 
-class Townhall:
-    """A `Town` behind the methods of a node."""
+class GovernanceNode:
+    """A `GovernanceChain` behind the methods of a node."""
 
-    def __init__(self, folder: Path, town: Town) -> None:
-        self.town, self.view = town, View(LedgerChain(), folder)
+    def __init__(self, folder: Path, chain: GovernanceChain) -> None:
+        self.chain, self.view = chain, View(LedgerChain(), folder)
 
     def result(self, method: str, *params: Any) -> Any:
-        state = self.town.state
+        state = self.chain.state
         self.view.ledger.state = lambda: State(state)  # type: ignore[method-assign, arg-type]
         answer = ask(self.view, f"governance_{method}", *params)
         assert "result" in answer, answer
@@ -42,12 +42,12 @@ class Townhall:
 
 
 @pytest.fixture
-def hall(tmp_path: Path) -> Townhall:
-    return Townhall(tmp_path, Town(voting_blocks=20))
+def node(tmp_path: Path) -> GovernanceNode:
+    return GovernanceNode(tmp_path, GovernanceChain(voting_blocks=20))
 
 
-def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(hall: Townhall) -> None:
-    shown = hall.preview(LOWER_FEE)
+def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(node: GovernanceNode) -> None:
+    shown = node.preview(LOWER_FEE)
     assert shown["summary"] == (
         "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV, for every extrinsic from the block on in "
         "which it takes effect"
@@ -55,47 +55,47 @@ def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(hall: Townha
     assert (shown["changes"][0]["before"], shown["changes"][0]["after"], shown["problem"]) == ("100000", "50000", None)
     pay = Pay(account("//Bob"), (Part(TOKEN, 0), Part(2 * TOKEN, 600)), "a kernel")
     parts = "1 SOLV at once, 2 SOLV after 600 blocks (10 minutes)"
-    assert hall.preview(pay)["summary"] == f"the treasury pays {to_ss58(pay.to)} {parts} for: a kernel"
+    assert node.preview(pay)["summary"] == f"the treasury pays {to_ss58(pay.to)} {parts} for: a kernel"
 
 
-def test_a_preview_says_why_something_is_not_possible(hall: Townhall) -> None:
-    assert "from 1000 to" in hall.preview(SetParameters("fees", (Change("base", 0),)))["problem"]
-    assert hall.preview(SetParameters("nothing", (Change("base", 0),)))["problem"].startswith("governance.Unknown")
-    assert hall.preview(ScheduleRules(9, 5))["problem"].startswith("democracy.BadRules")
-    assert hall.preview(democracy.CancelReferendum(3))["problem"].startswith("democracy.UnknownReferendum")
-    assert ask(hall.view, "governance_preview", "0x00")["error"]["code"] == -32602
+def test_a_preview_says_why_something_is_not_possible(node: GovernanceNode) -> None:
+    assert "from 1000 to" in node.preview(SetParameters("fees", (Change("base", 0),)))["problem"]
+    assert node.preview(SetParameters("nothing", (Change("base", 0),)))["problem"].startswith("governance.Unknown")
+    assert node.preview(ScheduleRules(9, 5))["problem"].startswith("democracy.BadRules")
+    assert node.preview(democracy.CancelReferendum(3))["problem"].startswith("democracy.UnknownReferendum")
+    assert ask(node.view, "governance_preview", "0x00")["error"]["code"] == -32602
 
 
-def test_a_referendum_shows_what_it_takes_and_when_its_voters_are_free(hall: Townhall) -> None:
-    town = hall.town
-    town.submit("//Alice", democracy.Propose(LOWER_FEE, 10 * TOKEN))
-    assert hall.result("proposals")[0]["backers"] == [to_ss58(account("//Alice"))]
-    town.until(democracy.storage.ReferendumBegan)
-    town.vote("//Bob", 100, conviction=2)
-    town.vote("//Eve", 100, aye=False, conviction=0)
-    town.submit("//Dave", democracy.Delegate(account("//Bob"), 1, 50 * TOKEN))
-    shown = hall.result("referendum", 0)
+def test_a_referendum_shows_what_it_takes_and_when_its_voters_are_free(node: GovernanceNode) -> None:
+    chain = node.chain
+    chain.submit("//Alice", democracy.Propose(LOWER_FEE, 10 * TOKEN))
+    assert node.result("proposals")[0]["backers"] == [to_ss58(account("//Alice"))]
+    chain.until(democracy.storage.ReferendumBegan)
+    chain.vote("//Bob", 100, conviction=2)
+    chain.vote("//Eve", 100, aye=False, conviction=0)
+    chain.submit("//Dave", democracy.Delegate(account("//Bob"), 1, 50 * TOKEN))
+    shown = node.result("referendum", 0)
     assert (shown["ayes"], shown["nays"], shown["turnout"]) == (str(250 * TOKEN), str(10 * TOKEN), str(250 * TOKEN))
     assert shown["share"] == PARTS * 25 // 26
     assert shown["carried"] == (shown["share"] > shown["needed"])
-    assert hall.result("referenda")["items"] == [shown]
-    bob, eve, dave = (hall.result("voter", to_ss58(account(suri))) for suri in ("//Bob", "//Eve", "//Dave"))
+    assert node.result("referenda")["items"] == [shown]
+    bob, eve, dave = (node.result("voter", to_ss58(account(suri))) for suri in ("//Bob", "//Eve", "//Dave"))
     end = int(shown["end"])
     won, lost = (bob, eve) if shown["carried"] else (eve, bob)
     assert int(lost["votes"][0]["free"]) == end
-    assert int(won["votes"][0]["free"]) == end + (2 * town.figures.enactment_blocks if won is bob else 0)
+    assert int(won["votes"][0]["free"]) == end + (2 * chain.figures.enactment_blocks if won is bob else 0)
     assert (dave["delegate"], bob["trusted"], bob["held"]) == (bob["account"], str(50 * TOKEN), str(100 * TOKEN))
-    assert hall.result("status")["running"] == [0]
+    assert node.result("status")["running"] == [0]
 
 
-def test_the_council_its_motions_and_the_treasury_are_shown(hall: Townhall) -> None:
-    town = hall.town
-    town.seat("//Alice", "//Bob", "//Charlie")
-    town.submit("//Ferdie", balances.Transfer(treasury.ACCOUNT, 500 * TOKEN))
-    town.submit("//Eve", payments.Ask(Pay(account("//Eve"), (Part(20 * TOKEN, 0), Part(TOKEN, 99)), "a kernel")))
-    town.submit("//Alice", council.Move(council.ApprovePayment(0)))
-    town.submit("//Alice", council.Move(council.PutToVote(LOWER_FEE, True)))
-    shown = hall.result("council")
+def test_the_council_its_motions_and_the_treasury_are_shown(node: GovernanceNode) -> None:
+    chain = node.chain
+    chain.seat("//Alice", "//Bob", "//Charlie")
+    chain.submit("//Ferdie", balances.Transfer(treasury.ACCOUNT, 500 * TOKEN))
+    chain.submit("//Eve", payments.Ask(Pay(account("//Eve"), (Part(20 * TOKEN, 0), Part(TOKEN, 99)), "a kernel")))
+    chain.submit("//Alice", council.Move(council.ApprovePayment(0)))
+    chain.submit("//Alice", council.Move(council.PutToVote(LOWER_FEE, True)))
+    shown = node.result("council")
     assert [one["account"] for one in shown["accounts"]] == [
         to_ss58(account(suri)) for suri in ("//Alice", "//Bob", "//Charlie")
     ]
@@ -103,25 +103,25 @@ def test_the_council_its_motions_and_the_treasury_are_shown(hall: Townhall) -> N
         ("ApprovePayment", 2),
         ("PutToVote", 2),
     ]
-    assert hall.result("treasury")["payments"][0]["status"] == "asked"
-    town.submit("//Bob", council.Speak(0, True))
-    town.until(payments.PartPaid)
-    found = hall.result("treasury")
+    assert node.result("treasury")["payments"][0]["status"] == "asked"
+    chain.submit("//Bob", council.Speak(0, True))
+    chain.until(payments.PartPaid)
+    found = node.result("treasury")
     assert (found["owed"], found["payments"][0]["paid"]) == (str(TOKEN), str(20 * TOKEN))
 
 
 @pytest.mark.parametrize("version", [2, 4, system.RULES_VERSION])
-def test_ballots_bonds_and_the_budget_are_shown_by_the_chains_version(hall: Townhall, version: int) -> None:
-    town, eve = hall.town, account("//Eve")
-    town.author(
+def test_ballots_bonds_and_the_budget_are_shown_by_the_chains_version(node: GovernanceNode, version: int) -> None:
+    chain, eve = node.chain, account("//Eve")
+    chain.author(
         ("//Eve", workers.Register("solver", 100 * TOKEN, 400_000, 1)),
         ("//Eve", balances.Transfer(treasury.ACCOUNT, 400 * TOKEN)),
         ("//Eve", council.Elect((eve, account("//Bob")), 60 * TOKEN)),
     )
-    state = town.state
+    state = chain.state
     system.RUNTIME_VERSION.put(state, version)
-    town.backend.apply(state.changes())
-    voter, budget = hall.result("voter", to_ss58(eve)), hall.result("treasury")["councilBudget"]
+    chain.backend.apply(state.changes())
+    voter, budget = node.result("voter", to_ss58(eve)), node.result("treasury")["councilBudget"]
     bonded = int(voter["usable"]) - balances.spendable(state, eve)
     if version == 2:
         assert (voter["ballotAmount"], bonded, budget) == (str(60 * TOKEN), 0, None)
@@ -130,13 +130,13 @@ def test_ballots_bonds_and_the_budget_are_shown_by_the_chains_version(hall: Town
     assert voter["ballotTotal"] == voter["held"] == voter["pledged"] == str(60 * TOKEN)
     assert voter["ballotFree"] is None
     system.RUNTIME_VERSION.put(state, system.RULES_VERSION)  # the town's blocks are made by the draft
-    town.backend.apply(state.changes())
-    town.skip(4)
-    assert hall.result("voter", to_ss58(eve))["ballotFree"] == hall.result("council")["termEnd"]
+    chain.backend.apply(state.changes())
+    chain.skip(4)
+    assert node.result("voter", to_ss58(eve))["ballotFree"] == node.result("council")["termEnd"]
 
 
-def test_every_parameter_of_the_list_lies_within_its_bounds(hall: Townhall) -> None:
-    listed = hall.result("parameters")
+def test_every_parameter_of_the_list_lies_within_its_bounds(node: GovernanceNode) -> None:
+    listed = node.result("parameters")
     assert len({(one["group"], one["name"]) for one in listed}) == len(listed)
     shortened = (
         "launch_blocks",
@@ -153,13 +153,13 @@ def test_every_parameter_of_the_list_lies_within_its_bounds(hall: Townhall) -> N
 
 
 @pytest.fixture(scope="module")
-def assembly(tmp_path_factory: pytest.TempPathFactory) -> Assembly:
+def assembly(tmp_path_factory: pytest.TempPathFactory) -> ReferendumHistory:
     """A chain on which people govern, to look at."""
-    return Assembly(tmp_path_factory.mktemp("assembly"))
+    return ReferendumHistory(tmp_path_factory.mktemp("assembly"))
 
 
 @pytest.mark.extended
-def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(assembly: Assembly) -> None:
+def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(assembly: ReferendumHistory) -> None:
     state = assembly.chain.state
     has = balances.spendable(state, treasury.ACCOUNT)
     for limit in (1, 2, 7, 100):
@@ -173,14 +173,14 @@ def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(asse
 
 
 @pytest.mark.extended
-def test_what_the_treasury_owes_is_listed_by_the_day_on_which_it_is_due(assembly: Assembly) -> None:
+def test_what_the_treasury_owes_is_listed_by_the_day_on_which_it_is_due(assembly: ReferendumHistory) -> None:
     found = assembly.result("governance_treasury")
     assert [(one["payment"], one["amount"]) for one in found["due"]] == [(1, str(90 * TOKEN)), (1, str(60 * TOKEN))]
     assert [int(one["height"]) % WATCHED.spend_blocks for one in found["due"]] == [0, 0]
     assert sum(int(one["amount"]) for one in found["due"]) == int(found["owed"])
 
 
-def test_what_tasks_bring_the_treasury_is_told_apart(story: Story) -> None:
+def test_what_tasks_bring_the_treasury_is_told_apart(story: DisputedTaskChain) -> None:
     while story.view.indexes.advance():
         pass
     spans = story.result("governance_income")
@@ -197,7 +197,7 @@ def test_a_chain_under_the_first_rules_says_that_it_has_no_votes(tmp_path: Path)
 
 @pytest.mark.extended
 def test_a_node_without_an_index_knows_what_an_account_holds_for_its_votes(tmp_path: Path) -> None:
-    assembly = Assembly(tmp_path)
+    assembly = ReferendumHistory(tmp_path)
     assembly.view.indexes.close()
     assembly.view.indexes = None  # type: ignore[assignment]
     holds = assembly.result("explorer_account", to_ss58(account("//Dave")))["holds"]

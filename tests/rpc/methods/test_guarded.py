@@ -8,7 +8,7 @@ from typing import Any
 from solvent.cli.worker.earnings import collect_earnings
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances
-from tests.rpc.story import GuardedStory
+from tests.rpc.story import HolderAndJackpotChain
 from tests.scenarios.market import HOLDERS
 from tests.support.chain import account
 
@@ -16,7 +16,7 @@ HOLDER = [to_ss58(account(suri)) for suri in HOLDERS]
 VERIFIER, WHISTLE, MALLORY = (to_ss58(account(suri)) for suri in ("//Verifier1", "//Whistle", "//Mallory"))
 
 
-def test_the_data_of_a_task_is_told_of_with_its_committee_also_when_it_is_over(guarded: GuardedStory) -> None:
+def test_the_data_of_a_task_is_told_of_with_its_committee_also_when_it_is_over(guarded: HolderAndJackpotChain) -> None:
     first, second = "0x" + guarded.first.hex(), "0x" + guarded.second.hex()
     over, kept = guarded.result("blobs_placement", first), guarded.result("blobs_placement", second)
     assert (over["status"], kept["status"]) == ("released", "placed")
@@ -32,7 +32,7 @@ def test_the_data_of_a_task_is_told_of_with_its_committee_also_when_it_is_over(g
     assert guarded.result("blobs_placement", "0x" + "00" * 32) is None
 
 
-def test_a_holder_has_its_receipts_its_pay_and_what_it_lost(guarded: GuardedStory) -> None:
+def test_a_holder_has_its_receipts_its_pay_and_what_it_lost(guarded: HolderAndJackpotChain) -> None:
     receipts = guarded.result("blobs_receipts", HOLDER[1])["items"]
     assert [one["placement"]["task"] for one in receipts] == ["0x" + guarded.second.hex(), "0x" + guarded.first.hex()]
     [paid] = guarded.result("workers_earnings", HOLDER[1])["items"]
@@ -48,7 +48,7 @@ def test_a_holder_has_its_receipts_its_pay_and_what_it_lost(guarded: GuardedStor
     assert guarded.result("blobs_terms")["holders"] == 5
 
 
-def test_a_state_that_a_solver_withheld_is_told_of_with_who_demanded_it(guarded: GuardedStory) -> None:
+def test_a_state_that_a_solver_withheld_is_told_of_with_who_demanded_it(guarded: HolderAndJackpotChain) -> None:
     task = "0x" + guarded.second.hex()
     [demand] = guarded.result("disputes_demands", task)["items"]
     assert (demand["status"], demand["demander"], demand["byVerifier"]) == ("withheld", VERIFIER, True)
@@ -59,7 +59,7 @@ def test_a_state_that_a_solver_withheld_is_told_of_with_who_demanded_it(guarded:
     assert "receipt_signed" in [entry["kind"] for entry in story], "the placement of its data belongs to a task's story"
 
 
-def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(guarded: GuardedStory) -> None:
+def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(guarded: HolderAndJackpotChain) -> None:
     story = guarded.result("tasks_timeline", "0x" + guarded.first.hex(), 100)["items"]
     [stood] = [entry for entry in story if entry["kind"] == "witness_stood"]
     assert stood["fields"]["winners"] == [WHISTLE]
@@ -72,7 +72,7 @@ def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(gu
     assert 0 < int(witness["jackpot"]) <= int(terms["pot"]) // 9
 
 
-def test_all_that_is_held_of_an_account_has_a_reason(guarded: GuardedStory) -> None:
+def test_all_that_is_held_of_an_account_has_a_reason(guarded: HolderAndJackpotChain) -> None:
     for suri in (*HOLDERS, "//Whistle", "//Verifier1", "//Solver1", "//Submitter"):
         shown = guarded.result("explorer_account", to_ss58(account(suri)))
         assert "other" not in [one["reason"] for one in shown["holds"]]
@@ -82,7 +82,7 @@ def test_all_that_is_held_of_an_account_has_a_reason(guarded: GuardedStory) -> N
     assert (bet["reason"], bet["task"]) == ("witness", "0x" + guarded.second.hex())
 
 
-def test_the_command_line_counts_jackpots_and_holders_as_the_explorer_does(guarded: GuardedStory) -> None:
+def test_the_command_line_counts_jackpots_and_holders_as_the_explorer_does(guarded: HolderAndJackpotChain) -> None:
     client: Any = SimpleNamespace(call=guarded.result)
     for suri in ("//Whistle", *HOLDERS[:2]):
         listed = guarded.result("workers_earnings", to_ss58(account(suri)))["items"]

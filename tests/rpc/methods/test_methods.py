@@ -21,7 +21,7 @@ from tests.support.ledger import ALICE, BOB, DevChain
 BOB_ACCOUNT = public_key(BOB)
 
 
-class Scene:
+class MethodCaller:
     """A view, its chain, and a shorthand for results."""
 
     def __init__(self, chain: DevChain, folder: Path) -> None:
@@ -37,33 +37,33 @@ class Scene:
 
 
 @pytest.fixture
-def scene(tmp_path: Path) -> Iterator[Scene]:
+def caller(tmp_path: Path) -> Iterator[MethodCaller]:
     with DevChain(tmp_path / "db") as chain:
         chain.transfer(ALICE, BOB_ACCOUNT, 7)
         chain.transfer(BOB, public_key(ALICE), 10**17)
         chain.seal()
         chain.seal()
-        yield Scene(chain, tmp_path)
+        yield MethodCaller(chain, tmp_path)
 
 
-def test_headers_hash_to_their_blocks(scene: Scene) -> None:
+def test_headers_hash_to_their_blocks(caller: MethodCaller) -> None:
     for number in range(3):
-        hash_ = scene.result("chain_getBlockHash", number)
-        header = scene.result("chain_getHeader", hash_)
+        hash_ = caller.result("chain_getBlockHash", number)
+        header = caller.result("chain_getHeader", hash_)
         assert header["number"] == hex(number)
         assert "0x" + header_hash(decode(bytes.fromhex(header["encoded"][2:]), Header)).hex() == hash_
-    assert scene.result("chain_getBlockHash", [0, "0x1", 99])[1:] == [scene.result("chain_getBlockHash", 1), None]
-    assert scene.result("chain_getBlockHash") == scene.result("chain_getFinalizedHead")
+    assert caller.result("chain_getBlockHash", [0, "0x1", 99])[1:] == [caller.result("chain_getBlockHash", 1), None]
+    assert caller.result("chain_getBlockHash") == caller.result("chain_getFinalizedHead")
 
 
-def test_a_block_shows_its_calls_receipts_and_events(scene: Scene) -> None:
-    hash_ = scene.result("chain_getBlockHash", 1)
-    block = scene.result("chain_getBlock", hash_)["block"]
+def test_a_block_shows_its_calls_receipts_and_events(caller: MethodCaller) -> None:
+    hash_ = caller.result("chain_getBlockHash", 1)
+    block = caller.result("chain_getBlock", hash_)["block"]
     names = [f"{call['pallet']}.{call['call']}" for call in block["calls"]]
     assert names == ["timestamp.set", "session.note_rules", "balances.transfer", "balances.transfer"]
     good = next(call for call in block["calls"] if call["signer"] == to_ss58(public_key(ALICE)))
     assert good["arguments"] == {"to": to_ss58(BOB_ACCOUNT), "amount": "7"}
-    outcome = scene.result("chain_getBlockEvents", hash_)
+    outcome = caller.result("chain_getBlockEvents", hash_)
     receipts = {receipt["hash"]: receipt for receipt in outcome["receipts"]}
     assert receipts[good["hash"]]["ok"]
     [failed] = [receipt for receipt in outcome["receipts"] if not receipt["ok"]]
@@ -75,34 +75,34 @@ def test_a_block_shows_its_calls_receipts_and_events(scene: Scene) -> None:
     assert moved["fields"]["amount"] == "7"
 
 
-def test_storage_is_read_listed_and_proved_at_any_recent_block(scene: Scene) -> None:
+def test_storage_is_read_listed_and_proved_at_any_recent_block(caller: MethodCaller) -> None:
     key = balances.ACCOUNTS.key(BOB_ACCOUNT)
     for number in range(3):
-        hash_ = scene.result("chain_getBlockHash", number)
-        value = bytes.fromhex(scene.result("state_getStorage", "0x" + key.hex(), hash_)[2:])
-        answer = scene.result("state_getReadProof", ["0x" + key.hex()], hash_)
+        hash_ = caller.result("chain_getBlockHash", number)
+        value = bytes.fromhex(caller.result("state_getStorage", "0x" + key.hex(), hash_)[2:])
+        answer = caller.result("state_getReadProof", ["0x" + key.hex()], hash_)
         proof = decode(bytes.fromhex(answer["proof"][0][2:]), merkle.Proof)
-        header = scene.chain.ledger.header(bytes.fromhex(hash_[2:]))
+        header = caller.chain.ledger.header(bytes.fromhex(hash_[2:]))
         assert header is not None
         assert merkle.verify_proof(header.state_root, key, value, proof)
         assert not merkle.verify_proof(header.state_root, key, value + b"\0", proof)
 
 
-def test_keys_come_in_pages_that_together_are_all(scene: Scene) -> None:
+def test_keys_come_in_pages_that_together_are_all(caller: MethodCaller) -> None:
     prefix = "0x" + balances.ACCOUNTS.prefix.hex()
     pages: list[str] = []
-    while page := scene.result("state_getKeysPaged", prefix, 4, pages[-1] if pages else None):
+    while page := caller.result("state_getKeysPaged", prefix, 4, pages[-1] if pages else None):
         assert len(page) <= 4
         pages += page
-    assert pages == scene.result("state_getKeysPaged", prefix, 1000)
-    [changes] = scene.result("state_queryStorageAt", pages)
+    assert pages == caller.result("state_getKeysPaged", prefix, 1000)
+    [changes] = caller.result("state_queryStorageAt", pages)
     assert [key for key, _ in changes["changes"]] == pages
     assert all(value is not None for _, value in changes["changes"])
 
 
 @pytest.mark.extended
-def test_metadata_names_every_pallet_call_and_storage_item(scene: Scene) -> None:
-    described = {pallet["name"]: pallet for pallet in scene.result("state_getMetadata")["pallets"]}
+def test_metadata_names_every_pallet_call_and_storage_item(caller: MethodCaller) -> None:
+    described = {pallet["name"]: pallet for pallet in caller.result("state_getMetadata")["pallets"]}
     assert list(described) == [pallet.name for pallet in registry.PALLETS]
     for pallet in registry.PALLETS:
         assert {call["name"] for call in described[pallet.name]["calls"]} == set(pallet.calls)
@@ -113,51 +113,51 @@ def test_metadata_names_every_pallet_call_and_storage_item(scene: Scene) -> None
     assert [field["name"] for field in transfer["fields"]] == ["to", "amount"]
 
 
-def test_submitting_answers_with_the_hash_and_then_with_substrates_codes(scene: Scene) -> None:
-    raw = scene.chain.extrinsic(ALICE, BOB_ACCOUNT, 1)
+def test_submitting_answers_with_the_hash_and_then_with_substrates_codes(caller: MethodCaller) -> None:
+    raw = caller.chain.extrinsic(ALICE, BOB_ACCOUNT, 1)
     hexed = "0x" + raw.hex()
-    assert scene.result("author_submitExtrinsic", hexed) == "0x" + extrinsic_hash(raw).hex()
-    assert scene.result("author_pendingExtrinsics") == [hexed]
-    assert scene.error("author_submitExtrinsic", hexed)["code"] == 1013
-    cheaper = scene.chain.extrinsic(ALICE, BOB_ACCOUNT, 2, nonce=1)
-    assert scene.error("author_submitExtrinsic", "0x" + cheaper.hex())["code"] == 1014
-    stale = "0x" + scene.chain.extrinsic(ALICE, BOB_ACCOUNT, 2, nonce=0).hex()
-    refused = scene.error("author_submitExtrinsic", stale)
+    assert caller.result("author_submitExtrinsic", hexed) == "0x" + extrinsic_hash(raw).hex()
+    assert caller.result("author_pendingExtrinsics") == [hexed]
+    assert caller.error("author_submitExtrinsic", hexed)["code"] == 1013
+    cheaper = caller.chain.extrinsic(ALICE, BOB_ACCOUNT, 2, nonce=1)
+    assert caller.error("author_submitExtrinsic", "0x" + cheaper.hex())["code"] == 1014
+    stale = "0x" + caller.chain.extrinsic(ALICE, BOB_ACCOUNT, 2, nonce=0).hex()
+    refused = caller.error("author_submitExtrinsic", stale)
     assert (refused["code"], refused["data"]["code"]) == (1010, "stale_nonce")
-    assert scene.error("author_submitExtrinsic", stale)["code"] == 1012
-    assert scene.error("author_submitExtrinsic", "0x00")["data"]["code"] == "malformed"
+    assert caller.error("author_submitExtrinsic", stale)["code"] == 1012
+    assert caller.error("author_submitExtrinsic", "0x00")["data"]["code"] == "malformed"
 
 
-def test_the_next_index_counts_what_waits(scene: Scene) -> None:
+def test_the_next_index_counts_what_waits(caller: MethodCaller) -> None:
     address = to_ss58(public_key(ALICE))
-    assert scene.result("system_accountNextIndex", address) == 1
-    scene.chain.transfer(ALICE, BOB_ACCOUNT, 1)
-    assert scene.result("system_accountNextIndex", address) == 2
-    assert scene.result("system_accountNextIndex", to_ss58(bytes(32))) == 0
+    assert caller.result("system_accountNextIndex", address) == 1
+    caller.chain.transfer(ALICE, BOB_ACCOUNT, 1)
+    assert caller.result("system_accountNextIndex", address) == 2
+    assert caller.result("system_accountNextIndex", to_ss58(bytes(32))) == 0
 
 
-def test_the_fee_asked_before_is_the_fee_paid_after(scene: Scene) -> None:
-    raw = scene.chain.extrinsic(ALICE, BOB_ACCOUNT, 1, tip=5)
-    fee = int(scene.result("payment_queryInfo", "0x" + raw.hex())["partialFee"])
-    scene.chain.pool.submit(raw, 2, 0.0)
-    layer = scene.chain.seal()
+def test_the_fee_asked_before_is_the_fee_paid_after(caller: MethodCaller) -> None:
+    raw = caller.chain.extrinsic(ALICE, BOB_ACCOUNT, 1, tip=5)
+    fee = int(caller.result("payment_queryInfo", "0x" + raw.hex())["partialFee"])
+    caller.chain.pool.submit(raw, 2, 0.0)
+    layer = caller.chain.seal()
     assert layer.outcome.receipts[1].fee == fee
 
 
-def test_the_list_of_methods_is_complete_and_documented(scene: Scene) -> None:
-    listed = scene.result("rpc_methods")
+def test_the_list_of_methods_is_complete_and_documented(caller: MethodCaller) -> None:
+    listed = caller.result("rpc_methods")
     assert listed["methods"] == sorted(TABLE.methods)
     assert all(method["docs"] for method in listed["described"])
     for name in ("system_chain", "system_name", "system_version", "system_properties", "system_health"):
-        assert scene.result(name)
-    assert scene.result("state_getRuntimeVersion")["specName"] == "solvent"
+        assert caller.result(name)
+    assert caller.result("state_getRuntimeVersion")["specName"] == "solvent"
 
 
-def test_the_rules_in_force_and_to_come(scene: Scene) -> None:
-    version = system.RUNTIME_VERSION.get(scene.chain.ledger.state())
+def test_the_rules_in_force_and_to_come(caller: MethodCaller) -> None:
+    version = system.RUNTIME_VERSION.get(caller.chain.ledger.state())
     answer = {"version": version, "isReleased": version in DIGESTS, "newest": max(version, *DIGESTS), "upgrades": []}
-    assert scene.result("system_rules") == answer
+    assert caller.result("system_rules") == answer
     unknown = answer["newest"] + 2
-    scene.chain.ledger.upgrades[unknown] = 30
+    caller.chain.ledger.upgrades[unknown] = 30
     to_come = {"version": unknown, "height": hex(30), "isKnown": False, "readyStake": "0", "totalStake": "0"}
-    assert scene.result("system_rules") == {**answer, "upgrades": [to_come]}
+    assert caller.result("system_rules") == {**answer, "upgrades": [to_come]}

@@ -71,7 +71,7 @@ def run(fault: Any = None, segment: int = 2) -> tuple[tuple[bytes, ...], tuple[R
     return checkpoints, tuple(tracers)
 
 
-class Court(Market):
+class DisputeMarket(Market):
     """A market whose solver registered a proof, honest or not, and whose clocks are short."""
 
     __test__ = False
@@ -160,227 +160,229 @@ class Court(Market):
         return moves
 
 
-def decided(court: Court) -> disputes.DisputeDecided:
-    (event,) = court.events(disputes.DisputeDecided)
+def decided(market: DisputeMarket) -> disputes.DisputeDecided:
+    (event,) = market.events(disputes.DisputeDecided)
     return event
 
 
 def test_a_cheating_solver_loses_its_stake_to_the_challenger_and_the_task_returns_to_the_pool() -> None:
-    court = Court()
-    number = court.open()
-    opened = court.events(disputes.DisputeOpened)[0]
-    assert opened.bond == court.dispute().bond
-    (reveal_fee,) = (moved.amount for moved in court.events(balances.HeldMoved) if moved.amount)
-    assert balances.held(court.state, account(ALICE), disputes.bond_reason(number)) == opened.bond - reveal_fee
-    moves = court.play()
-    event = decided(court)
+    market = DisputeMarket()
+    number = market.open()
+    opened = market.events(disputes.DisputeOpened)[0]
+    assert opened.bond == market.dispute().bond
+    (reveal_fee,) = (moved.amount for moved in market.events(balances.HeldMoved) if moved.amount)
+    assert balances.held(market.state, account(ALICE), disputes.bond_reason(number)) == opened.bond - reveal_fee
+    moves = market.play()
+    event = decided(market)
     assert (event.winner, event.reason) == ("challenger", Reason.WRONG_OPERAND)
     assert event.evidence.operator == "state w"
-    dispute = court.dispute()
+    dispute = market.dispute()
     assert (dispute.status, dispute.moves) == ("challenger_won", moves)
-    assert balances.held(court.state, account(ALICE), disputes.bond_reason(number)) == 0
-    voided = court.voided()
+    assert balances.held(market.state, account(ALICE), disputes.bond_reason(number)) == 0
+    voided = market.voided()
     assert voided.challengers == (account(ALICE),)
-    assert voided.share == court.record.estimate.solver_lock // 2 > 0
-    assert court.owned(ALICE) > court.rich[ALICE]
-    assert court.owned(court.accused) < court.rich[court.accused]
-    assert court.record.status in ("pooled", "assigned")
-    assert account(court.accused) in court.record.excluded
-    assert court.owned(SUBMITTER) == court.rich[SUBMITTER]
+    assert voided.share == market.record.estimate.solver_lock // 2 > 0
+    assert market.owned(ALICE) > market.rich[ALICE]
+    assert market.owned(market.accused) < market.rich[market.accused]
+    assert market.record.status in ("pooled", "assigned")
+    assert account(market.accused) in market.record.excluded
+    assert market.owned(SUBMITTER) == market.rich[SUBMITTER]
 
 
 def test_a_false_challenge_pays_its_bond_to_the_solver_and_clears_nothing() -> None:
-    court = Court(HONEST)
-    court.open_all((ALICE, 2), (BOB, 2))
-    bond = court.dispute().bond
-    court.play(challenger=court.challenger(CHEAT))
-    assert decided(court).winner == "defender"
-    fees = bond - decided(court).bond
+    market = DisputeMarket(HONEST)
+    market.open_all((ALICE, 2), (BOB, 2))
+    bond = market.dispute().bond
+    market.play(challenger=market.challenger(CHEAT))
+    assert decided(market).winner == "defender"
+    fees = bond - decided(market).bond
     assert fees > 0
-    assert decided(court).to_treasury == 10**9 // 2 - fees, "the moves' fees come out of the treasury's part"
-    assert court.dispute().status == "defender_won"
-    assert court.owned(court.accused) > court.rich[court.accused]
-    assert court.dispute(1).status == "open"
+    assert decided(market).to_treasury == 10**9 // 2 - fees, "the moves' fees come out of the treasury's part"
+    assert market.dispute().status == "defender_won"
+    assert market.owned(market.accused) > market.rich[market.accused]
+    assert market.dispute(1).status == "open"
 
 
 @pytest.mark.extended(except_cases=["5"])
 @pytest.mark.parametrize("moves", range(8))
 def test_whoever_falls_silent_after_any_move_loses_by_the_clock(moves: int) -> None:
-    court = Court()
-    court.open()
-    assert court.play(moves=moves) == moves
-    dispute = court.dispute()
+    market = DisputeMarket()
+    market.open()
+    assert market.play(moves=moves) == moves
+    dispute = market.dispute()
     silent = dispute.waits_for
-    court.skip(dispute.deadline - court.number)
-    assert court.dispute().status == "open", "its last block is not over"
-    court.skip(1)
-    court.skip(1)
-    verdict = disputes.VERDICTS.get(court.state, 0)
+    market.skip(dispute.deadline - market.number)
+    assert market.dispute().status == "open", "its last block is not over"
+    market.skip(1)
+    market.skip(1)
+    verdict = disputes.VERDICTS.get(market.state, 0)
     assert verdict is not None
     assert (verdict.winner, verdict.reason) == (Party(silent).opponent, Reason.SILENCE)
-    assert court.dispute().status == f"{verdict.winner}_won"
+    assert market.dispute().status == f"{verdict.winner}_won"
 
 
 def test_thinking_uses_up_only_the_own_clock() -> None:
-    court = Court()
-    court.open()
-    before = court.dispute()
-    court.skip(5)
-    court.play(moves=1)
-    after = court.dispute()
+    market = DisputeMarket()
+    market.open()
+    before = market.dispute()
+    market.skip(5)
+    market.play(moves=1)
+    after = market.dispute()
     assert before.defender_blocks - after.defender_blocks in (5, 6)
     assert after.challenger_blocks == before.challenger_blocks
 
 
 @pytest.mark.extended
 def test_all_who_are_right_play_to_the_end_and_share() -> None:
-    court = Court(clock_blocks=200)
+    market = DisputeMarket(clock_blocks=200)
     others = ["//Verifier3", "//Verifier4"]
-    court.open_all((ALICE, 2), *((who, 2) for who in others))
+    market.open_all((ALICE, 2), *((who, 2) for who in others))
     for number in range(3):
-        court.play(number)
-        assert court.dispute(number).status == "challenger_won"
-        assert court.record.slashes == (), "the others have not ended yet"
-    voided = court.voided()
-    assert voided.share == court.record.estimate.solver_lock // 2 // 4
+        market.play(number)
+        assert market.dispute(number).status == "challenger_won"
+        assert market.record.slashes == (), "the others have not ended yet"
+    voided = market.voided()
+    assert voided.share == market.record.estimate.solver_lock // 2 // 4
     assert voided.challengers == tuple(account(who) for who in (ALICE, *others))
 
 
 def test_the_whole_descent_can_be_read_from_the_chain() -> None:
-    court = Court()
-    court.open()
-    moves = court.play()
-    log = [disputes.MOVES.get(court.state, (0, number)) for number in range(moves)]
+    market = DisputeMarket()
+    market.open()
+    moves = market.play()
+    log = [disputes.MOVES.get(market.state, (0, number)) for number in range(moves)]
     assert all(move is not None for move in log)
     kinds = [move.kind for move in log if move is not None]
     assert kinds[0] == "SegmentRoot"
     assert kinds[-2:] == ["SelectOperand", "OpenOperand"]
     assert {move.level for move in log if move is not None} == {"segment", "step", "tensor"}
-    verdict = disputes.VERDICTS.get(court.state, 0)
+    verdict = disputes.VERDICTS.get(market.state, 0)
     assert verdict is not None
     assert [(level.level, level.width) for level in verdict.trail] == [("segment", 3), ("step", 7), ("tensor", 1)]
-    assert disputes.GAMES.get(court.state, 0) is None
-    assert disputes.LINES.get(court.state, court.task) is None
+    assert disputes.GAMES.get(market.state, 0) is None
+    assert disputes.LINES.get(market.state, market.task) is None
 
 
 def test_an_opening_is_refused_to_those_who_may_not() -> None:
-    court = Court()
-    court.reject(court.solver, disputes.Open(court.task, 2), "CommitFirst")
-    court.reject(ALICE, disputes.Open(court.task, 2), "CommitFirst")
-    court.reject(court.auditors()[0], disputes.Open(court.task, 2), "RoleConflict")
-    court.reject(ALICE, disputes.Open(bytes(32), 2), "UnknownTask")
-    for suri in (court.solver, court.auditors()[0]):
-        court.reject(suri, court.commitment(suri), "RoleConflict")
-    court.reject(ALICE, disputes.Commit(bytes(32), bytes(32)), "UnknownTask")
+    market = DisputeMarket()
+    market.reject(market.solver, disputes.Open(market.task, 2), "CommitFirst")
+    market.reject(ALICE, disputes.Open(market.task, 2), "CommitFirst")
+    market.reject(market.auditors()[0], disputes.Open(market.task, 2), "RoleConflict")
+    market.reject(ALICE, disputes.Open(bytes(32), 2), "UnknownTask")
+    for suri in (market.solver, market.auditors()[0]):
+        market.reject(suri, market.commitment(suri), "RoleConflict")
+    market.reject(ALICE, disputes.Commit(bytes(32), bytes(32)), "UnknownTask")
     for segment in (3, 2, 2):
-        court.submit(ALICE, court.commitment(segment=segment))
-    court.to_hearing()
-    court.reject(ALICE, court.revelation(3, before=3), "UnknownSegment")
-    court.submit(ALICE, court.revelation(before=2))
-    court.reject(ALICE, court.revelation(), "AlreadyDisputed")
+        market.submit(ALICE, market.commitment(segment=segment))
+    market.to_hearing()
+    market.reject(ALICE, market.revelation(3, before=3), "UnknownSegment")
+    market.submit(ALICE, market.revelation(before=2))
+    market.reject(ALICE, market.revelation(), "AlreadyDisputed")
 
 
 def test_a_challenger_without_the_bond_is_refused() -> None:
-    court = Court(bond=50 * TOKEN)
-    court.submit(ALICE, balances.Transfer(account(SUBMITTER), court.owned(ALICE) - 49 * TOKEN))
-    court.reject(ALICE, court.commitment(), "InsufficientBalance")
+    market = DisputeMarket(bond=50 * TOKEN)
+    market.submit(ALICE, balances.Transfer(account(SUBMITTER), market.owned(ALICE) - 49 * TOKEN))
+    market.reject(ALICE, market.commitment(), "InsufficientBalance")
 
 
 def test_illegal_moves_leave_no_trace() -> None:
-    court = Court()
-    court.open()
-    turn = court.next_play()
+    market = DisputeMarket()
+    market.open()
+    turn = market.next_play()
     assert turn is not None
     solver, good = turn
-    court.reject(ALICE, good, "InvalidMove")
-    court.reject(BOB, good, "NotAParty")
-    court.reject(solver, replace(good, dispute=7), "UnknownDispute")
-    court.reject(solver, replace(good, number=1), "StaleMove")
-    court.reject(solver, replace(good, move=Reveal((bytes(32),))), "InvalidMove")
-    court.reject(solver, replace(good, move=PostChunk(bytes(MAX_MOVE_BYTES))), "InvalidMove")
+    market.reject(ALICE, good, "InvalidMove")
+    market.reject(BOB, good, "NotAParty")
+    market.reject(solver, replace(good, dispute=7), "UnknownDispute")
+    market.reject(solver, replace(good, number=1), "StaleMove")
+    market.reject(solver, replace(good, move=Reveal((bytes(32),))), "InvalidMove")
+    market.reject(solver, replace(good, move=PostChunk(bytes(MAX_MOVE_BYTES))), "InvalidMove")
     wrong: Record = replace(good.move, root=bytes(32))  # type: ignore[type-var]
-    court.reject(solver, replace(good, move=wrong), "InvalidMove")
-    court.submit(solver, good)
-    court.reject(solver, good, "StaleMove")
-    turn = court.next_play()
+    market.reject(solver, replace(good, move=wrong), "InvalidMove")
+    market.submit(solver, good)
+    market.reject(solver, good, "StaleMove")
+    turn = market.next_play()
     assert turn is not None
     assert len(encode(turn[1])) < MAX_MOVE_BYTES
 
 
 def test_a_move_after_the_end_is_refused() -> None:
-    court = Court()
-    court.open()
-    court.play()
-    court.reject(ALICE, disputes.Play(0, court.dispute().moves, Select(0)), "DisputeEnded")
+    market = DisputeMarket()
+    market.open()
+    market.play()
+    market.reject(ALICE, disputes.Play(0, market.dispute().moves, Select(0)), "DisputeEnded")
 
 
 def test_moves_are_operational_for_the_party_in_turn_only() -> None:
-    court = Court()
-    court.open()
-    dispute = court.dispute()
+    market = DisputeMarket()
+    market.open()
+    dispute = market.dispute()
     assert disputes.is_turn_of(dispute, dispute.defender)
     assert not disputes.is_turn_of(dispute, dispute.challenger)
     definition = disputes.PALLET.calls["play"]
     play = disputes.Play(0, 0, Select(0))
-    assert definition.is_operational(court.state, dispute.defender, play)
-    assert not definition.is_operational(court.state, dispute.challenger, play)
-    assert not definition.is_operational(court.state, dispute.defender, replace(play, dispute=9))
+    assert definition.is_operational(market.state, dispute.defender, play)
+    assert not definition.is_operational(market.state, dispute.challenger, play)
+    assert not definition.is_operational(market.state, dispute.defender, replace(play, dispute=9))
 
 
 def test_a_window_that_ends_with_a_challenge_waits_for_its_verdict() -> None:
-    court = Court(clock_blocks=1_000)
-    court.open()
-    court.play(moves=2)
-    court.skip(20)
-    assert (court.record.status, court.board.phase) == ("disputed", "hearing")
-    court.play()
-    assert decided(court).winner == "challenger"
-    court.voided()
-    assert court.record.status == "pooled"
+    market = DisputeMarket(clock_blocks=1_000)
+    market.open()
+    market.play(moves=2)
+    market.skip(20)
+    assert (market.record.status, market.board.phase) == ("disputed", "hearing")
+    market.play()
+    assert decided(market).winner == "challenger"
+    market.voided()
+    assert market.record.status == "pooled"
 
 
 def test_no_clock_runs_until_the_replay_for_a_root_can_be_done() -> None:
-    court = Court(gas_per_block=1_000)
-    court.open()
-    now, opened = system.CLOCK.get(court.state), court.dispute()
+    market = DisputeMarket(gas_per_block=1_000)
+    market.open()
+    now, opened = system.CLOCK.get(market.state), market.dispute()
     assert (opened.since, opened.deadline) == (now + 1, now + 1 + 60), "a million operations or less are one block"
-    court.play(moves=1)
-    assert (court.dispute().waits_for, court.dispute().defender_blocks) == ("defender", 60), "it came within that block"
-    court.play(moves=1)
-    clock, selecting = system.CLOCK.get(court.state), court.dispute()
+    market.play(moves=1)
+    assert (market.dispute().waits_for, market.dispute().defender_blocks) == ("defender", 60), (
+        "it came within that block"
+    )
+    market.play(moves=1)
+    clock, selecting = system.CLOCK.get(market.state), market.dispute()
     assert (selecting.waits_for, selecting.since) == ("challenger", clock), (
         "a block ago it was given one for its replay"
     )
-    while disputes.require_open(court.state, 0)[1].phase != "step_root":
-        court.play(moves=1)
-    assert court.dispute().since == system.CLOCK.get(court.state) + 1
+    while disputes.require_open(market.state, 0)[1].phase != "step_root":
+        market.play(moves=1)
+    assert market.dispute().since == system.CLOCK.get(market.state) + 1
 
 
 @pytest.mark.extended
 def test_replays_that_several_disputes_ask_of_one_party_take_one_after_the_other() -> None:
-    court = Court(HONEST, gas_per_block=1)
-    court.open_all((ALICE, 2), ("//Verifier3", 1), (BOB, 2))
-    first, second, third = (court.dispute(number) for number in range(3))
+    market = DisputeMarket(HONEST, gas_per_block=1)
+    market.open_all((ALICE, 2), ("//Verifier3", 1), (BOB, 2))
+    first, second, third = (market.dispute(number) for number in range(3))
     assert first.since < second.since < third.since
     assert third.since - second.since == first.since - first.opened + 1 > 1
     assert third.deadline - third.since == 60, "the whole clock, from when it has had time for all three"
-    court.skip(third.deadline - system.CLOCK.get(court.state) - 2)
-    assert [court.dispute(number).status for number in range(3)] == ["challenger_won", "challenger_won", "open"]
+    market.skip(third.deadline - system.CLOCK.get(market.state) - 2)
+    assert [market.dispute(number).status for number in range(3)] == ["challenger_won", "challenger_won", "open"]
 
 
 @pytest.mark.extended
 def test_nobody_loses_by_the_clock_while_somebody_else_fills_the_blocks() -> None:
-    court = Court(HONEST, clock_blocks=20)
-    court.open_all((ALICE, 2), (BOB, 2))
-    court.play(moves=2)
-    assert court.dispute().waits_for == "challenger"
-    court.narrow_blocks(weight_limit=9_000_000)
+    market = DisputeMarket(HONEST, clock_blocks=20)
+    market.open_all((ALICE, 2), (BOB, 2))
+    market.play(moves=2)
+    assert market.dispute().waits_for == "challenger"
+    market.narrow_blocks(weight_limit=9_000_000)
     with probe.registered(probe.PALLET):
-        court.submit(ALICE, probe.Write((account(ALICE),), ""))
+        market.submit(ALICE, probe.Write((account(ALICE),), ""))
         for _ in range(3 * 20):
-            court.submit(ALICE, probe.Move(5_000_000))  # an operational call that succeeds
-        assert [court.dispute(number).status for number in (0, 1)] == ["open", "open"]
-        court.play(1, moves=2)
-        assert court.dispute(1).waits_for == "challenger", "the solver has answered in time"
-        court.skip(3 * 20)
-        assert [court.dispute(number).status for number in (0, 1)] == ["defender_won", "defender_won"]
+            market.submit(ALICE, probe.Move(5_000_000))  # an operational call that succeeds
+        assert [market.dispute(number).status for number in (0, 1)] == ["open", "open"]
+        market.play(1, moves=2)
+        assert market.dispute(1).waits_for == "challenger", "the solver has answered in time"
+        market.skip(3 * 20)
+        assert [market.dispute(number).status for number in (0, 1)] == ["defender_won", "defender_won"]

@@ -11,18 +11,18 @@ from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes
-from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, Court
+from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, DisputeMarket
 from tests.support.chain import account
 
 CROWD = ((ALICE, 2), (BOB, 2), ("//Verifier3", 2), ("//Verifier4", 2))
 
 
-class Desk:
+class RecordingSession:
     """The solver's session. Mutable: ``sent`` are the batches of calls, each of which shares a block."""
 
-    def __init__(self, court: Court) -> None:
-        self.court, self.sent = court, list[Sequence[disputes.Play]]()
-        self.account, self.chain = account(court.accused), self
+    def __init__(self, market: DisputeMarket) -> None:
+        self.court, self.sent = market, list[Sequence[disputes.Play]]()
+        self.account, self.chain = account(market.accused), self
         self.compute = SimpleNamespace(allocation=lambda _: Allocation())
         self.journal = SimpleNamespace(event=lambda *_, **__: None)
 
@@ -46,20 +46,20 @@ class Desk:
 
 
 def test_replays_are_done_one_by_one_and_what_is_at_hand_goes_out_together() -> None:
-    court = Court(HONEST)
-    numbers = court.open_all(*CROWD)
-    desk = Desk(court)
-    assert desk.turn() == [0], "the root whose clock ends first"
-    assert desk.turn() == [0], "what is at hand goes before the next replay"
+    market = DisputeMarket(HONEST)
+    numbers = market.open_all(*CROWD)
+    session = RecordingSession(market)
+    assert session.turn() == [0], "the root whose clock ends first"
+    assert session.turn() == [0], "what is at hand goes before the next replay"
     for number in numbers[1:]:
-        assert desk.turn() == [number]
-        assert desk.turn() == [number]
+        assert session.turn() == [number]
+        assert session.turn() == [number]
 
 
 def test_moves_that_wait_together_share_a_block() -> None:
-    court = Court(HONEST)
-    numbers = court.open_all(*CROWD)
+    market = DisputeMarket(HONEST)
+    numbers = market.open_all(*CROWD)
     for number in numbers:
-        court.play(number, moves=1)
-    assert Desk(court).turn() == numbers
+        market.play(number, moves=1)
+    assert RecordingSession(market).turn() == numbers
     assert len(numbers) < MOST_AT_ONCE

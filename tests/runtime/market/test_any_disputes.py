@@ -18,7 +18,7 @@ from tests.support.chain import account
 CROWD = (*WHISTLEBLOWERS, "//Solver6", "//Solver7")
 
 
-class Quarrel(Market):
+class TimeoutDisputeMarket(Market):
     """Nobody has a replay here: every dispute is lost by the first who has nothing to say. Mutable."""
 
     __test__ = False
@@ -71,7 +71,7 @@ class Quarrel(Market):
 @settings(max_examples=4, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.integers(0, 10_000), min_size=50, max_size=70))
 def test_whatever_is_disputed_invariants_hold_and_the_task_ends(kinds: list[int]) -> None:
-    market = Quarrel()
+    market = TimeoutDisputeMarket()
     market.to_pooled()
     for kind in kinds:
         for verifier in market.auditors("drawn") if proofs.AUDITS.contains(market.state, market.task) else ():

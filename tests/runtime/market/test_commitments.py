@@ -7,12 +7,12 @@ import pytest
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, proofs
 from tests.runtime.market.market import FALSE, WHISTLEBLOWERS
-from tests.runtime.pallets.jackpot.test_pot import LIGHT, Lottery
+from tests.runtime.pallets.jackpot.test_pot import LIGHT, UnforcedPassMarket
 
 
 @pytest.mark.extended
 def test_an_unrevealed_commitment_does_not_wait_for_the_former_end_of_a_shortened_window() -> None:
-    market = Lottery(LIGHT)
+    market = UnforcedPassMarket(LIGHT)
     market.open_witnesses()
     end = market.board.window
 

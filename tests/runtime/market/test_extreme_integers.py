@@ -39,7 +39,7 @@ from tests.runtime.market.crowd import PROGRAMS, READERS, SECRET, SOLVERS, VERIF
 from tests.runtime.market.market import SPEC, SUBMITTER, TOKEN
 from tests.runtime.market.people import everybody, mischief
 from tests.runtime.market.tolerant import TOLERANT, init_program, training_program
-from tests.runtime.pallets.governance.town import LOWER_FEE, Town
+from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
 from tests.runtime.pallets.test_groups import keys_for
 from tests.support.chain import TestChain, account
 
@@ -304,9 +304,9 @@ DECISIONS = (LOWER_FEE, PAY, democracy.ScheduleRules(system.REHEARSAL, 30), demo
 TRANSFER = balances.Transfer(account("//Eve"), TOKEN)
 
 
-def voters_act(town: Fork) -> list[Act]:
+def voters_act(governance_chain: Fork) -> list[Act]:
     """Approve everything."""
-    state = town.state
+    state = governance_chain.state
     calls: list[Record] = [democracy.Vote(number, True, 6, 100 * TOKEN) for number in democracy.RUNNING.get(state)]
     calls += [council.Speak(number, True) for number in council.MOTIONS.keys(state)]
     calls += [council.Move(council.ApprovePayment(number)) for number in payments.WAITING.get(state)]
@@ -315,12 +315,12 @@ def voters_act(town: Fork) -> list[Act]:
 
 @pytest.mark.extended
 def test_extreme_amounts_and_proposals_are_refused_or_handled() -> None:
-    seated = Town()
+    seated = GovernanceChain()
     seated.seat("//Alice", "//Bob")
     seated.put_to_vote(PAY)
     seated.submit("//Dave", proxy.AddProxy(account("//Charlie"), "worker", LARGEST))
-    town, register = Fork(seated), workers.Register("solver", 100 * TOKEN, 5, 8)
-    town.enrich("//Dave", 2**62)
+    governance_chain, register = Fork(seated), workers.Register("solver", 100 * TOKEN, 5, 8)
+    governance_chain.enrich("//Dave", 2**62)
     calls = [
         TRANSFER,
         balances.TransferKeepAlive(account("//Eve"), TOKEN),
@@ -335,4 +335,4 @@ def test_extreme_amounts_and_proposals_are_refused_or_handled() -> None:
     ]
     acts = [("//Charlie", call) for call in calls]
     for act in (*acts, *(("//Alice", council.Move(council.PutToVote(one, False))) for one in DECISIONS)):
-        probe(town, act, voters_act, 24)
+        probe(governance_chain, act, voters_act, 24)

@@ -12,7 +12,7 @@ from solvent.runtime.pallets.disputes.storage import DisputeDecided, StateDelive
 from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, SUBMITTER, TOKEN, Market
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.test_demands import Withholding
+from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
 from tests.support.chain import account
 
 
@@ -129,7 +129,7 @@ def test_an_accused_solver_that_is_wrong_pays_the_whole_dispute_out_of_its_reser
 
 
 def test_a_solver_without_money_places_a_state_and_its_reserve_pays_the_holders_in_full() -> None:
-    market = Withholding(price=TOKEN // 400)
+    market = WithholdingMarket(price=TOKEN // 400)
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
     spend(market, market.solver, keep=TOKEN // 25)

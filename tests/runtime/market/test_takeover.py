@@ -11,7 +11,7 @@ from solvent.runtime.executive import upgrade
 from solvent.runtime.pallets import proofs, system, workers
 from solvent.runtime.state import State
 from tests.runtime.market.market import SPEC, WHISTLEBLOWERS, Market
-from tests.runtime.pallets.jackpot.test_jackpot import NEVER, Pot
+from tests.runtime.pallets.jackpot.test_jackpot import NEVER, FullPotMarket
 
 STAGES: list[Callable[[Market], Market]] = [
     Market.to_pooled,
@@ -61,7 +61,7 @@ def test_a_task_at_any_point_settles(drive: Callable[[Market], Market]) -> None:
 
 def test_verifiers_whose_secrets_are_due_get_the_time_of_these_rules() -> None:
     """Under version 1 everybody had to open them, and half of `reveal_blocks` for that."""
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     market.commit(WHISTLEBLOWERS[0], market.truth)
     market.to_revealing()
 

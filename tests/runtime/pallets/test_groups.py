@@ -25,7 +25,7 @@ def keys_for(*people: str, box: bytes = BOX) -> tuple[groups.SealedKeys, ...]:
     return tuple(groups.SealedKeys(account(who), box) for who in people)
 
 
-class Closed(Market):
+class PrivateMarket(Market):
     """A market whose task only some can read. Every worker declares this runtime, and has opted in."""
 
     __test__ = False
@@ -97,14 +97,14 @@ def test_a_full_group_takes_nobody_else() -> None:
 
 
 def test_only_those_who_can_read_a_task_are_drawn_for_it() -> None:
-    market = Closed()
+    market = PrivateMarket()
     market.to_settled()
     assert market.solver in CHOSEN
     assert {*market.auditors()} <= {*CHOSEN}
 
 
 def test_nobody_is_drawn_who_has_left_the_group_since() -> None:
-    market = Closed(GROUP)
+    market = PrivateMarket(GROUP)
     market.submit(OWNER, groups.Remove(GROUP, account("//Solver3")))
     market.reject(SUBMITTER, market.submit_for(), "BadReaders")
     market.submit(SUBMITTER, market.submit_for(*CHOSEN[1:]))
@@ -116,7 +116,7 @@ def test_nobody_is_drawn_who_has_left_the_group_since() -> None:
 
 def test_released_workers_keep_their_bonds_whole() -> None:
     """They know the first version of the rules only, and say nothing: to choose them is in vain."""
-    market = Closed()
+    market = PrivateMarket()
     state = market.state
     for who in ("//Solver3", "//Solver4"):
         workers.KNOWLEDGE.delete(state, (account(who), "solver"))
@@ -127,7 +127,7 @@ def test_released_workers_keep_their_bonds_whole() -> None:
 
 
 def test_others_can_neither_challenge_nor_bet() -> None:
-    market = Closed(challenge_blocks=12)
+    market = PrivateMarket(challenge_blocks=12)
     market.to_window()
     friend, stranger = WHISTLEBLOWERS
     verifier = account(market.auditors()[0])
@@ -145,7 +145,7 @@ def test_others_can_neither_challenge_nor_bet() -> None:
 
 def test_the_common_pot_has_nothing_to_do_with_such_a_task() -> None:
     """Neither the submitter nor who bets pays into it, and a forced error wins nothing from it."""
-    market = Closed(forced_rarity=1)
+    market = PrivateMarket(forced_rarity=1)
     market.submit("//Alice", balances.Transfer(treasury.POT, 500 * TOKEN))
     before = balances.free(market.state, treasury.POT)
     market.to_window()
@@ -168,7 +168,7 @@ def test_a_task_like_any_other_pays_into_the_pot() -> None:
 
 
 def test_a_list_of_readers_that_makes_no_sense_is_refused_with_the_task() -> None:
-    market = Closed()
+    market = PrivateMarket()
     wrong = (
         {"keys": keys_for(SUBMITTER)},
         {"keys": keys_for(SUBMITTER, "//Solver1", "//Solver1", "//Solver1")},
@@ -184,7 +184,7 @@ def test_a_list_of_readers_that_makes_no_sense_is_refused_with_the_task() -> Non
 
 
 def test_keys_are_changed_for_fewer_readers_and_never_for_more() -> None:
-    market = Closed()
+    market = PrivateMarket()
     two = bytes(BOX_BYTES + 2 * KEY_BYTES)
     fewer = groups.ChangeKeys(market.task, keys_for(SUBMITTER, *CHOSEN[1:], box=two), bytes(32))
     more = groups.ChangeKeys(market.task, keys_for(SUBMITTER, *CHOSEN, box=two), bytes(32))
@@ -201,7 +201,7 @@ def test_keys_are_changed_for_fewer_readers_and_never_for_more() -> None:
 
 
 def test_only_readers_go_on_from_where_such_a_task_ended() -> None:
-    market = Closed()
+    market = PrivateMarket()
     market.to_settled()
     assert groups.READERS.contains(market.state, market.task)
     spec = with_salt(1, init_program=b"", base=market.task, start=market.record.final_root)
@@ -212,7 +212,7 @@ def test_only_readers_go_on_from_where_such_a_task_ended() -> None:
 
 def test_what_never_trained_is_forgotten_with_its_readers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage, "RETENTION", 5)
-    market = Closed()
+    market = PrivateMarket()
     market.to_pooled()
     market.submit(SUBMITTER, tasks.Cancel(market.task))
     assert groups.READERS.contains(market.state, market.task)

@@ -17,7 +17,7 @@ SALT = bytes(range(32))
 NAN, INFINITY, NEGATIVE = 0x7FC00000, 0x7F800000, 0xBF800000
 
 
-class Told(Tolerant):
+class ClaimedMagnitudesMarket(Tolerant):
     """A solver says something else than that all segments moved alike."""
 
     __test__ = False
@@ -28,7 +28,7 @@ class Told(Tolerant):
 
 
 def test_every_verifier_audits_the_segment_that_moved_the_state_farthest_besides_those_that_it_draws() -> None:
-    market = Told(spec=replace(TOLERANT, audits=1), largest_audits=1)
+    market = ClaimedMagnitudesMarket(spec=replace(TOLERANT, audits=1), largest_audits=1)
     market.to_drawn()
     for verifier in market.auditors():
         assert market.segments(verifier) == tuple(sorted({*market.drawn(verifier), 3}))
@@ -81,7 +81,7 @@ def revelation(segment: int, number: int = 0) -> magnitudes.Reveal:
 
 
 def test_who_finds_a_false_magnitude_voids_the_proof_and_no_verifier_is_to_blame() -> None:
-    market = Told(challenge_blocks=12).to_window()
+    market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     solver, verifiers = market.solver, market.auditors()
     segment, stake = market.segments(verifiers[0])[1], market.record.estimate.solver_lock
     fees = {one: market.audit(one).gas * market.spec.price_limit for one in verifiers}
@@ -102,7 +102,7 @@ def test_who_finds_a_false_magnitude_voids_the_proof_and_no_verifier_is_to_blame
 
 
 def test_who_disputes_a_true_magnitude_pays_the_solver_and_the_task_settles() -> None:
-    market = Told(challenge_blocks=12).to_window()
+    market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     market.submit(BERT, commitment(market, BERT, 2))
     market.to_exposed()
     market.submit(BERT, revelation(2))
@@ -114,7 +114,7 @@ def test_who_disputes_a_true_magnitude_pays_the_solver_and_the_task_settles() ->
 
 
 def test_a_verifier_may_challenge_what_its_report_does_not_speak_of() -> None:
-    market = Told(challenge_blocks=12).to_window()
+    market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     verifier = market.auditors()[0]
     market.submit(verifier, commitment(market, verifier, 4))
     market.to_exposed()
@@ -128,7 +128,7 @@ def test_a_verifier_may_challenge_what_its_report_does_not_speak_of() -> None:
 
 
 def test_only_magnitudes_of_registered_states_are_disputed() -> None:
-    market = Told(challenge_blocks=12).to_window()
+    market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     for segment in (0, 2, 5):
         market.submit(ANNA, commitment(market, ANNA, segment))
     good = revelation(2, 1)

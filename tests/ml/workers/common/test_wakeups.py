@@ -35,14 +35,14 @@ class Clock(AtOnce):
         return due <= until
 
 
-class Told(Notifications):
+class LiveNotifications(Notifications):
     """News of a node that tells of changes."""
 
     def __init__(self) -> None:
         self.is_live = True
 
 
-class Sleeper:
+class RecordingWorker:
     """A worker that notes when it has its turns, and does nothing; ``acts`` are what it does in them."""
 
     def __init__(self, clock: Clock, news: Notifications | None, *acts: str) -> None:
@@ -71,17 +71,17 @@ def turns_of(
     clock = Clock(*rings)
     for module in (sessions, wakeups):
         monkeypatch.setattr(module.time, "monotonic", lambda: clock.now)
-    sleeper = Sleeper(clock, news, *acts, "")
+    sleeper = RecordingWorker(clock, news, *acts, "")
     run(sleeper)
     return sleeper.turns
 
 
 def test_a_worker_sleeps_until_there_are_news(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert turns_of(monkeypatch, Told(), "", "", rings=(7.5, 9.0)) == [0.0, 7.5, 9.0]
+    assert turns_of(monkeypatch, LiveNotifications(), "", "", rings=(7.5, 9.0)) == [0.0, 7.5, 9.0]
 
 
 def test_it_looks_again_in_case_that_news_got_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert turns_of(monkeypatch, Told(), "") == [0.0, sessions.LONGEST_SLEEP]
+    assert turns_of(monkeypatch, LiveNotifications(), "") == [0.0, sessions.LONGEST_SLEEP]
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_it_looks_again_in_case_that_news_got_lost(monkeypatch: pytest.MonkeyPat
 def test_it_wakes_when_what_it_waits_for_may_have_come(
     monkeypatch: pytest.MonkeyPatch, act: str, next_turn: float
 ) -> None:
-    assert turns_of(monkeypatch, Told(), act) == [0.0, next_turn]
+    assert turns_of(monkeypatch, LiveNotifications(), act) == [0.0, next_turn]
 
 
 def test_where_the_node_tells_nothing_it_looks_for_blocks(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -31,7 +31,7 @@ DATA = bytes(range(256)) * 40
 TREE = tensor_tree(DATA)
 
 
-class Keeping(Market):
+class HolderMarket(Market):
     """A market with holders. Mutable."""
 
     __test__ = False
@@ -67,7 +67,7 @@ class Keeping(Market):
         assert found is not None
         return found
 
-    def to_asked(self) -> Keeping:
+    def to_asked(self) -> HolderMarket:
         """The task is submitted, its data are to be placed, and a committee is drawn."""
         self.to_pooled()
         self.submit(SUBMITTER, tasks.PlaceData(self.task, len(DATA)))
@@ -79,7 +79,7 @@ class Keeping(Market):
         for suri in suris:
             self.submit(suri, blobs.SignReceipt(self.task))
 
-    def to_placed(self) -> Keeping:
+    def to_placed(self) -> HolderMarket:
         self.to_asked()
         self.confirm(*self.asked[:3])
         assert self.placement.status == "placed"

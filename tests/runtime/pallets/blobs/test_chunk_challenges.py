@@ -8,18 +8,18 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, blobs, tasks, treasury
 from solvent.runtime.pallets.blobs.storage import ChunkPosted, ChunkRefused, PlacementLost
 from tests.runtime.market.market import SUBMITTER
-from tests.runtime.pallets.blobs.keeping import BOND, LOCK, Keeping
+from tests.runtime.pallets.blobs.keeping import BOND, LOCK, HolderMarket
 from tests.support.chain import account
 
 CHALLENGER = "//Verifier5"
 
 
 @pytest.fixture
-def keeping() -> Keeping:
-    return Keeping(solvers=0).to_placed()
+def keeping() -> HolderMarket:
+    return HolderMarket(solvers=0).to_placed()
 
 
-def test_a_holder_that_has_the_chunk_posts_it_and_receives_half_of_the_bond(keeping: Keeping) -> None:
+def test_a_holder_that_has_the_chunk_posts_it_and_receives_half_of_the_bond(keeping: HolderMarket) -> None:
     holder = keeping.signed[0]
     keeping.challenge(CHALLENGER, holder)
     before = keeping.owned(holder)
@@ -30,7 +30,7 @@ def test_a_holder_that_has_the_chunk_posts_it_and_receives_half_of_the_bond(keep
     assert keeping.holder(holder).bond == BOND
 
 
-def test_a_holder_that_signed_without_having_the_blob_loses_its_seats_lock(keeping: Keeping) -> None:
+def test_a_holder_that_signed_without_having_the_blob_loses_its_seats_lock(keeping: HolderMarket) -> None:
     holder = keeping.signed[0]
     keeping.challenge(CHALLENGER, holder)
     before, kept = keeping.owned(CHALLENGER), balances.free(keeping.state, treasury.ACCOUNT)
@@ -45,7 +45,7 @@ def test_a_holder_that_signed_without_having_the_blob_loses_its_seats_lock(keepi
     assert not balances.held(keeping.state, account(CHALLENGER), b"chunk:")
 
 
-def test_too_few_true_receipts_and_the_data_count_as_lost_until_they_are_placed_anew(keeping: Keeping) -> None:
+def test_too_few_true_receipts_and_the_data_count_as_lost_until_they_are_placed_anew(keeping: HolderMarket) -> None:
     slashed, pot = keeping.signed[0], keeping.placement.pot
     keeping.challenge(CHALLENGER, slashed)
     while not keeping.events(PlacementLost):
@@ -58,7 +58,7 @@ def test_too_few_true_receipts_and_the_data_count_as_lost_until_they_are_placed_
     assert not balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task))
 
 
-def test_what_is_kept_of_a_slash_goes_to_the_treasury_if_nothing_is_placed_again(keeping: Keeping) -> None:
+def test_what_is_kept_of_a_slash_goes_to_the_treasury_if_nothing_is_placed_again(keeping: HolderMarket) -> None:
     slashed = keeping.signed[0]
     before = keeping.owned(slashed)
     keeping.challenge(CHALLENGER, slashed)
@@ -69,7 +69,7 @@ def test_what_is_kept_of_a_slash_goes_to_the_treasury_if_nothing_is_placed_again
 
 
 def test_a_new_committee_has_all_its_time_whatever_became_of_the_one_before() -> None:
-    keeping = Keeping(solvers=0, placement_blocks=20).to_placed()
+    keeping = HolderMarket(solvers=0, placement_blocks=20).to_placed()
     first = keeping.placement.deadline
     keeping.challenge(CHALLENGER, keeping.signed[0])
     while keeping.placement.status != "lost":
@@ -94,7 +94,9 @@ def test_a_new_committee_has_all_its_time_whatever_became_of_the_one_before() ->
         ({"placement": bytes(32)}, "UnknownChallenge"),
     ],
 )
-def test_only_the_very_chunk_with_its_path_is_an_answer(keeping: Keeping, change: dict[str, object], code: str) -> None:
+def test_only_the_very_chunk_with_its_path_is_an_answer(
+    keeping: HolderMarket, change: dict[str, object], code: str
+) -> None:
     holder = keeping.signed[0]
     keeping.challenge(CHALLENGER, holder)
     keeping.reject(holder, replace(keeping.answer(), **change), code)
@@ -102,20 +104,20 @@ def test_only_the_very_chunk_with_its_path_is_an_answer(keeping: Keeping, change
     keeping.submit(holder, keeping.answer())
 
 
-def test_an_answer_after_the_deadline_comes_too_late(keeping: Keeping) -> None:
+def test_an_answer_after_the_deadline_comes_too_late(keeping: HolderMarket) -> None:
     holder = keeping.signed[0]
     keeping.challenge(CHALLENGER, holder)
     keeping.skip(keeping.figures["challenge_blocks"])
     keeping.reject(holder, keeping.answer(), "UnknownChallenge")
 
 
-def test_the_last_chunk_may_be_short(keeping: Keeping) -> None:
+def test_the_last_chunk_may_be_short(keeping: HolderMarket) -> None:
     keeping.challenge(CHALLENGER, keeping.signed[0], chunk=2)
     assert len(keeping.chunk(2)) == 2048
     keeping.submit(keeping.signed[0], keeping.answer(2))
 
 
-def test_what_cannot_be_asked_is_refused(keeping: Keeping) -> None:
+def test_what_cannot_be_asked_is_refused(keeping: HolderMarket) -> None:
     holder, ask = account(keeping.signed[0]), blobs.ChallengeChunk
     keeping.reject(CHALLENGER, ask(bytes(32), holder, 0, 0), "UnknownPlacement")
     keeping.reject(CHALLENGER, ask(keeping.task, account(keeping.asked[0]), 0, 0), "NotHeld")
@@ -124,7 +126,7 @@ def test_what_cannot_be_asked_is_refused(keeping: Keeping) -> None:
     keeping.reject(CHALLENGER, ask(keeping.task, holder, 2, 0), "NoSuchChunk")
 
 
-def test_challenges_are_bounded_and_each_costs_a_bond(keeping: Keeping) -> None:
+def test_challenges_are_bounded_and_each_costs_a_bond(keeping: HolderMarket) -> None:
     holders = keeping.signed
     for holder in holders:
         keeping.challenge(CHALLENGER, holder)
@@ -135,7 +137,7 @@ def test_challenges_are_bounded_and_each_costs_a_bond(keeping: Keeping) -> None:
     keeping.reject(CHALLENGER, replace(again, chunk=1), "TooManyChallenges")
 
 
-def test_a_challenge_outlived_by_its_task_costs_nobody_anything(keeping: Keeping) -> None:
+def test_a_challenge_outlived_by_its_task_costs_nobody_anything(keeping: HolderMarket) -> None:
     holder = keeping.signed[0]
     keeping.challenge(CHALLENGER, holder)
     before = keeping.owned(CHALLENGER)

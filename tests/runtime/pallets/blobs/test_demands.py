@@ -19,7 +19,7 @@ from solvent.runtime.parameters import MAINNET
 from solvent.runtime.renewal import renew
 from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import NAMES, WHISTLEBLOWERS, secret_of
-from tests.runtime.pallets.blobs.keeping import Keeping
+from tests.runtime.pallets.blobs.keeping import HolderMarket
 from tests.support.chain import account
 
 OUTSIDER = "//Verifier5"
@@ -30,7 +30,7 @@ def tensor(number: int) -> bytes:
     return bytes([number + 1]) * 16
 
 
-class Withholding(Keeping):
+class WithholdingMarket(HolderMarket):
     """A market whose solver registers roots of real states, and places none of its own will. Mutable."""
 
     __test__ = False
@@ -96,12 +96,12 @@ class Withholding(Keeping):
 
 
 @pytest.fixture
-def market() -> Withholding:
-    return Withholding()
+def market() -> WithholdingMarket:
+    return WithholdingMarket()
 
 
 def test_a_solver_that_withholds_a_drawn_state_loses_its_lock_and_the_task_finds_another_one(
-    market: Withholding,
+    market: WithholdingMarket,
 ) -> None:
     verifier = market.to_drawn()
     solver, others = market.solver, [suri for suri in market.auditors("opened") if suri != verifier]
@@ -121,7 +121,7 @@ def test_a_solver_that_withholds_a_drawn_state_loses_its_lock_and_the_task_finds
 
 
 def test_a_demanded_state_that_is_placed_lets_the_verifier_replay_and_the_solver_pays_the_holders(
-    market: Withholding,
+    market: WithholdingMarket,
 ) -> None:
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
@@ -143,7 +143,7 @@ def test_a_demanded_state_that_is_placed_lets_the_verifier_replay_and_the_solver
     assert blobs.PLACEMENTS.get(market.state, name) is None
 
 
-def test_a_proof_of_which_many_states_were_placed_releases_them_in_portions(market: Withholding) -> None:
+def test_a_proof_of_which_many_states_were_placed_releases_them_in_portions(market: WithholdingMarket) -> None:
     """Anybody may have every state placed: what is left to do when the proof ends must not fill one block."""
     verifier = market.to_drawn()
     market.submit(verifier, market.demand(verifier))
@@ -161,7 +161,9 @@ def test_a_proof_of_which_many_states_were_placed_releases_them_in_portions(mark
     assert not any(blobs.PLACEMENTS.contains(state, other) for other in others)
 
 
-def test_a_solver_that_gives_a_state_to_its_demander_alone_does_not_keep_it_from_disputing(market: Withholding) -> None:
+def test_a_solver_that_gives_a_state_to_its_demander_alone_does_not_keep_it_from_disputing(
+    market: WithholdingMarket,
+) -> None:
     """Else it would only have to place the state late: the verifier would be punished for a dispute that it could not
     begin, and the false segment would pass."""
     verifier = market.to_drawn()
@@ -177,7 +179,9 @@ def test_a_solver_that_gives_a_state_to_its_demander_alone_does_not_keep_it_from
     assert (market.board.disputes, market.audit(verifier).status) == (1, "disputing")
 
 
-def test_a_verifier_that_waits_for_a_state_which_somebody_else_demanded_has_as_much_time(market: Withholding) -> None:
+def test_a_verifier_that_waits_for_a_state_which_somebody_else_demanded_has_as_much_time(
+    market: WithholdingMarket,
+) -> None:
     """Else a friend of the solver could demand every state first, and have the verifiers miss their deadlines."""
     verifier = market.to_drawn()
     segment, deadline = market.drawn(verifier), market.audit(verifier).deadline
@@ -194,7 +198,7 @@ def test_a_verifier_that_waits_for_a_state_which_somebody_else_demanded_has_as_m
 
 
 @pytest.mark.extended
-def test_a_verifier_outlasts_a_committee_whose_beacon_is_late(market: Withholding) -> None:
+def test_a_verifier_outlasts_a_committee_whose_beacon_is_late(market: WithholdingMarket) -> None:
     """Crowded blocks hold the clock back, and beacons go by block numbers: else a cheat could shed its verifier."""
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
@@ -210,7 +214,7 @@ def test_a_verifier_outlasts_a_committee_whose_beacon_is_late(market: Withholdin
     assert market.audit(verifier).deadline >= market.number + market.record.estimate.verdict_blocks
 
 
-def test_a_solver_pays_holders_for_no_more_states_than_its_price_covers(market: Withholding) -> None:
+def test_a_solver_pays_holders_for_no_more_states_than_its_price_covers(market: WithholdingMarket) -> None:
     """Else a submitter's verifiers could demand their states and leave, one after the other."""
     verifier = market.to_drawn()
     state, reserves = market.state, reserves_of(market.state, market.record)
@@ -226,7 +230,7 @@ def test_a_solver_pays_holders_for_no_more_states_than_its_price_covers(market: 
     assert blobs.asked_validators(market.state, name)
 
 
-def test_nothing_but_the_registered_state_can_be_placed(market: Withholding) -> None:
+def test_nothing_but_the_registered_state_can_be_placed(market: WithholdingMarket) -> None:
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
     market.reject(market.solver, market.answer_demand(segment), "NotDemanded")
@@ -238,7 +242,7 @@ def test_nothing_but_the_registered_state_can_be_placed(market: Withholding) -> 
     market.reject(market.solver, market.answer_demand(segment), "NotDemanded")
 
 
-def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(market: Withholding) -> None:
+def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(market: WithholdingMarket) -> None:
     market.to_drawn()
     before, solver = market.owned(OUTSIDER), market.solver
     fee = market.pay_for_demand(OUTSIDER, disputes.DemandState(market.task, 2, b""))
@@ -272,7 +276,7 @@ def test_on_a_live_network_a_state_is_due_as_soon_as_a_move_in_a_dispute() -> No
     assert renew(live) == live
 
 
-def test_an_outsiders_pot_comes_back_when_the_solver_is_silent(market: Withholding) -> None:
+def test_an_outsiders_pot_comes_back_when_the_solver_is_silent(market: WithholdingMarket) -> None:
     market.to_drawn()
     lock = workers.locked(market.state, account(market.solver), market.task)
     before = market.owned(OUTSIDER)
@@ -282,7 +286,7 @@ def test_an_outsiders_pot_comes_back_when_the_solver_is_silent(market: Withholdi
     assert market.owned(OUTSIDER) == before - fee + lock // 2
 
 
-def test_demands_that_make_no_sense_are_refused(market: Withholding) -> None:
+def test_demands_that_make_no_sense_are_refused(market: WithholdingMarket) -> None:
     verifier = market.to_drawn()
     ask = disputes.DemandState
     market.reject(OUTSIDER, ask(market.task, 0, b""), "UnknownSegment")
@@ -296,7 +300,7 @@ def test_demands_that_make_no_sense_are_refused(market: Withholding) -> None:
     market.reject(OUTSIDER, ask(bytes(32), 1, b""), "UnknownTask")
 
 
-def test_demands_that_end_one_after_the_other_are_all_heard_before_the_solver_pays(market: Withholding) -> None:
+def test_demands_that_end_one_after_the_other_are_all_heard_before_the_solver_pays(market: WithholdingMarket) -> None:
     verifier = market.to_drawn()
     segment, solver = market.drawn(verifier), market.solver
     other = next(one for one in range(1, 5) if one != segment)
@@ -313,14 +317,14 @@ def test_demands_that_end_one_after_the_other_are_all_heard_before_the_solver_pa
     assert not list(proofs.DISPUTES.items(market.state))
 
 
-def owe_deliveries(market: Withholding, blocks: int) -> None:
+def owe_deliveries(market: WithholdingMarket, blocks: int) -> None:
     """Let friends of the solver demand states of other tasks that it solves, until it has to deliver for so long."""
     state = market.state
     proofs.storage.DELIVERIES.put(state, account(market.solver), market.number + blocks)
     market._commit(state.changes())
 
 
-def test_no_window_closes_while_its_solver_delivers_states_of_other_tasks(market: Withholding) -> None:
+def test_no_window_closes_while_its_solver_delivers_states_of_other_tasks(market: WithholdingMarket) -> None:
     """Else a cheat could deliver what proves its lie when nobody can commit to a challenge any more."""
     market.to_placed()
     market.to_window()
@@ -331,7 +335,7 @@ def test_no_window_closes_while_its_solver_delivers_states_of_other_tasks(market
     assert market.board.window - market.record_of(1).deadline >= whole - blobs.parameters(market.state).answer_blocks
 
 
-def test_a_verifier_that_waits_for_one_state_may_wait_for_a_later_one_too(market: Withholding) -> None:
+def test_a_verifier_that_waits_for_one_state_may_wait_for_a_later_one_too(market: WithholdingMarket) -> None:
     """Else friends of the solver could demand one that it drew at once, and another after a thousand others."""
     verifier = market.to_drawn()
     first, second = [segment for segment in market.segments(verifier) if segment][:2]
@@ -346,7 +350,9 @@ def test_a_verifier_that_waits_for_one_state_may_wait_for_a_later_one_too(market
 
 
 @pytest.mark.extended
-def test_states_demanded_at_once_are_delivered_one_after_the_other_and_the_window_waits(market: Withholding) -> None:
+def test_states_demanded_at_once_are_delivered_one_after_the_other_and_the_window_waits(
+    market: WithholdingMarket,
+) -> None:
     market.to_placed()
     market.to_window()
     segments = range(1, tasks.segment_count(market.spec))

@@ -11,36 +11,36 @@ from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, t
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateRejected, StateWithheld
 from solvent.runtime.parameters import MAINNET, TOKEN
 from tests.runtime.market.market import SALT, SUBMITTER
-from tests.runtime.pallets.blobs.test_demands import OUTSIDER, Withholding, tensor
-from tests.runtime.pallets.blobs.test_sealed_demands import Chosen
+from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
+from tests.runtime.pallets.blobs.test_sealed_demands import PrivateWithholdingMarket
 from tests.support.chain import account
 
 FINAL = 5
 
 
-def to_window(market: Withholding, rules: int = 4) -> Withholding:
+def to_window(market: WithholdingMarket, rules: int = 4) -> WithholdingMarket:
     market.to_placed().to_window()
     market.submit(market.solver, workers.Declare("solver", rules))
     return market
 
 
-def demand(market: Withholding, who: str = SUBMITTER, segment: int = FINAL) -> int:
+def demand(market: WithholdingMarket, who: str = SUBMITTER, segment: int = FINAL) -> int:
     return market.pay_for_demand(who, disputes.DemandState(market.task, segment, b""))
 
 
-def deliver(market: Withholding, segment: int = FINAL) -> int:
+def deliver(market: WithholdingMarket, segment: int = FINAL) -> int:
     fee = market.submit(market.solver, market.answer_demand(segment)).fee
     market.sign_state(segment)
     market.until_event(StateDelivered)
     return int(fee)
 
 
-def fetching(market: Withholding) -> int:
+def fetching(market: WithholdingMarket) -> int:
     return blobs.compute_time(market.state, [blobs.Item(bytes(32), 16)])
 
 
 def test_a_solver_that_does_not_deliver_the_model_is_slashed_and_the_submitter_wins_nothing() -> None:
-    market = to_window(Withholding())
+    market = to_window(WithholdingMarket())
     solver, stake = market.solver, market.stake(market.solver)
     before, escrow = {who: market.owned(who) for who in (solver, SUBMITTER)}, market.record.escrow
     fee = demand(market)
@@ -54,7 +54,7 @@ def test_a_solver_that_does_not_deliver_the_model_is_slashed_and_the_submitter_w
 @pytest.mark.parametrize("who", [SUBMITTER, OUTSIDER])
 def test_a_solver_of_an_earlier_release_goes_unpaid_but_keeps_its_stake(who: str) -> None:
     """Also on a network with holders, where it knows of demands for every other state."""
-    market = to_window(Withholding(), rules=2)
+    market = to_window(WithholdingMarket(), rules=2)
     solver, before = market.solver, market.owned(market.solver)
     demand(market, who)
     market.until_event(StateWithheld)
@@ -62,7 +62,7 @@ def test_a_solver_of_an_earlier_release_goes_unpaid_but_keeps_its_stake(who: str
 
 
 def test_a_needless_demand_is_paid_by_the_submitter_and_costs_the_solver_nothing() -> None:
-    market = to_window(Withholding())
+    market = to_window(WithholdingMarket())
     solver, before = market.solver, {who: market.owned(who) for who in (market.solver, SUBMITTER)}
     fee, name = demand(market), market.record_of(FINAL).placement
     price = balances.held(market.state, account(SUBMITTER), disputes.demand_reason(name))
@@ -79,14 +79,14 @@ def test_a_needless_demand_is_paid_by_the_submitter_and_costs_the_solver_nothing
 
 @pytest.mark.parametrize(("fee", "price"), [(2, 1), (60, 3), (1_000, 5)])
 def test_on_mainnet_a_model_costs_a_twentieth_of_fee_or_bond_and_at_least_a_listing_fee(fee: int, price: int) -> None:
-    task = Withholding().to_pooled().record
+    task = WithholdingMarket().to_pooled().record
     task = replace(task, estimate=replace(task.estimate, solver_fee=fee * TOKEN))
     assert disputes.compute_delivery_price(MAINNET, task, pot=10_000) == price * TOKEN + 2_000
 
 
 @pytest.mark.parametrize("who", [SUBMITTER, OUTSIDER])
 def test_a_demand_in_the_last_block_leaves_the_time_to_fetch_the_model_and_no_more(who: str) -> None:
-    market = to_window(Withholding())
+    market = to_window(WithholdingMarket())
     market.skip(market.board.window - market.number - 2)
     demand(market, who)
     deliver(market)
@@ -94,7 +94,7 @@ def test_a_demand_in_the_last_block_leaves_the_time_to_fetch_the_model_and_no_mo
 
 
 def test_a_demand_of_the_solvers_friend_that_ends_later_does_not_take_that_time_away() -> None:
-    market = to_window(Withholding(placement_blocks=30, answer_blocks=30))
+    market = to_window(WithholdingMarket(placement_blocks=30, answer_blocks=30))
     market.skip(market.board.window - market.number - 3)
     demand(market, OUTSIDER, 2)
     demand(market)
@@ -107,7 +107,7 @@ def test_a_demand_of_the_solvers_friend_that_ends_later_does_not_take_that_time_
 
 
 def test_the_model_is_demanded_of_holders_once_and_of_validators_once() -> None:
-    market = to_window(Withholding())
+    market = to_window(WithholdingMarket())
     call = disputes.DemandState(market.task, FINAL, b"")
     demand(market)
     market.reject(SUBMITTER, call, "AlreadyDemanded")
@@ -124,14 +124,14 @@ def test_the_model_is_demanded_of_holders_once_and_of_validators_once() -> None:
 
 
 def test_the_submitters_verifier_cannot_make_the_solver_pay_for_the_model() -> None:
-    market = Withholding()
+    market = WithholdingMarket()
     verifier = market.to_drawn()
     market.reject(verifier, replace(market.demand(verifier), segment=FINAL), "RoleConflict")
 
 
 @pytest.mark.extended
 def test_the_submitter_challenges_a_false_last_segment_that_nobody_audited() -> None:
-    market = to_window(Withholding())
+    market = to_window(WithholdingMarket())
     last, stake = FINAL - 1, market.stake(market.solver)
     demand(market, segment=last)
     deliver(market, last)
@@ -143,7 +143,7 @@ def test_the_submitter_challenges_a_false_last_segment_that_nobody_audited() -> 
     assert (voided.slashed, voided.challengers, voided.share) == (stake, (account(SUBMITTER),), stake // 2)
 
 
-class PrivateModel(Chosen):
+class PrivateModel(PrivateWithholdingMarket):
     """A private task in the last blocks of its window, whose submitter has demanded the model. Mutable."""
 
     def __init__(self, content: bytes, **changes: Any) -> None:

@@ -9,16 +9,16 @@ import pytest
 from solvent.runtime.pallets import balances, blobs, tasks
 from solvent.runtime.pallets.blobs.storage import CommitteeDrawn, Placed, PlacementFailed
 from tests.runtime.market.market import SUBMITTER, Market, submission
-from tests.runtime.pallets.blobs.keeping import BOND, DATA, HOLDERS, LOCK, Keeping
+from tests.runtime.pallets.blobs.keeping import BOND, DATA, HOLDERS, LOCK, HolderMarket
 from tests.support.chain import account
 
 
 @pytest.fixture
-def keeping() -> Keeping:
-    return Keeping()
+def keeping() -> HolderMarket:
+    return HolderMarket()
 
 
-def test_no_solver_is_drawn_before_three_holders_signed_for_the_data(keeping: Keeping) -> None:
+def test_no_solver_is_drawn_before_three_holders_signed_for_the_data(keeping: HolderMarket) -> None:
     keeping.to_asked()
     assert len(keeping.asked) == 5
     keeping.confirm(*keeping.asked[:2])
@@ -37,14 +37,14 @@ def test_where_nothing_has_to_be_placed_tasks_go_on_without() -> None:
 
 
 def test_a_committee_is_as_many_as_there_are_but_no_fewer_than_receipts_are_needed() -> None:
-    few = Keeping(holders=4).to_asked()
+    few = HolderMarket(holders=4).to_asked()
     assert len(few.asked) == 4
-    none = Keeping(holders=2).to_pooled()
+    none = HolderMarket(holders=2).to_pooled()
     none.reject(SUBMITTER, tasks.PlaceData(none.task, len(DATA)), "NotEnoughHolders")
 
 
 def test_a_second_committee_is_drawn_of_others_and_receipts_add_up() -> None:
-    keeping = Keeping(holders=7)
+    keeping = HolderMarket(holders=7)
     keeping.to_asked()
     first = keeping.asked
     keeping.confirm(first[0], first[1])
@@ -58,7 +58,7 @@ def test_a_second_committee_is_drawn_of_others_and_receipts_add_up() -> None:
 
 
 def test_data_that_nobody_could_get_cancel_the_task_and_the_escrow_comes_back_less_the_listing_fee(
-    keeping: Keeping,
+    keeping: HolderMarket,
 ) -> None:
     before = keeping.owned(SUBMITTER)
     keeping.to_asked()
@@ -73,7 +73,7 @@ def test_data_that_nobody_could_get_cancel_the_task_and_the_escrow_comes_back_le
     assert blobs.PLACEMENTS.get(keeping.state, keeping.task) is None
 
 
-def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_pot_goes_back(keeping: Keeping) -> None:
+def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_pot_goes_back(keeping: HolderMarket) -> None:
     keeping.to_placed()
     pot, pay, signed = keeping.placement.pot, keeping.placement.pay, keeping.signed
     assert balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task)) == pot == 10 * pay
@@ -85,7 +85,7 @@ def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_pot_goes_bac
 
 
 def test_whoever_does_not_sign_in_time_is_free_again() -> None:
-    keeping = Keeping(solvers=0).to_placed()
+    keeping = HolderMarket(solvers=0).to_placed()
     late = keeping.asked
     assert len(late) == 2
     keeping.skip(10)
@@ -93,13 +93,13 @@ def test_whoever_does_not_sign_in_time_is_free_again() -> None:
     assert all(keeping.holder(suri).locked == 0 for suri in late)
 
 
-def test_a_task_that_is_taken_back_lets_its_holders_go(keeping: Keeping) -> None:
+def test_a_task_that_is_taken_back_lets_its_holders_go(keeping: HolderMarket) -> None:
     keeping.to_asked()
     keeping.submit(SUBMITTER, tasks.Cancel(keeping.task))
     assert all(keeping.holder(suri).locked == 0 for suri in keeping.holders)
 
 
-def test_only_the_submitter_places_and_only_once(keeping: Keeping) -> None:
+def test_only_the_submitter_places_and_only_once(keeping: HolderMarket) -> None:
     keeping.to_pooled()
     keeping.reject("//Solver0", tasks.PlaceData(keeping.task, len(DATA)), "NotTheSubmitter")
     keeping.reject(SUBMITTER, tasks.PlaceData(keeping.task, 2**50), "PlacementTooLarge")
@@ -118,15 +118,15 @@ def test_only_the_submitter_places_and_only_once(keeping: Keeping) -> None:
     ],
 )
 def test_no_task_is_taken_whose_states_or_samples_nobody_could_place(figures: dict[str, int], reason: str) -> None:
-    keeping = Keeping(solvers=0, **figures)
+    keeping = HolderMarket(solvers=0, **figures)
     refused = keeping.reject(SUBMITTER, keeping.submission(), "InvalidSpec")
     assert refused.error is not None
     assert refused.error.message.startswith(reason)
-    elsewhere = Keeping(solvers=0, holders=0, **{**figures, "receipts": 0})
+    elsewhere = HolderMarket(solvers=0, holders=0, **{**figures, "receipts": 0})
     assert elsewhere.to_pooled().record.status == "pooled"
 
 
-def test_a_receipt_is_taken_from_a_seat_once_and_in_time(keeping: Keeping) -> None:
+def test_a_receipt_is_taken_from_a_seat_once_and_in_time(keeping: HolderMarket) -> None:
     keeping.to_asked()
     outsider = next(suri for suri in keeping.holders if suri not in keeping.asked)
     for suri in (outsider, SUBMITTER):
@@ -139,14 +139,14 @@ def test_a_receipt_is_taken_from_a_seat_once_and_in_time(keeping: Keeping) -> No
 
 
 def test_the_payer_never_sits_in_its_own_committee() -> None:
-    keeping = Keeping(holders=5)
+    keeping = HolderMarket(holders=5)
     keeping.author((SUBMITTER, blobs.RegisterHolder(BOND)))
     keeping.to_asked()
     assert SUBMITTER not in keeping.asked
 
 
 def test_a_seat_locks_its_share_of_a_bond_and_a_holder_without_room_is_not_drawn() -> None:
-    keeping = Keeping(minimum_bond=LOCK, lock=BOND).to_asked()
+    keeping = HolderMarket(minimum_bond=LOCK, lock=BOND).to_asked()
     assert all(keeping.holder(suri).locked == BOND for suri in keeping.asked)
     assert blobs.HOLDERS.get(keeping.state, account(keeping.asked[0])) is not None
     able = [suri for suri in keeping.holders if suri not in keeping.asked]
@@ -154,7 +154,7 @@ def test_a_seat_locks_its_share_of_a_bond_and_a_holder_without_room_is_not_drawn
 
 
 def test_a_bond_that_is_younger_than_the_randomness_is_not_drawn() -> None:
-    keeping = Keeping(holders=4).to_pooled()
+    keeping = HolderMarket(holders=4).to_pooled()
     keeping.author((SUBMITTER, tasks.PlaceData(keeping.task, len(DATA))))
     keeping.author((HOLDERS[5], blobs.RegisterHolder(BOND)))
     while keeping.placement.status == "drawing":
@@ -162,7 +162,7 @@ def test_a_bond_that_is_younger_than_the_randomness_is_not_drawn() -> None:
     assert HOLDERS[5] not in keeping.asked
 
 
-def test_a_holder_leaves_at_once_or_with_its_last_seat(keeping: Keeping) -> None:
+def test_a_holder_leaves_at_once_or_with_its_last_seat(keeping: HolderMarket) -> None:
     keeping.to_asked()
     idle = next(suri for suri in keeping.holders if suri not in keeping.asked)
     keeping.submit(idle, blobs.LeaveHolder())
@@ -176,25 +176,25 @@ def test_a_holder_leaves_at_once_or_with_its_last_seat(keeping: Keeping) -> None
 
 
 def test_bonds_below_the_minimum_and_holders_beyond_the_bound_are_refused() -> None:
-    keeping = Keeping(holders=2, maximum_holders=2)
+    keeping = HolderMarket(holders=2, maximum_holders=2)
     keeping.reject(HOLDERS[3], blobs.RegisterHolder(BOND), "HolderRosterFull")
     keeping.submit(HOLDERS[0], blobs.RegisterHolder(1))
     assert keeping.holder(HOLDERS[0]).bond == BOND + 1
-    other = Keeping(holders=0)
+    other = HolderMarket(holders=0)
     other.reject(HOLDERS[0], blobs.RegisterHolder(BOND - 1), "HolderBondTooSmall")
 
 
 def test_committees_follow_the_bond_however_it_is_split() -> None:
     drawn: list[Any] = []
     for salt in range(3):
-        keeping = Keeping(committee=3)
+        keeping = HolderMarket(committee=3)
         keeping.skip(salt)
         drawn.append(frozenset(keeping.to_asked().asked))
         assert len(drawn[-1]) == 3
     assert len(set(drawn)) > 1, "another beacon, another committee"
 
 
-def test_everything_that_happens_is_told(keeping: Keeping) -> None:
+def test_everything_that_happens_is_told(keeping: HolderMarket) -> None:
     keeping.to_asked()
     [drawn] = keeping.events(CommitteeDrawn)
     assert len(drawn.committee) == 5
@@ -204,7 +204,7 @@ def test_everything_that_happens_is_told(keeping: Keeping) -> None:
 
 
 def test_a_holder_without_a_seat_makes_room_for_a_larger_bond() -> None:
-    keeping = Keeping(holders=6, maximum_holders=6).to_asked()
+    keeping = HolderMarket(holders=6, maximum_holders=6).to_asked()
     (idle,) = set(keeping.holders) - set(keeping.asked)
     before = keeping.owned(idle)
     keeping.submit(HOLDERS[6], blobs.RegisterHolder(BOND + 1))

@@ -12,14 +12,14 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import disputes, groups, workers
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateRejected, StateWithheld
 from tests.runtime.market.market import SUBMITTER
-from tests.runtime.pallets.blobs.test_demands import OUTSIDER, Withholding, tensor
+from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
 from tests.runtime.pallets.test_groups import keys_for
 from tests.support.chain import account
 
 SEED = bytes([5]) * 32
 
 
-class Chosen(Withholding):
+class PrivateWithholdingMarket(WithholdingMarket):
     """A market whose task only its submitter and its workers can read, and whose verifiers have drawn. Mutable."""
 
     __test__ = False
@@ -47,11 +47,11 @@ class Chosen(Withholding):
 
 
 @pytest.fixture
-def market() -> Chosen:
-    return Chosen()
+def market() -> PrivateWithholdingMarket:
+    return PrivateWithholdingMarket()
 
 
-def test_only_readers_demand_a_state_and_a_silent_solver_loses_as_always(market: Chosen) -> None:
+def test_only_readers_demand_a_state_and_a_silent_solver_loses_as_always(market: PrivateWithholdingMarket) -> None:
     market.reject(OUTSIDER, disputes.DemandState(market.task, market.segment, b""), "NotAReader")
     solver, before = market.solver, market.owned(market.solver)
     lock = workers.locked(market.state, account(solver), market.task)
@@ -63,7 +63,7 @@ def test_only_readers_demand_a_state_and_a_silent_solver_loses_as_always(market:
 
 
 @pytest.mark.extended
-def test_holders_keep_the_state_sealed_and_nobody_can_reject_it(market: Chosen) -> None:
+def test_holders_keep_the_state_sealed_and_nobody_can_reject_it(market: PrivateWithholdingMarket) -> None:
     market.submit(market.verifier, market.demand(market.verifier))
     market.reject(market.solver, market.answer_demand(market.segment), "NotForHolders")
     sealed = market.seal(tensor(market.segment - 1))
@@ -77,7 +77,9 @@ def test_holders_keep_the_state_sealed_and_nobody_can_reject_it(market: Chosen) 
     market.until("settled")
 
 
-def test_a_solver_that_gives_holders_something_else_loses_as_one_that_gives_nothing(market: Chosen) -> None:
+def test_a_solver_that_gives_holders_something_else_loses_as_one_that_gives_nothing(
+    market: PrivateWithholdingMarket,
+) -> None:
     """Also after the demand is over: a friend may have made it, and looked at nothing."""
     solver, before = market.solver, market.owned(market.solver)
     lock = workers.locked(market.state, account(solver), market.task)
@@ -106,7 +108,7 @@ def test_a_solver_that_gives_holders_something_else_loses_as_one_that_gives_noth
 
 
 def test_states_that_everybody_may_read_are_not_placed_sealed() -> None:
-    market = Withholding()
+    market = WithholdingMarket()
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
     market.submit(verifier, market.demand(verifier))

@@ -14,8 +14,8 @@ from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithhe
 from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.market.market import NAMES
-from tests.runtime.pallets.blobs.keeping import BOND, Keeping
-from tests.runtime.pallets.blobs.test_demands import OUTSIDER, Withholding, tensor
+from tests.runtime.pallets.blobs.keeping import BOND, HolderMarket
+from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import TestChain, account
 
@@ -28,14 +28,14 @@ def key(validator: str) -> str:
     return f"{validator}//session"
 
 
-class Validated(Withholding, Network):
+class ValidatorHolderMarket(WithholdingMarket, Network):
     """Three validators, no holders, and a state that a verifier has demanded and the solver has named. Mutable."""
 
     def __init__(self, rules: int = system.RULES_VERSION) -> None:
         self.stakes, self.skip_slots, self.lag = STAKES, 0, 1
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Network, "__init__", TestChain.__init__)
-            Keeping.__init__(self, holders=0, receipts=0)
+            HolderMarket.__init__(self, holders=0, receipts=0)
         self.to_opened()
         while not self.auditors("opened") or self.auditors("accepted"):
             self.skip(1)
@@ -49,7 +49,7 @@ class Validated(Withholding, Network):
     def other_parameters(self) -> dict[str, dict[str, Any]]:
         return {"blobs": self.figures, "consensus": {"beacon_outputs": 1}}
 
-    def answered(self) -> Validated:
+    def answered(self) -> ValidatorHolderMarket:
         self.submit(self.solver, self.answer_demand(self.segment))
         return self
 
@@ -75,7 +75,7 @@ class Validated(Withholding, Network):
 
 
 def test_session_keys_sign_for_free_and_more_than_a_third_of_the_stake_places_the_state() -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     assert set(market.events(CommitteeDrawn)[0].committee) == {account(one) for one in STAKES}
     assert not balances.held(market.state, account(market.solver), blobs.pot_reason(market.name)), "it reserved nothing"
     receipt = blobs.SignReceipt(market.name)
@@ -89,7 +89,7 @@ def test_session_keys_sign_for_free_and_more_than_a_third_of_the_stake_places_th
 
 
 def test_a_validator_answers_a_challenge_for_free_or_loses_its_seat_and_no_stake() -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     market.submit(key(ALICE), blobs.SignReceipt(market.name))
     challenge = blobs.ChallengeChunk(market.name, account(ALICE), 0, 0)
     answer, before = blobs.PostChunk(market.name, 0, 0, tensor(market.segment - 1), ()), market.owned(ALICE)
@@ -108,7 +108,7 @@ def test_a_validator_answers_a_challenge_for_free_or_loses_its_seat_and_no_stake
 def test_a_solver_that_answered_fails_only_if_more_than_two_thirds_report_its_state_missing(
     reporters: tuple[str, ...], is_slashed: bool
 ) -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     report = blobs.ReportMissing(market.name)
     market.reject(ALICE, report, "NotAsked")
     market.to_reports()
@@ -124,7 +124,7 @@ def test_a_solver_that_answered_fails_only_if_more_than_two_thirds_report_its_st
 
 
 def test_a_solver_that_serves_just_too_few_validators_is_slashed() -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     market.submit(key(BOB), blobs.SignReceipt(market.name))
     market.to_reports()
     market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in (ALICE, CHARLIE)])
@@ -133,7 +133,7 @@ def test_a_solver_that_serves_just_too_few_validators_is_slashed() -> None:
 
 @pytest.mark.parametrize("is_served", [False, True])
 def test_an_inconclusive_round_is_repeated_from_scratch(is_served: bool) -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     market.submit(key(CHARLIE), blobs.SignReceipt(market.name))
     market.to_reports()
     market.submit(key(BOB), blobs.ReportMissing(market.name))
@@ -152,7 +152,7 @@ def test_an_inconclusive_round_is_repeated_from_scratch(is_served: bool) -> None
 
 
 def test_a_doomed_proof_does_not_wait_for_silent_validators() -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     market.submit(OUTSIDER, disputes.DemandState(market.task, market.segment % 4 + 1, b""))
     market.until_event(StateWithheld)
     for one in market.auditors("opened"):
@@ -163,14 +163,14 @@ def test_a_doomed_proof_does_not_wait_for_silent_validators() -> None:
 
 
 def test_a_downgrade_does_not_withdraw_consent_from_a_job_at_hand() -> None:
-    market = Validated()
+    market = ValidatorHolderMarket()
     market.submit(market.solver, workers.Declare(workers.SOLVER, 2))
     assert not has_declared(market.state, account(market.solver), workers.SOLVER, market.number + 1)
     assert market.loss_when_void() == market.stake
 
 
 def test_a_late_receipt_outweighs_reports() -> None:
-    market = Validated().answered()
+    market = ValidatorHolderMarket().answered()
     market.to_reports()
     market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in STAKES])
     market.submit(key(ALICE), blobs.SignReceipt(market.name))
@@ -181,25 +181,25 @@ def test_a_late_receipt_outweighs_reports() -> None:
 def test_without_holders_only_a_solver_that_declared_version_4_stakes_on_its_answer(
     rules: int, is_slashed: bool
 ) -> None:
-    market = Validated(rules)
+    market = ValidatorHolderMarket(rules)
     assert market.loss_when_void() == (market.stake if is_slashed else 0)
 
 
 def test_a_verifier_that_runs_out_of_time_while_a_demand_is_open_is_not_fined() -> None:
-    market = Withholding(answer_blocks=500)
+    market = WithholdingMarket(answer_blocks=500)
     verifier = market.to_drawn()
     market.submit(verifier, market.demand(verifier))
     assert market.until_event(proofs.VerifierReplaced).verifier != account(verifier)
     assert market.record.slashes == ()
 
 
-def weight(market: Keeping, holder: str) -> int:
+def weight(market: HolderMarket, holder: str) -> int:
     return POOL.offer(market.state, market.number, account(holder)).stake
 
 
 def test_a_committee_that_fails_neither_voids_a_proof_nor_is_drawn_less() -> None:
     """Else a solver could lower the weight of all honest holders, by serving only the validators."""
-    market = Withholding()
+    market = WithholdingMarket()
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
     market.submit(verifier, market.demand(verifier))
@@ -217,7 +217,7 @@ def test_a_committee_that_fails_neither_voids_a_proof_nor_is_drawn_less() -> Non
 
 
 def test_holders_that_sign_blindly_do_not_lower_the_weight_of_the_others() -> None:
-    keeping = Keeping(holders=5, solvers=0).to_asked()
+    keeping = HolderMarket(holders=5, solvers=0).to_asked()
     keeping.confirm(*keeping.asked[:3])
     keeping.skip(8)
     assert len(keeping.placement.seats) == 3
@@ -225,14 +225,14 @@ def test_holders_that_sign_blindly_do_not_lower_the_weight_of_the_others() -> No
 
 
 def test_blobs_that_nobody_got_cost_no_holder_anything() -> None:
-    keeping = Keeping(solvers=0).to_asked()
+    keeping = HolderMarket(solvers=0).to_asked()
     while keeping.placement.status != "failed":
         keeping.skip(1)
     assert all(weight(keeping, one) == keeping.holder(one).bond == BOND for one in keeping.holders)
 
 
 def test_a_demand_goes_to_the_validators_at_once_while_all_seats_are_taken() -> None:
-    market = Withholding(lock=BOND, placement_blocks=200)
+    market = WithholdingMarket(lock=BOND, placement_blocks=200)
     verifier = market.to_drawn()
     assert sum(not market.holder(one).seats for one in market.holders) == 1
     market.submit(verifier, market.demand(verifier))
@@ -241,7 +241,7 @@ def test_a_demand_goes_to_the_validators_at_once_while_all_seats_are_taken() -> 
 
 
 def test_a_state_that_holders_signed_for_can_be_demanded_of_the_validators_once() -> None:
-    market = Withholding()
+    market = WithholdingMarket()
     verifier = market.to_drawn()
     segment, payers = market.drawn(verifier), []
     for _ in range(2):
@@ -258,7 +258,7 @@ def test_a_state_that_holders_signed_for_can_be_demanded_of_the_validators_once(
 
 
 def test_the_slashed_seat_pays_for_placing_a_lost_state_again() -> None:
-    market = Withholding(challenge_blocks=2)
+    market = WithholdingMarket(challenge_blocks=2)
     verifier = market.to_drawn()
     segment, payer = market.drawn(verifier), account(market.solver)
     for _ in range(3):
@@ -274,7 +274,7 @@ def test_the_slashed_seat_pays_for_placing_a_lost_state_again() -> None:
 
 
 def test_a_state_that_is_too_large_to_place_cannot_be_demanded() -> None:
-    market = Withholding(receipts=0, maximum_bytes=15)
+    market = WithholdingMarket(receipts=0, maximum_bytes=15)
     market.to_opened()
     verifier = market.auditors("opened")[0]
     market.reject(verifier, market.demand(verifier), "PlacementTooLarge")

@@ -29,7 +29,7 @@ def pay(suri: str, purpose: str, *parts: tuple[int, int]) -> Pay:
     return Pay(account(suri), tuple(Part(amount * TOKEN, after) for amount, after in parts), purpose)
 
 
-class Assembly:
+class ReferendumHistory:
     """Referendum 0 has taken effect, 1 was turned down, 2 waits for its effect, and 3 and 4 can be voted in. Of what
     people asked of the treasury one thing is paid, one is owed in parts, and one waits for the council."""
 

@@ -18,7 +18,7 @@ from solvent.runtime.pallets.blobs import holders
 from solvent.runtime.pallets.tasks.money import hold_of_bond
 from solvent.runtime.parameters import LIVE_AVAILABILITY, TOKEN
 from tests.runtime.market.market import BOND, SOLVERS, Market
-from tests.runtime.pallets.governance.town import LOWER_FEE, Town, quicken
+from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain, quicken
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import TestChain, account, pallet_of
 
@@ -35,7 +35,7 @@ BONDS: dict[str, tuple[Record, list[Record], list[Record]]] = {
 """Role -> the calls that bond, unbond and withdraw."""
 
 
-class Bonded(Network, Town):
+class BondedVoterChain(Network, GovernanceChain):
     """A network with a running referendum. The voter has bonded all its tokens but one."""
 
     def __init__(self, role: str = "validator") -> None:
@@ -75,7 +75,7 @@ def test_every_bond_can_be_pledged() -> None:
 
 @pytest.mark.parametrize("role", BONDS)
 def test_a_bond_votes_once_and_stays_locked_when_it_is_withdrawn(role: str) -> None:
-    chain, (_, unbond, withdraw) = Bonded(role), BONDS[role]
+    chain, (_, unbond, withdraw) = BondedVoterChain(role), BONDS[role]
     chain.reject(VOTER, democracy.Vote(0, True, 1, AMOUNT + TOKEN), "InsufficientBalance")
     chain.vote_with_all()
     assert WHO in chain.until(council.storage.CouncilElected).members
@@ -91,7 +91,7 @@ def test_a_bond_votes_once_and_stays_locked_when_it_is_withdrawn(role: str) -> N
 
 
 def test_only_the_pledged_part_of_a_bond_stays_locked() -> None:
-    chain = Bonded("holder")
+    chain = BondedVoterChain("holder")
     chain.submit(VOTER, democracy.Vote(0, True, 1, 300 * TOKEN))
     chain.submit(VOTER, blobs.LeaveHolder())
     assert balances.account(chain.state, WHO).held == 300 * TOKEN
@@ -101,7 +101,7 @@ def test_only_the_pledged_part_of_a_bond_stays_locked() -> None:
 
 @pytest.mark.parametrize("left", [AMOUNT // 4, 0])
 def test_slashed_tokens_leave_every_vote_and_ballot(left: int) -> None:
-    chain = Bonded()
+    chain = BondedVoterChain()
     chain.submit("//Eve", democracy.Delegate(WHO, 1, TOKEN))
     chain.vote_with_all()
     chain.slash(AMOUNT - left)
@@ -111,14 +111,14 @@ def test_slashed_tokens_leave_every_vote_and_ballot(left: int) -> None:
 
 @pytest.mark.parametrize("left", [AMOUNT // 4, 0])
 def test_slashed_tokens_leave_a_delegation(left: int) -> None:
-    chain = Bonded()
+    chain = BondedVoterChain()
     chain.author((VOTER, democracy.Delegate(account("//Eve"), 3, AMOUNT)), ("//Eve", democracy.Vote(0, False, 1, 5)))
     chain.slash(AMOUNT - left)
     assert sum(chain.referendum().nays) == left + 5
 
 
 def test_a_slash_of_tokens_that_do_not_vote_changes_no_vote() -> None:
-    chain = Bonded()
+    chain = BondedVoterChain()
     chain.submit(VOTER, democracy.Vote(0, True, 1, 300 * TOKEN))
     chain.slash(AMOUNT - 300 * TOKEN)
     assert sum(chain.referendum().ayes) == 300 * TOKEN
@@ -149,7 +149,7 @@ def test_a_bond_that_votes_backs_no_job() -> None:
 
 
 def test_a_slashed_seat_takes_no_token_that_votes() -> None:
-    chain, seat = Bonded("holder"), 1_000 * TOKEN
+    chain, seat = BondedVoterChain("holder"), 1_000 * TOKEN
     chain.submit(VOTER, democracy.Vote(0, True, 1, AMOUNT - seat))
     assert [holders.can_sit(chain.state, WHO, lock, chain.number) for lock in (seat, seat + 1)] == [True, False]
 
@@ -184,7 +184,7 @@ def act_at_random(draw: random.Random, ctx: Context) -> None:
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(4))
 def test_votes_never_exceed_the_tokens_behind_them(seed: int) -> None:
-    chain, draw = Bonded(), random.Random(seed)
+    chain, draw = BondedVoterChain(), random.Random(seed)
     chain.submit("//Eve", democracy.Vote(0, True, 1, 1))
     for _ in range(90):
         in_block(chain, partial(act_at_random, draw))

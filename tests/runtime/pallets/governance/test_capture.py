@@ -16,7 +16,7 @@ from solvent.runtime.pallets.democracy.storage import ReferendumBegan, Referendu
 from solvent.runtime.pallets.payments import MAXIMUM_REQUESTS, Ask, Part, Pay, RequestEnded, Withdraw
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.archives import import_sealed
-from tests.runtime.pallets.governance.town import LOWER_FEE, PEOPLE, Town, quicken
+from tests.runtime.pallets.governance.town import LOWER_FEE, PEOPLE, GovernanceChain, quicken
 from tests.support.chain import GENESIS_FILE, CountedChain, account
 
 COUNCIL = PEOPLE[:3]
@@ -25,7 +25,7 @@ PUPPETS = [f"//Puppet{number}" for number in range(8)]
 MALLORY = "//Mallory"
 
 
-class City(Town):
+class MainnetGovernanceChain(GovernanceChain):
     """Mainnet's seats and deposits, with short periods. Thirteen members have 5,000 tokens of support each."""
 
     def __init__(self) -> None:
@@ -44,24 +44,24 @@ def request(*tokens: int, every: int = 0) -> Ask:
     return Ask(Pay(account("//Eve"), tuple(Part(one * TOKEN, every * place) for place, one in enumerate(tokens)), "it"))
 
 
-def locked(town: Town, suri: str) -> int:
-    return balances.held(town.state, account(suri), governance.REASON)
+def locked(chain: GovernanceChain, suri: str) -> int:
+    return balances.held(chain.state, account(suri), governance.REASON)
 
 
-def approve(town: Town, number: int) -> list[str]:
+def approve(chain: GovernanceChain, number: int) -> list[str]:
     """Two of three members approve a request; returns the error codes of their calls."""
-    votes = (("//Alice", Move(ApprovePayment(number))), ("//Bob", Speak(MOTION_COUNT.get(town.state), True)))
-    return [receipt.error.code for receipt in town.author(*votes) if not receipt.ok]
+    votes = (("//Alice", Move(ApprovePayment(number))), ("//Bob", Speak(MOTION_COUNT.get(chain.state), True)))
+    return [receipt.error.code for receipt in chain.author(*votes) if not receipt.ok]
 
 
 @pytest.fixture
-def town() -> Town:
+def chain() -> GovernanceChain:
     """A council of three, and a treasury of 2,000 tokens with a spend period of 25 blocks."""
-    town = Town(spend_blocks=25, term_blocks=100)
-    town.author(*[(one, call) for one in COUNCIL for call in (Stand(), ballot(100, one))])
-    town.until(CouncilElected)
-    town.author(*[(suri, balances.Transfer(treasury.ACCOUNT, 500 * TOKEN)) for suri in PEOPLE[2:]])
-    return town
+    chain = GovernanceChain(spend_blocks=25, term_blocks=100)
+    chain.author(*[(one, call) for one in COUNCIL for call in (Stand(), ballot(100, one))])
+    chain.until(CouncilElected)
+    chain.author(*[(suri, balances.Transfer(treasury.ACCOUNT, 500 * TOKEN)) for suri in PEOPLE[2:]])
+    return chain
 
 
 # --- elections
@@ -80,7 +80,7 @@ def town() -> Town:
 def test_each_seat_costs_a_late_ballot_as_much_as_the_weakest_member_has(
     ballots: list[tuple[str, Elect]], seats: int
 ) -> None:
-    city = City()
+    city = MainnetGovernanceChain()
     city.skip(council.TERM_END.get(city.state) - city.clock - 2)
     assert all(receipt.ok for receipt in city.author(*[(one, Stand()) for one in PUPPETS], *ballots))
     elected = city.until(CouncilElected, blocks=1)
@@ -89,29 +89,29 @@ def test_each_seat_costs_a_late_ballot_as_much_as_the_weakest_member_has(
 
 @pytest.mark.parametrize("change", [ballot(0), ballot(1, "//Eve")], ids=["withdrawn", "reduced"])
 def test_a_counted_ballot_stays_locked_for_the_term(change: Elect) -> None:
-    town = Town()
-    town.author(("//Eve", Stand()), ("//Dave", ballot(900, "//Eve")))
-    until = town.until(CouncilElected).until
-    town.author(("//Dave", change), ("//Dave", change), ("//Dave", democracy.Unlock()))
-    town.reject("//Dave", balances.Transfer(account("//Bob"), 200 * TOKEN), "InsufficientBalance")
-    town.skip(until - town.clock - 2)
-    town.submit("//Dave", democracy.Unlock())
-    assert locked(town, "//Dave") == 900 * TOKEN
-    town.submit("//Dave", democracy.Unlock())
-    assert (town.clock, locked(town, "//Dave")) == (until, change.amount)
+    chain = GovernanceChain()
+    chain.author(("//Eve", Stand()), ("//Dave", ballot(900, "//Eve")))
+    until = chain.until(CouncilElected).until
+    chain.author(("//Dave", change), ("//Dave", change), ("//Dave", democracy.Unlock()))
+    chain.reject("//Dave", balances.Transfer(account("//Bob"), 200 * TOKEN), "InsufficientBalance")
+    chain.skip(until - chain.clock - 2)
+    chain.submit("//Dave", democracy.Unlock())
+    assert locked(chain, "//Dave") == 900 * TOKEN
+    chain.submit("//Dave", democracy.Unlock())
+    assert (chain.clock, locked(chain, "//Dave")) == (until, change.amount)
 
 
 def test_a_ballot_that_moves_after_the_election_wins_no_second_seat() -> None:
-    town = Town()
-    town.author(*[(suri, Stand()) for suri in PEOPLE[:5]], ("//Ferdie", ballot(5, "//Dave")))
-    town.author(*[(suri, ballot(100, suri)) for suri in COUNCIL])
-    town.until(CouncilElected)
-    town.author(("//Alice", ballot(100, "//Eve")), ("//Bob", Retire()))
-    assert set(council.MEMBERS.get(town.state)) == set(map(account, ("//Alice", "//Charlie", "//Dave")))
+    chain = GovernanceChain()
+    chain.author(*[(suri, Stand()) for suri in PEOPLE[:5]], ("//Ferdie", ballot(5, "//Dave")))
+    chain.author(*[(suri, ballot(100, suri)) for suri in COUNCIL])
+    chain.until(CouncilElected)
+    chain.author(("//Alice", ballot(100, "//Eve")), ("//Bob", Retire()))
+    assert set(council.MEMBERS.get(chain.state)) == set(map(account, ("//Alice", "//Charlie", "//Dave")))
 
 
 def test_ballots_and_motions_of_version_2_follow_the_new_rules_after_the_upgrade() -> None:
-    town, state = Town(), build_genesis(parse_genesis(GENESIS_FILE.read_text()))
+    chain, state = GovernanceChain(), build_genesis(parse_genesis(GENESIS_FILE.read_text()))
     rules_of_block(state, 1, {2: 1})
     ctx = import_sealed(2, "pallet").Context(state, 0, 0, bytes(32), bytes(32))
     pallets = import_sealed(2, "registry").BY_NAME
@@ -131,50 +131,50 @@ def test_ballots_and_motions_of_version_2_follow_the_new_rules_after_the_upgrade
     assert council.support_of(state, account("//Alice")) == 130 * TOKEN
     council.TERM_END.put(state, 5)
     upgrade(state)
-    town.backend.apply(dict.fromkeys(town.backend.entries) | state.changes())
-    town.issuance = 0
-    town.check()
+    chain.backend.apply(dict.fromkeys(chain.backend.entries) | state.changes())
+    chain.issuance = 0
+    chain.check()
 
-    assert [council.support_of(town.state, account(one)) // TOKEN for one in PEOPLE[:4]] == [50, 30, 30, 20]
-    assert council.RUNNERS_UP.get(town.state) == (account("//Dave"),)
-    refused, _, _ = town.author(("//Eve", Withdraw(0)), ("//Bob", Speak(0, True)), ("//Ferdie", ballot(0)))
-    assert (refused.error.code, [one.how for one in town.events(MotionEnded)]) == ("UnderMotion", ["OverBudget"])
-    assert locked(town, "//Ferdie") == 0, "it was cast without a lock, and no election has counted it since"
-    town.until(CouncilElected)
-    town.submit("//Eve", ballot(0))
-    assert locked(town, "//Eve") == 90 * TOKEN
+    assert [council.support_of(chain.state, account(one)) // TOKEN for one in PEOPLE[:4]] == [50, 30, 30, 20]
+    assert council.RUNNERS_UP.get(chain.state) == (account("//Dave"),)
+    refused, _, _ = chain.author(("//Eve", Withdraw(0)), ("//Bob", Speak(0, True)), ("//Ferdie", ballot(0)))
+    assert (refused.error.code, [one.how for one in chain.events(MotionEnded)]) == ("UnderMotion", ["OverBudget"])
+    assert locked(chain, "//Ferdie") == 0, "it was cast without a lock, and no election has counted it since"
+    chain.until(CouncilElected)
+    chain.submit("//Eve", ballot(0))
+    assert locked(chain, "//Eve") == 90 * TOKEN
 
 
 # --- the council's budget
 
 
 @pytest.mark.parametrize("asked", [request(101), request(*[10] * 11, every=1_000)], ids=["whole", "instalments"])
-def test_the_council_approves_no_more_than_a_twentieth_of_the_treasury(town: Town, asked: Ask) -> None:
-    town.author(("//Eve", asked), ("//Eve", request(100)))
-    assert approve(town, 0)[0] == "OverBudget"
-    assert not approve(town, 1)
-    assert town.until(payments.PartPaid).amount == 100 * TOKEN
+def test_the_council_approves_no_more_than_a_twentieth_of_the_treasury(chain: GovernanceChain, asked: Ask) -> None:
+    chain.author(("//Eve", asked), ("//Eve", request(100)))
+    assert approve(chain, 0)[0] == "OverBudget"
+    assert not approve(chain, 1)
+    assert chain.until(payments.PartPaid).amount == 100 * TOKEN
 
 
-def test_many_requests_share_one_budget_until_the_next_spend_period(town: Town) -> None:
-    town.author(*[("//Eve", request(40))] * 4)
-    town.author(*[("//Alice", Move(ApprovePayment(number))) for number in range(4)])
-    town.author(*[("//Bob", Speak(number, True)) for number in range(4)])
-    assert [one.how for one in town.events(MotionEnded)] == ["carried", "carried", "OverBudget", "OverBudget"]
-    town.skip(23 - town.clock)
-    assert approve(town, 2)[0] == "OverBudget"
-    assert not approve(town, 2)
-    assert payments.SPENDING.get(town.state) == payments.Spending(50, 40 * TOKEN)
+def test_many_requests_share_one_budget_until_the_next_spend_period(chain: GovernanceChain) -> None:
+    chain.author(*[("//Eve", request(40))] * 4)
+    chain.author(*[("//Alice", Move(ApprovePayment(number))) for number in range(4)])
+    chain.author(*[("//Bob", Speak(number, True)) for number in range(4)])
+    assert [one.how for one in chain.events(MotionEnded)] == ["carried", "carried", "OverBudget", "OverBudget"]
+    chain.skip(23 - chain.clock)
+    assert approve(chain, 2)[0] == "OverBudget"
+    assert not approve(chain, 2)
+    assert payments.SPENDING.get(chain.state) == payments.Spending(50, 40 * TOKEN)
 
 
-def test_a_shorter_spend_period_does_not_renew_the_budget_early(town: Town) -> None:
-    town.author(("//Eve", request(100)), ("//Eve", request(1)))
-    assert not approve(town, 0)
-    state = town.state
-    governance.FIGURES.put(state, replace(town.figures, spend_blocks=1))
-    town.backend.apply(state.changes())
-    town.skip(2)
-    assert approve(town, 1)[0] == "OverBudget"
+def test_a_shorter_spend_period_does_not_renew_the_budget_early(chain: GovernanceChain) -> None:
+    chain.author(("//Eve", request(100)), ("//Eve", request(1)))
+    assert not approve(chain, 0)
+    state = chain.state
+    governance.FIGURES.put(state, replace(chain.figures, spend_blocks=1))
+    chain.backend.apply(state.changes())
+    chain.skip(2)
+    assert approve(chain, 1)[0] == "OverBudget"
 
 
 @pytest.mark.parametrize(
@@ -182,51 +182,57 @@ def test_a_shorter_spend_period_does_not_renew_the_budget_early(town: Town) -> N
     [request(1_900).payment, democracy.SetParameters("governance", (governance.Change("spend_blocks", 8),))],
     ids=["payment", "spend period"],
 )
-def test_a_unanimous_council_needs_voters_to_get_around_its_budget(town: Town, decision: democracy.Decision) -> None:
-    town.reject("//Alice", Move(PutToVote(decision, True)), "NotUrgent")
-    town.author(("//Alice", Move(PutToVote(decision, False))), ("//Bob", Speak(0, True)), ("//Charlie", Speak(0, True)))
-    (began,) = town.events(ReferendumBegan)
-    assert (began.threshold, began.end - town.clock) == (democracy.APPROVE, town.figures.voting_blocks)
-    town.author(("//Eve", democracy.Vote(0, False, 1, 100 * TOKEN)), ("//Dave", democracy.Vote(0, True, 6, 17 * TOKEN)))
-    assert not town.until(ReferendumEnded).carried
+def test_a_unanimous_council_needs_voters_to_get_around_its_budget(
+    chain: GovernanceChain, decision: democracy.Decision
+) -> None:
+    chain.reject("//Alice", Move(PutToVote(decision, True)), "NotUrgent")
+    chain.author(
+        ("//Alice", Move(PutToVote(decision, False))), ("//Bob", Speak(0, True)), ("//Charlie", Speak(0, True))
+    )
+    (began,) = chain.events(ReferendumBegan)
+    assert (began.threshold, began.end - chain.clock) == (democracy.APPROVE, chain.figures.voting_blocks)
+    chain.author(
+        ("//Eve", democracy.Vote(0, False, 1, 100 * TOKEN)), ("//Dave", democracy.Vote(0, True, 6, 17 * TOKEN))
+    )
+    assert not chain.until(ReferendumEnded).carried
 
 
-def test_a_referendum_pays_more_and_leaves_the_budget_alone(town: Town) -> None:
-    town.vote("//Dave", 5, number=town.put_to_vote(request(1_000).payment))
-    town.until(payments.PaymentApproved)
-    assert payments.council_budget(town.state, system.CLOCK.get(town.state)) // TOKEN == 100
-    assert town.until(payments.PartPaid).amount == 1_000 * TOKEN
+def test_a_referendum_pays_more_and_leaves_the_budget_alone(chain: GovernanceChain) -> None:
+    chain.vote("//Dave", 5, number=chain.put_to_vote(request(1_000).payment))
+    chain.until(payments.PaymentApproved)
+    assert payments.council_budget(chain.state, system.CLOCK.get(chain.state)) // TOKEN == 100
+    assert chain.until(payments.PartPaid).amount == 1_000 * TOKEN
 
 
 # --- full lists
 
 
-def test_a_request_is_not_withdrawn_before_the_deciding_vote(town: Town) -> None:
-    town.author(("//Eve", request(20)), ("//Alice", Move(RejectPayment(0))))
-    refused, _ = town.author(("//Eve", Withdraw(0)), ("//Bob", Speak(0, True)))
-    assert (refused.error.code, [one.how for one in town.events(RequestEnded)]) == ("UnderMotion", ["rejected"])
+def test_a_request_is_not_withdrawn_before_the_deciding_vote(chain: GovernanceChain) -> None:
+    chain.author(("//Eve", request(20)), ("//Alice", Move(RejectPayment(0))))
+    refused, _ = chain.author(("//Eve", Withdraw(0)), ("//Bob", Speak(0, True)))
+    assert (refused.error.code, [one.how for one in chain.events(RequestEnded)]) == ("UnderMotion", ["rejected"])
 
 
-def test_a_request_can_be_withdrawn_once_its_last_motion_has_ended(town: Town) -> None:
-    town.author(("//Eve", request(20)), ("//Alice", Move(RejectPayment(0))), ("//Bob", Move(ApprovePayment(0))))
-    town.author(("//Bob", Speak(0, False)), ("//Charlie", Speak(0, False)))
-    town.reject("//Eve", Withdraw(0), "UnderMotion")
-    town.until(MotionEnded)
-    town.submit("//Eve", Withdraw(0))
+def test_a_request_can_be_withdrawn_once_its_last_motion_has_ended(chain: GovernanceChain) -> None:
+    chain.author(("//Eve", request(20)), ("//Alice", Move(RejectPayment(0))), ("//Bob", Move(ApprovePayment(0))))
+    chain.author(("//Bob", Speak(0, False)), ("//Charlie", Speak(0, False)))
+    chain.reject("//Eve", Withdraw(0), "UnderMotion")
+    chain.until(MotionEnded)
+    chain.submit("//Eve", Withdraw(0))
 
 
-def test_the_smallest_bond_gives_way_in_a_full_list_unless_a_motion_names_it(town: Town) -> None:
-    town.author(("//Eve", request(20)), ("//Eve", request(30)), *[("//Eve", request(40))] * (MAXIMUM_REQUESTS - 2))
-    town.submit("//Alice", Move(RejectPayment(0)))
-    town.reject("//Dave", request(30), "TooManyRequests")
-    town.submit("//Dave", request(31))
-    assert town.events(RequestEnded) == [RequestEnded(1, "displaced", 30 * TOKEN // 20)]
-    assert balances.held(town.state, account("//Eve"), payments.bond_reason(1)) == 0
-    assert len(payments.WAITING.get(town.state)) == MAXIMUM_REQUESTS
+def test_the_smallest_bond_gives_way_in_a_full_list_unless_a_motion_names_it(chain: GovernanceChain) -> None:
+    chain.author(("//Eve", request(20)), ("//Eve", request(30)), *[("//Eve", request(40))] * (MAXIMUM_REQUESTS - 2))
+    chain.submit("//Alice", Move(RejectPayment(0)))
+    chain.reject("//Dave", request(30), "TooManyRequests")
+    chain.submit("//Dave", request(31))
+    assert chain.events(RequestEnded) == [RequestEnded(1, "displaced", 30 * TOKEN // 20)]
+    assert balances.held(chain.state, account("//Eve"), payments.bond_reason(1)) == 0
+    assert len(payments.WAITING.get(chain.state)) == MAXIMUM_REQUESTS
 
 
 def test_four_members_who_fill_the_list_of_motions_do_not_block_the_others() -> None:
-    city, motion = City(), Move(PutToVote(LOWER_FEE, False))
+    city, motion = MainnetGovernanceChain(), Move(PutToVote(LOWER_FEE, False))
     assert all(receipt.ok for receipt in city.author(*[(one, motion) for one in MEMBERS[:4]] * 4))
     city.submit(MEMBERS[4], motion)
     assert [(one.motion, one.how) for one in city.events(MotionEnded)] == [(MAXIMUM_MOTIONS - 1, "dropped")]

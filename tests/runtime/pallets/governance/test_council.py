@@ -26,72 +26,72 @@ from solvent.runtime.pallets.democracy.storage import (
 )
 from solvent.runtime.pallets.payments import Ask, Part, Pay
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.governance.town import LOWER_FEE, Town
+from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
 from tests.support.chain import GENESIS_FILE, account
 
 
 @pytest.fixture
-def town() -> Town:
-    return Town()
+def chain() -> GovernanceChain:
+    return GovernanceChain()
 
 
 @pytest.fixture
-def seated(town: Town) -> Town:
+def seated(chain: GovernanceChain) -> GovernanceChain:
     """Alice, Bob and Charlie are the council."""
-    town.seat("//Alice", "//Bob", "//Charlie")
-    return town
+    chain.seat("//Alice", "//Bob", "//Charlie")
+    return chain
 
 
-def members(town: Town) -> list[bytes]:
-    return list(council.MEMBERS.get(town.state))
+def members(chain: GovernanceChain) -> list[bytes]:
+    return list(council.MEMBERS.get(chain.state))
 
 
-def test_those_with_the_most_support_are_elected_and_the_next_fills_a_gap(town: Town) -> None:
+def test_those_with_the_most_support_are_elected_and_the_next_fills_a_gap(chain: GovernanceChain) -> None:
     for suri in ("//Alice", "//Bob", "//Charlie", "//Dave", "//Eve"):
-        town.submit(suri, Stand())
-    town.submit("//Ferdie", Elect((account("//Dave"), account("//Bob"), account("//Charlie")), 50 * TOKEN))
-    town.submit("//Alice", Elect((account("//Dave"), account("//Alice")), 10 * TOKEN))
-    elected = town.until(CouncilElected)
+        chain.submit(suri, Stand())
+    chain.submit("//Ferdie", Elect((account("//Dave"), account("//Bob"), account("//Charlie")), 50 * TOKEN))
+    chain.submit("//Alice", Elect((account("//Dave"), account("//Alice")), 10 * TOKEN))
+    elected = chain.until(CouncilElected)
     ranked = sorted((account("//Bob"), account("//Charlie")))
-    assert list(elected.members) == members(town) == [account("//Dave"), *ranked]
-    town.submit("//Dave", Retire())
-    assert [event.account for event in town.events(GapFilled)] == [account("//Alice")]
-    assert members(town) == [*ranked, account("//Alice")]
+    assert list(elected.members) == members(chain) == [account("//Dave"), *ranked]
+    chain.submit("//Dave", Retire())
+    assert [event.account for event in chain.events(GapFilled)] == [account("//Alice")]
+    assert members(chain) == [*ranked, account("//Alice")]
 
 
-def test_nobody_comes_into_the_council_whom_nobody_supports(seated: Town) -> None:
+def test_nobody_comes_into_the_council_whom_nobody_supports(seated: GovernanceChain) -> None:
     seated.submit("//Dave", Stand())
     seated.submit("//Charlie", Retire())
     assert not seated.events(GapFilled)
     assert members(seated) == [account("//Alice"), account("//Bob")]
 
 
-def test_a_ballot_can_be_changed_and_taken_back(town: Town) -> None:
+def test_a_ballot_can_be_changed_and_taken_back(chain: GovernanceChain) -> None:
     bob, eve = account("//Bob"), account("//Eve")
-    town.submit("//Ferdie", Elect((bob, eve), 50 * TOKEN))
-    town.submit("//Ferdie", Elect((eve,), 20 * TOKEN))
-    assert [council.support_of(town.state, who) for who in (bob, eve)] == [0, 20 * TOKEN]
-    town.submit("//Ferdie", Elect((), 0))
-    assert balances.held(town.state, account("//Ferdie"), governance.REASON) == 0, "no election has counted it"
-    town.reject("//Ferdie", Elect((eve, eve), TOKEN), "BadBallot")
-    town.reject("//Ferdie", Elect((eve,), 0), "BadBallot")
-    town.reject("//Ferdie", Elect((), 5), "BadBallot")
+    chain.submit("//Ferdie", Elect((bob, eve), 50 * TOKEN))
+    chain.submit("//Ferdie", Elect((eve,), 20 * TOKEN))
+    assert [council.support_of(chain.state, who) for who in (bob, eve)] == [0, 20 * TOKEN]
+    chain.submit("//Ferdie", Elect((), 0))
+    assert balances.held(chain.state, account("//Ferdie"), governance.REASON) == 0, "no election has counted it"
+    chain.reject("//Ferdie", Elect((eve, eve), TOKEN), "BadBallot")
+    chain.reject("//Ferdie", Elect((eve,), 0), "BadBallot")
+    chain.reject("//Ferdie", Elect((), 5), "BadBallot")
 
 
-def test_a_full_list_of_candidates_gives_way_to_more_support(town: Town) -> None:
-    state = town.state
+def test_a_full_list_of_candidates_gives_way_to_more_support(chain: GovernanceChain) -> None:
+    state = chain.state
     crowd = tuple(bytes([number]) * 32 for number in range(1, MAXIMUM_CANDIDATES + 1))
     council.CANDIDATES.put(state, crowd)
-    town.backend.apply(state.changes())
-    town.reject("//Bob", Stand(), "TooLittleSupport")
-    town.submit("//Eve", Elect((account("//Bob"),), TOKEN))
-    town.submit("//Bob", Stand())
-    town.reject("//Bob", Stand(), "AlreadyStanding")
-    assert len(council.CANDIDATES.get(town.state)) == MAXIMUM_CANDIDATES
-    town.reject("//Eve", Retire(), "NotStanding")
+    chain.backend.apply(state.changes())
+    chain.reject("//Bob", Stand(), "TooLittleSupport")
+    chain.submit("//Eve", Elect((account("//Bob"),), TOKEN))
+    chain.submit("//Bob", Stand())
+    chain.reject("//Bob", Stand(), "AlreadyStanding")
+    assert len(council.CANDIDATES.get(chain.state)) == MAXIMUM_CANDIDATES
+    chain.reject("//Eve", Retire(), "NotStanding")
 
 
-def test_a_majority_has_a_simple_vote_held_at_the_end_of_its_time(seated: Town) -> None:
+def test_a_majority_has_a_simple_vote_held_at_the_end_of_its_time(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.submit("//Bob", Speak(0, True))
     assert not seated.events(ReferendumBegan)
@@ -99,7 +99,7 @@ def test_a_majority_has_a_simple_vote_held_at_the_end_of_its_time(seated: Town) 
     assert (began.threshold, began.origin) == (democracy.MAJORITY, "council")
 
 
-def test_what_all_members_want_stands_unless_people_object(seated: Town) -> None:
+def test_what_all_members_want_stands_unless_people_object(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.author(("//Bob", Speak(0, True)), ("//Charlie", Speak(0, True)))
     assert [event.threshold for event in seated.events(ReferendumBegan)] == [democracy.OBJECT]
@@ -107,42 +107,42 @@ def test_what_all_members_want_stands_unless_people_object(seated: Town) -> None
     seated.until(ReferendumEnacted)
 
 
-def test_two_thirds_make_it_urgent(seated: Town) -> None:
+def test_two_thirds_make_it_urgent(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, True)))
     seated.submit("//Bob", Speak(0, True))
     (began,) = seated.events(ReferendumBegan)
     assert (began.threshold, began.end - seated.clock) == (democracy.MAJORITY, seated.figures.urgent_blocks)
 
 
-def test_money_is_never_urgent(seated: Town) -> None:
+def test_money_is_never_urgent(seated: GovernanceChain) -> None:
     seated.reject("//Alice", Move(PutToVote(pay((5, 0)), True)), "NotUrgent")
 
 
-def test_a_motion_that_too_few_want_is_dropped(seated: Town) -> None:
+def test_a_motion_that_too_few_want_is_dropped(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.submit("//Bob", Speak(0, False))
     assert seated.until(MotionEnded).how == "dropped"
     seated.reject("//Bob", Speak(0, True), "UnknownMotion")
 
 
-def test_majorities_are_of_all_seats_so_that_few_members_decide_nothing_alone(town: Town) -> None:
-    town.seat("//Eve")
-    fill_treasury(town, 100)
-    town.submit("//Eve", Ask(pay((4, 0))))
+def test_majorities_are_of_all_seats_so_that_few_members_decide_nothing_alone(chain: GovernanceChain) -> None:
+    chain.seat("//Eve")
+    fill_treasury(chain, 100)
+    chain.submit("//Eve", Ask(pay((4, 0))))
     for action in (ApprovePayment(0), PutToVote(LOWER_FEE, True)):
-        town.submit("//Eve", Move(action))
-        (ended,) = town.events(MotionEnded)
+        chain.submit("//Eve", Move(action))
+        (ended,) = chain.events(MotionEnded)
         assert (ended.how, ended.ayes, ended.seats) == ("dropped", 1, 3)
-    assert payments.WAITING.get(town.state) == (0,)
+    assert payments.WAITING.get(chain.state) == (0,)
 
 
-def test_who_stays_behind_in_the_council_does_not_become_all_of_it(seated: Town) -> None:
+def test_who_stays_behind_in_the_council_does_not_become_all_of_it(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.author(("//Bob", Retire()), ("//Charlie", Retire()))
     assert seated.until(MotionEnded).how == "dropped"
 
 
-def test_a_motion_ends_when_too_many_are_against_it(seated: Town) -> None:
+def test_a_motion_ends_when_too_many_are_against_it(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.submit("//Bob", Speak(0, False))
     assert not seated.events(MotionEnded)
@@ -150,7 +150,7 @@ def test_a_motion_ends_when_too_many_are_against_it(seated: Town) -> None:
     assert [event.how for event in seated.events(MotionEnded)] == ["dropped"]
 
 
-def test_no_member_keeps_the_others_from_deciding(seated: Town) -> None:
+def test_no_member_keeps_the_others_from_deciding(seated: GovernanceChain) -> None:
     for _ in range(MOTIONS_OF_ONE):
         seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.reject("//Alice", Move(PutToVote(LOWER_FEE, False)), "TooManyMotions")
@@ -158,18 +158,18 @@ def test_no_member_keeps_the_others_from_deciding(seated: Town) -> None:
 
 
 def test_the_council_leaves_room_for_votes_of_the_public() -> None:
-    town = Town(voting_blocks=40, launch_blocks=20)
-    town.seat("//Alice", "//Bob", "//Charlie")
+    chain = GovernanceChain(voting_blocks=40, launch_blocks=20)
+    chain.seat("//Alice", "//Bob", "//Charlie")
     for number in range(MAXIMUM_OF_COUNCIL + 1):
-        town.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
-        town.author(("//Bob", Speak(number, True)), ("//Charlie", Speak(number, True)))
-        (ended,) = town.events(MotionEnded)
+        chain.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
+        chain.author(("//Bob", Speak(number, True)), ("//Charlie", Speak(number, True)))
+        (ended,) = chain.events(MotionEnded)
         assert ended.how == ("carried" if number < MAXIMUM_OF_COUNCIL else "TooManyReferenda")
-    town.submit("//Eve", democracy.Propose(LOWER_FEE, 10 * TOKEN))
-    assert town.until(ReferendumBegan).origin == "public"
+    chain.submit("//Eve", democracy.Propose(LOWER_FEE, 10 * TOKEN))
+    assert chain.until(ReferendumBegan).origin == "public"
 
 
-def test_only_members_move_and_speak(seated: Town) -> None:
+def test_only_members_move_and_speak(seated: GovernanceChain) -> None:
     seated.reject("//Eve", Move(PutToVote(LOWER_FEE, False)), "NotAMember")
     seated.reject("//Eve", Speak(0, True), "NotAMember")
     seated.reject("//Alice", Move(ApprovePayment(7)), "UnknownRequest")
@@ -179,11 +179,11 @@ def pay(*parts: tuple[int, int]) -> Pay:
     return Pay(account("//Dave"), tuple(Part(amount * TOKEN, after) for amount, after in parts), "a faster kernel")
 
 
-def fill_treasury(town: Town, tokens: int) -> None:
-    town.submit("//Ferdie", balances.Transfer(treasury.ACCOUNT, tokens * TOKEN))
+def fill_treasury(chain: GovernanceChain, tokens: int) -> None:
+    chain.submit("//Ferdie", balances.Transfer(treasury.ACCOUNT, tokens * TOKEN))
 
 
-def test_three_fifths_approve_a_payment_which_comes_in_parts_on_its_days(seated: Town) -> None:
+def test_three_fifths_approve_a_payment_which_comes_in_parts_on_its_days(seated: GovernanceChain) -> None:
     fill_treasury(seated, 900)
     seated.submit("//Eve", Ask(pay((20, 0), (24, 8))))
     assert balances.held(seated.state, account("//Eve"), payments.bond_reason(0)) == 44 * TOKEN // 20
@@ -199,7 +199,7 @@ def test_three_fifths_approve_a_payment_which_comes_in_parts_on_its_days(seated:
     assert balances.free(seated.state, account("//Dave")) == before + 44 * TOKEN
 
 
-def test_a_rejected_request_costs_its_bond_and_a_withdrawn_one_nothing(seated: Town) -> None:
+def test_a_rejected_request_costs_its_bond_and_a_withdrawn_one_nothing(seated: GovernanceChain) -> None:
     seated.submit("//Eve", Ask(pay((20, 0))))
     seated.submit("//Eve", Ask(pay((20, 0))))
     seated.reject("//Dave", payments.Withdraw(0), "NotTheAsker")
@@ -211,7 +211,7 @@ def test_a_rejected_request_costs_its_bond_and_a_withdrawn_one_nothing(seated: T
     assert not payments.WAITING.get(seated.state)
 
 
-def test_the_treasury_pays_what_it_has_and_at_last_owes_it_no_more(seated: Town) -> None:
+def test_the_treasury_pays_what_it_has_and_at_last_owes_it_no_more(seated: GovernanceChain) -> None:
     seated.vote("//Bob", 5, number=seated.put_to_vote(pay((900, 0))))
     for _ in range(payments.PATIENCE - 1):
         assert seated.until(payments.PartPostponed).until
@@ -222,16 +222,16 @@ def test_the_treasury_pays_what_it_has_and_at_last_owes_it_no_more(seated: Town)
 
 
 @pytest.mark.parametrize("wrong", [pay((0, 0)), pay((1, 2**40)), Pay(bytes(32), (Part(TOKEN, 0),), "")])
-def test_nobody_asks_for_what_no_treasury_should_owe(town: Town, wrong: Pay) -> None:
-    town.reject("//Eve", Ask(wrong), "BadPayment")
-    town.reject("//Eve", democracy.Propose(wrong, 10 * TOKEN), "BadPayment")
+def test_nobody_asks_for_what_no_treasury_should_owe(chain: GovernanceChain, wrong: Pay) -> None:
+    chain.reject("//Eve", Ask(wrong), "BadPayment")
+    chain.reject("//Eve", democracy.Propose(wrong, 10 * TOKEN), "BadPayment")
 
 
-def test_a_referendum_pays_without_the_council(town: Town) -> None:
-    fill_treasury(town, 100)
-    town.put_to_vote(pay((25, 0)))
-    town.vote("//Bob", 5)
-    assert town.until(payments.PartPaid).amount == 25 * TOKEN
+def test_a_referendum_pays_without_the_council(chain: GovernanceChain) -> None:
+    fill_treasury(chain, 100)
+    chain.put_to_vote(pay((25, 0)))
+    chain.vote("//Bob", 5)
+    assert chain.until(payments.PartPaid).amount == 25 * TOKEN
 
 
 def test_the_genesis_file_may_name_the_first_council() -> None:

@@ -8,40 +8,40 @@ from solvent.runtime.pallets import democracy, payments
 from solvent.runtime.pallets.democracy import forgetting
 from solvent.runtime.pallets.payments import Part, Pay
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.governance.town import LOWER_FEE, Town
+from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
 from tests.support.chain import account
 
 KEPT = 40
 
 
 @pytest.fixture
-def town(monkeypatch: pytest.MonkeyPatch) -> Town:
+def chain(monkeypatch: pytest.MonkeyPatch) -> GovernanceChain:
     for module in (forgetting, payments):
         monkeypatch.setattr(module, "KEPT", KEPT)
-    return Town()
+    return GovernanceChain()
 
 
-def test_a_referendum_is_forgotten_when_nobody_needs_it_any_more(town: Town) -> None:
-    number = town.put_to_vote(LOWER_FEE)
-    town.vote("//Bob", 10, conviction=1, number=number)
-    ended = town.until(democracy.storage.ReferendumEnacted)
+def test_a_referendum_is_forgotten_when_nobody_needs_it_any_more(chain: GovernanceChain) -> None:
+    number = chain.put_to_vote(LOWER_FEE)
+    chain.vote("//Bob", 10, conviction=1, number=number)
+    ended = chain.until(democracy.storage.ReferendumEnacted)
     assert ended.referendum == number
-    over = forgetting.kept_until(town.referendum(number))
-    town.skip(over - town.clock - 1)
-    assert town.referendum(number).status == "enacted"
-    town.skip(2)
-    assert list(democracy.REFERENDA.keys(town.state)) == []
-    town.submit("//Bob", democracy.Unlock())
-    assert democracy.VOTERS.get(town.state, account("//Bob")) is None
+    over = forgetting.kept_until(chain.referendum(number))
+    chain.skip(over - chain.clock - 1)
+    assert chain.referendum(number).status == "enacted"
+    chain.skip(2)
+    assert list(democracy.REFERENDA.keys(chain.state)) == []
+    chain.submit("//Bob", democracy.Unlock())
+    assert democracy.VOTERS.get(chain.state, account("//Bob")) is None
 
 
-def test_a_payment_is_forgotten_when_all_its_parts_are_paid(town: Town) -> None:
-    town.submit("//Alice", payments.balances.Transfer(payments.treasury.ACCOUNT, 100 * TOKEN))
-    number = town.put_to_vote(Pay(account("//Bob"), (Part(TOKEN, 1), Part(TOKEN, 20)), "a bridge"))
-    town.vote("//Charlie", 10, number=number)
-    town.until(payments.PartPaid)
-    town.until(payments.PartPaid)
-    town.skip(KEPT - 2)
-    assert len(list(payments.PAYMENTS.keys(town.state))) == 1
-    town.skip(3)
-    assert list(payments.PAYMENTS.keys(town.state)) == []
+def test_a_payment_is_forgotten_when_all_its_parts_are_paid(chain: GovernanceChain) -> None:
+    chain.submit("//Alice", payments.balances.Transfer(payments.treasury.ACCOUNT, 100 * TOKEN))
+    number = chain.put_to_vote(Pay(account("//Bob"), (Part(TOKEN, 1), Part(TOKEN, 20)), "a bridge"))
+    chain.vote("//Charlie", 10, number=number)
+    chain.until(payments.PartPaid)
+    chain.until(payments.PartPaid)
+    chain.skip(KEPT - 2)
+    assert len(list(payments.PAYMENTS.keys(chain.state))) == 1
+    chain.skip(3)
+    assert list(payments.PAYMENTS.keys(chain.state)) == []

@@ -16,18 +16,18 @@ from solvent.runtime.pallets.democracy.storage import ReferendumEnacted
 from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.governance.town import PEOPLE, Town, quicken
+from tests.runtime.pallets.governance.town import PEOPLE, GovernanceChain, quicken
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import CountedChain, TestChain, account
 
 BLOCKS = 250
 
 
-class Crowd:
+class RandomVoters:
     """People who do whatever the chain offers, also what makes no sense."""
 
-    def __init__(self, town: TestChain, seed: int) -> None:
-        self.town, self.draw = town, random.Random(seed)
+    def __init__(self, chain: TestChain, seed: int) -> None:
+        self.chain, self.draw = chain, random.Random(seed)
 
     def amount(self) -> int:
         return self.draw.choice((*(tokens * TOKEN for tokens in (1, 10, 60, 200, 300)), 0, 2**62))
@@ -37,14 +37,14 @@ class Crowd:
 
     def number(self) -> int:
         """Mostly a referendum that runs."""
-        running = democracy.RUNNING.get(self.town.state)
+        running = democracy.RUNNING.get(self.chain.state)
         return self.draw.choice((*running, *running, *running, self.draw.randrange(10)))
 
     def decision(self) -> Decision:
         draw = self.draw
         kind = draw.randrange(6)
         if kind == 0:
-            height = draw.choice((0, self.town.number + 5, 2**60))
+            height = draw.choice((0, self.chain.number + 5, 2**60))
             return ScheduleRules(system.REHEARSAL + draw.randint(-1, 1), height)
         if kind == 1:
             parts = tuple(Part(draw.randint(0, 9) * TOKEN, draw.randrange(9)) for _ in range(draw.randint(1, 3)))
@@ -62,17 +62,17 @@ class Crowd:
         kind = self.draw.randrange(4)
         if kind < 2:
             return council.PutToVote(self.decision(), kind == 1)
-        request = self.draw.choice((*payments.WAITING.get(self.town.state), 0))
+        request = self.draw.choice((*payments.WAITING.get(self.chain.state), 0))
         return (council.ApprovePayment if kind == 2 else council.RejectPayment)(request)
 
     def call(self) -> object:
         draw = self.draw
         aye, conviction = draw.random() < 0.95, draw.randrange(8)
         names = tuple(draw.sample([account(suri) for suri in PEOPLE], draw.randrange(4)))
-        open_motions = list(council.MOTIONS.keys(self.town.state)) or [0]
+        open_motions = list(council.MOTIONS.keys(self.chain.state)) or [0]
         choices = (
             *(lambda: democracy.Propose(self.decision(), draw.choice((5, 10, 20)) * TOKEN),) * 3,
-            lambda: democracy.Back(draw.choice((*democracy.WAITING.get(self.town.state), 0))),
+            lambda: democracy.Back(draw.choice((*democracy.WAITING.get(self.chain.state), 0))),
             *(lambda: democracy.Vote(self.number(), aye, conviction, self.amount()),) * 8,
             lambda: democracy.TakeBack(self.number()),
             lambda: democracy.Delegate(self.someone(), conviction, self.amount()),
@@ -88,7 +88,7 @@ class Crowd:
         return council.Retire() if draw.random() < 0.02 else draw.choice(choices)()
 
 
-class Province(CountedChain, Network):
+class ValidatorGovernanceChain(CountedChain, Network):
     """Several validators make blocks in turn, and what is final is behind."""
 
     def __init__(self, **figures: int) -> None:
@@ -97,21 +97,30 @@ class Province(CountedChain, Network):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(("kind", "seed"), [(Town, 1), (Town, 2), (Town, 3), (Province, 4), (Province, 6)])
-def test_whatever_is_voted_the_chain_goes_on(kind: type[Town | Province], seed: int) -> None:
-    town = kind(launch_blocks=3, voting_blocks=5)
-    crowd, done, kinds = Crowd(town, seed), 0, set[type]()
+@pytest.mark.parametrize(
+    ("kind", "seed"),
+    [
+        (GovernanceChain, 1),
+        (GovernanceChain, 2),
+        (GovernanceChain, 3),
+        (ValidatorGovernanceChain, 4),
+        (ValidatorGovernanceChain, 6),
+    ],
+)
+def test_whatever_is_voted_the_chain_goes_on(kind: type[GovernanceChain | ValidatorGovernanceChain], seed: int) -> None:
+    chain = kind(launch_blocks=3, voting_blocks=5)
+    crowd, done, kinds = RandomVoters(chain, seed), 0, set[type]()
     for _ in range(BLOCKS):
         suris = crowd.draw.sample(PEOPLE, crowd.draw.randrange(5))
         try:
-            receipts = town.author(*((suri, crowd.call()) for suri in suris))  # type: ignore[misc]
+            receipts = chain.author(*((suri, crowd.call()) for suri in suris))  # type: ignore[misc]
         except InvalidExtrinsic as error:
             if error.code != "unaffordable":
                 raise
             continue  # who has locked all it has cannot pay the fee
         done += sum(receipt.ok for receipt in receipts)
-        for event in town.events(ReferendumEnacted):
-            found = democracy.REFERENDA.get(town.state, event.referendum)
+        for event in chain.events(ReferendumEnacted):
+            found = democracy.REFERENDA.get(chain.state, event.referendum)
             kinds.add(type(found.decision))  # type: ignore[union-attr]
     assert done > BLOCKS // 4
     assert len(kinds) > 1, "next to nothing was decided"

@@ -63,7 +63,7 @@ def test_a_forgotten_task_leaves_no_terms(monkeypatch: pytest.MonkeyPatch) -> No
     assert not TERMS.contains(market.state, market.task)
 
 
-class Restless(Market):
+class ChangingParametersMarket(Market):
     """A market whose figures and fees change before every block, as far as any vote could change them."""
 
     __test__ = False
@@ -85,8 +85,8 @@ class Restless(Market):
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_task_is_paid_by_its_first_figures_whatever_is_voted_in_every_block(seed: int) -> None:
-    market = Restless().to_pooled()
-    assert isinstance(market, Restless)
+    market = ChangingParametersMarket().to_pooled()
+    assert isinstance(market, ChangingParametersMarket)
     market.draw = random.Random(seed)
     share = workers.parameters(market.state).treasury_share
     market.to_settled()

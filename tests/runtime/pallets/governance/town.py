@@ -35,7 +35,7 @@ def quicken(chain: TestChain, **figures: int) -> None:
     chain.backend.apply(state.changes())
 
 
-class Town(CountedChain):
+class GovernanceChain(CountedChain):
     """Everybody in `PEOPLE` has 1,000 tokens."""
 
     def __init__(self, **figures: int) -> None:

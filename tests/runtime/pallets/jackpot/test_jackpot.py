@@ -19,7 +19,7 @@ ALWAYS, NEVER = 1, 2**31
 FULL = 10**12
 
 
-class Pot(Market):
+class FullPotMarket(Market):
     """A market with a full pot and one verifier for each proof, in its window. ``rarity`` decides about the error."""
 
     __test__ = False
@@ -64,7 +64,7 @@ class Pot(Market):
 
 @pytest.mark.parametrize("rarity", [ALWAYS, NEVER])
 def test_a_verifier_against_whose_witness_nobody_bets_may_be_away(rarity: int) -> None:
-    market = Pot(rarity)
+    market = FullPotMarket(rarity)
     window = market.board.window
     while market.record.status != "settled":
         market.skip(1)
@@ -74,7 +74,7 @@ def test_a_verifier_against_whose_witness_nobody_bets_may_be_away(rarity: int) -
 
 
 def test_a_doubted_verifier_has_the_time_of_a_dispute_and_those_who_bet_have_theirs_after_it() -> None:
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     market.commit(ANNA, FALSE)
     market.to_revealing()
     market.skip(8)  # of 10
@@ -88,7 +88,7 @@ def test_a_doubted_verifier_has_the_time_of_a_dispute_and_those_who_bet_have_the
 
 def test_whoever_can_bet_can_go_through_with_it() -> None:
     """The bet holds what the dispute takes that it leads to. Somebody with no more than that is heard."""
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     market.submit(ANNA, balances.Transfer(account(BERT), market.owned(ANNA) - 1_100_000_000))
     market.commit(ANNA, FALSE)
     (committed,) = market.events(jackpot.WitnessCommitted)
@@ -101,7 +101,7 @@ def test_whoever_can_bet_can_go_through_with_it() -> None:
 
 @pytest.mark.parametrize("finders", [1, 2, 3])
 def test_finders_of_a_forced_error_share_the_jackpot_after_a_second_window(finders: int) -> None:
-    market = Pot(ALWAYS)
+    market = FullPotMarket(ALWAYS)
     assert market.audit(market.verifier).witness == FALSE
     replayed = market.replayed(market.verifier)
     assert market.jackpot == min(50 * replayed, 20 * market.record.estimate.solver_fee), "what a slash would fund"
@@ -128,7 +128,7 @@ def test_finders_of_a_forced_error_share_the_jackpot_after_a_second_window(finde
 
 def test_a_finder_that_has_closed_its_account_does_not_stop_the_chain() -> None:
     """On a new chain the pot is nearly empty: a jackpot may be too small to open an account."""
-    market = Pot(ALWAYS, pot=1000)
+    market = FullPotMarket(ALWAYS, pot=1000)
     assert 0 < market.jackpot < balances.existential_deposit(market.state)
     market.commit(ANNA, market.truth)
     market.to_revealing()
@@ -149,7 +149,7 @@ def test_posing_as_two_earns_a_fee_less_than_being_one() -> None:
 
 
 def test_whoever_commits_after_the_exposure_has_no_share() -> None:
-    market = Pot(ALWAYS)
+    market = FullPotMarket(ALWAYS)
     market.commit(BERT, market.truth)
     market.to_revealing()
     market.submit(market.verifier, market.exposure(market.verifier))
@@ -166,7 +166,7 @@ def test_whoever_commits_after_the_exposure_has_no_share() -> None:
 
 
 def test_a_copied_commitment_cannot_be_opened_and_loses_what_the_audit_pays() -> None:
-    market = Pot(ALWAYS)
+    market = FullPotMarket(ALWAYS)
     market.commit(ANNA, market.truth)
     market.submit(BERT, market.commitment(ANNA, market.truth))
     bert, pot = market.owned(BERT), balances.free(market.state, treasury.POT)
@@ -184,7 +184,7 @@ def test_a_copied_commitment_cannot_be_opened_and_loses_what_the_audit_pays() ->
 
 
 def test_a_verifier_that_withholds_loses_its_lock_to_its_challengers_and_is_replaced() -> None:
-    market = Pot(ALWAYS)
+    market = FullPotMarket(ALWAYS)
     silent, lock = market.verifier, market.stake(market.verifier)
     assert lock == market.record.estimate.verifier_lock
     market.commit(ANNA, market.truth)
@@ -205,7 +205,7 @@ def test_a_verifier_that_withholds_loses_its_lock_to_its_challengers_and_is_repl
 
 def test_a_verifier_that_opens_so_late_that_nobody_can_answer_has_withheld() -> None:
     """It lied, somebody found out, and it waits until those who bet would have no time left."""
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     market.commit(ANNA, FALSE)
     market.to_revealing()
     market.skip(10)
@@ -217,7 +217,7 @@ def test_a_verifier_that_opens_so_late_that_nobody_can_answer_has_withheld() -> 
 
 
 def test_keeping_others_out_of_an_audit_costs_more_than_they_pay() -> None:
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     for who in (ANNA, BERT, VERIFIERS[4]):
         market.commit(who, FALSE)
         (committed,) = market.events(jackpot.WitnessCommitted)
@@ -225,7 +225,7 @@ def test_keeping_others_out_of_an_audit_costs_more_than_they_pay() -> None:
 
 
 def test_openings_that_are_not_what_was_sealed_are_refused() -> None:
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     good = market.exposure(market.verifier)
     market.reject(market.verifier, good, "NotRevealing")
     market.commit(BERT, FALSE)
@@ -238,7 +238,7 @@ def test_openings_that_are_not_what_was_sealed_are_refused() -> None:
 
 
 def test_commitments_that_break_a_rule_are_refused() -> None:
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     for suri in (SUBMITTER, market.solver, market.verifier):
         market.reject(suri, market.commitment(suri, FALSE), "RoleConflict")
     stranger = replace(market.commitment(ANNA, FALSE), verifier=account(ANNA))
@@ -251,7 +251,7 @@ def test_commitments_that_break_a_rule_are_refused() -> None:
 
 def test_a_verifier_that_loses_to_a_friend_by_silence_pays_those_who_found_the_truth_as_well() -> None:
     """The verifier stands by what no replay gives; two found the same truth, and its friend says something else."""
-    market = Pot(NEVER)
+    market = FullPotMarket(NEVER)
     found = hash_tagged(b"test:found", b"")
     crowd = ((VERIFIERS[4], FALSE), (ANNA, found), (BERT, found))
     for who, witness in crowd:

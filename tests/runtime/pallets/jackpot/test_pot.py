@@ -22,7 +22,7 @@ HEAVY = replace(SPEC, checkpoint_interval=1000, audits=1, verifiers=3, price_lim
 """Its audits cost three times its training, so that half of the solver's stake is less than their share of the pot."""
 
 
-class Lottery(Market):
+class UnforcedPassMarket(Market):
     """Every verifier has sealed a pass, and knows that its error is not forced."""
 
     __test__ = False
@@ -48,11 +48,11 @@ class Lottery(Market):
         self.author(*[(who, self.witness_to_open(who)) for who in self.auditors("called")])
 
 
-def walk_away(market: Lottery) -> None:
+def walk_away(market: UnforcedPassMarket) -> None:
     market.until("settled", 200)
 
 
-def void_the_proof(market: Lottery) -> None:
+def void_the_proof(market: UnforcedPassMarket) -> None:
     market.open_witnesses()
     market.submit(PUPPET, disputes.Commit(market.task, disputes.commitment_of(market.task, 1, SALT, account(PUPPET))))
     while market.board.phase == "window":
@@ -61,7 +61,7 @@ def void_the_proof(market: Lottery) -> None:
     market.until("pooled")
 
 
-def void_without_a_slash(market: Lottery) -> None:
+def void_without_a_slash(market: UnforcedPassMarket) -> None:
     """As when a demanded state does not arrive, and nobody can be blamed."""
     market.open_witnesses()
     state, attempt = market.state, market.board.attempt
@@ -71,7 +71,7 @@ def void_without_a_slash(market: Lottery) -> None:
     market.until("pooled")
 
 
-def refute_the_witnesses(market: Lottery) -> None:
+def refute_the_witnesses(market: UnforcedPassMarket) -> None:
     market.open_witnesses()
     market.author(*[(PUPPET, jackpot.Commit(market.task, account(who), FALSE)) for who in market.auditors()])
     while market.auditors("passed"):
@@ -82,8 +82,10 @@ def refute_the_witnesses(market: Lottery) -> None:
 @pytest.mark.extended
 @pytest.mark.parametrize("spec", [LIGHT, HEAVY], ids=["light", "heavy"])
 @pytest.mark.parametrize("leave", [walk_away, void_the_proof, void_without_a_slash, refute_the_witnesses])
-def test_the_pot_is_paid_for_every_jackpot_on_offer(spec: tasks.TaskSpec, leave: Callable[[Lottery], None]) -> None:
-    market = Lottery(spec)
+def test_the_pot_is_paid_for_every_jackpot_on_offer(
+    spec: tasks.TaskSpec, leave: Callable[[UnforcedPassMarket], None]
+) -> None:
+    market = UnforcedPassMarket(spec)
     leave(market)
     bets = spec.verifiers * DEV_MARKET.witness_fee if leave is refute_the_witnesses else 0
     assert market.pot - market.before[0] - bets == market.due > 0
@@ -93,7 +95,7 @@ def test_the_pot_is_paid_for_every_jackpot_on_offer(spec: tasks.TaskSpec, leave:
 
 @pytest.mark.extended
 def test_a_proof_that_is_void_without_a_slash_does_not_raise_the_price_of_the_model() -> None:
-    market = Lottery(LIGHT, spare=1, solvers=2)
+    market = UnforcedPassMarket(LIGHT, spare=1, solvers=2)
     void_without_a_slash(market)
     market.to_opened()
     market.author(*[(who, market.verdict(who)) for who in market.auditors("opened")])
@@ -116,13 +118,13 @@ def test_the_pot_outlasts_a_validator_that_withholds_blocks_with_a_tenth_of_the_
 
 
 def test_a_lightly_audited_task_offers_the_full_jackpot() -> None:
-    market = Lottery(LIGHT)
+    market = UnforcedPassMarket(LIGHT)
     (audit,) = market.board.audits
     assert audit.jackpot == 50 * proofs.witnessed_gas(LIGHT, market.record.estimate, audit.segments) * LIGHT.price_limit
 
 
 def test_verifiers_that_leave_cannot_offer_more_jackpots_than_the_submitter_pays_for() -> None:
-    market = Lottery(LIGHT, spare=2)
+    market = UnforcedPassMarket(LIGHT, spare=2)
     while market.record.status != "settled":
         for who in market.auditors("drawn"):
             market.accept_audit(who)
@@ -133,7 +135,7 @@ def test_verifiers_that_leave_cannot_offer_more_jackpots_than_the_submitter_pays
 
 
 def test_a_proof_from_before_the_upgrade_costs_its_submitter_nothing_for_verifiers_that_leave() -> None:
-    market = Lottery(LIGHT)
+    market = UnforcedPassMarket(LIGHT)
     take_over(market)
     walk_away(market)
     assert market.pot == market.before[0]

@@ -218,7 +218,7 @@ def test_payments_count_the_gas_of_the_segments_drawn() -> None:
     assert balances.held(market.state, account(SUBMITTER), tasks.escrow_reason(market.task)) == 0
 
 
-class Standing(Market):
+class StandstillMarket(Market):
     """Its solver says that nothing changes after the third segment."""
 
     __test__ = False
@@ -230,10 +230,10 @@ class Standing(Market):
 
 def test_every_verifier_audits_the_segment_that_leads_to_a_standstill() -> None:
     """One false segment would save all the training after it, and nothing there could be found wrong."""
-    market = Standing(spec=replace(SPEC, audits=1)).to_opened()
+    market = StandstillMarket(spec=replace(SPEC, audits=1)).to_opened()
     for verifier in market.auditors():
         assert market.segments(verifier) == tuple(sorted({*market.drawn(verifier), 3}))
-    market = Standing(spec=replace(SPEC, audits=1)).to_settled()
+    market = StandstillMarket(spec=replace(SPEC, audits=1)).to_settled()
     assert max(market.audit(verifier).gas for verifier in market.auditors()) <= market.record.estimate.audit_gas
 
 

@@ -26,7 +26,7 @@ WAIT = 12
 ONE_VERIFIER = replace(SPEC, verifiers=1)
 
 
-class Pooled(Market):
+class VerifierPoolMarket(Market):
     """A market of six verifiers with equal bonds, whose task has requirements. Mutable."""
 
     def __init__(self, spec: tasks.TaskSpec = ONE_VERIFIER, options: Options = tasks.NO_OPTIONS, **market: Any) -> None:
@@ -51,7 +51,7 @@ class Pooled(Market):
     def set_capacity(self, names: list[str], capacity: int) -> None:
         self.author(*[(name, workers.SetAsk("verifier", PRICE, capacity)) for name in names])
 
-    def prove_without(self, names: list[str]) -> Pooled:
+    def prove_without(self, names: list[str]) -> VerifierPoolMarket:
         """Register the proof just after these verifiers have paused."""
         self.to_training().set_capacity(names, 0)
         self.submit(self.solver, self.registration())
@@ -77,7 +77,7 @@ class Pooled(Market):
     ],
 )
 def test_estimate_draw_and_record_agree_on_who_is_left_out(reason: str, call: Record, options: Options) -> None:
-    market = Pooled(replace(SPEC, verifiers=3), options)
+    market = VerifierPoolMarket(replace(SPEC, verifiers=3), options)
     willing = [(name, workers.SetTerms("verifier", ANY_STAKE, True, ANY_WINDOW, 10**9)) for name in VERIFIERS]
     market.author(*willing, (SOLVERS[0], workers.SetTerms("solver", ANY_STAKE, True, ANY_WINDOW, 10**9)))
     market.author(*[(name, call) for name in VERIFIERS[3:]])
@@ -90,7 +90,7 @@ def test_estimate_draw_and_record_agree_on_who_is_left_out(reason: str, call: Re
 
 
 def test_an_estimate_leaves_out_the_submitter_and_those_who_cannot_take_a_private_task() -> None:
-    market = Pooled()
+    market = VerifierPoolMarket()
     market.submit(SUBMITTER, workers.Register("verifier", BOND, PRICE, 8))
     market.submit(VERIFIERS[0], workers.SetTerms("verifier", ANY_STAKE, True))
     estimate = market.estimate([account(name) for name in (SUBMITTER, *VERIFIERS[:2])])
@@ -103,7 +103,7 @@ def test_an_estimate_leaves_out_the_submitter_and_those_who_cannot_take_a_privat
 
 
 def test_shares_of_a_full_audit_bring_ordinary_bonds_into_the_pool() -> None:
-    market = Pooled(replace(ONE_VERIFIER, price_limit=10**9, audits=1), Options(full_audit=True))
+    market = VerifierPoolMarket(replace(ONE_VERIFIER, price_limit=10**9, audits=1), Options(full_audit=True))
     market.submit(VERIFIERS[0], workers.BondMore("verifier", 8 * BOND))
     assert market.estimate().pool.exclusions == (Exclusion("bond", 5, 5 * BOND),)
     market.spec = replace(market.spec, verifiers=4)
@@ -111,13 +111,13 @@ def test_shares_of_a_full_audit_bring_ordinary_bonds_into_the_pool() -> None:
 
 
 def test_an_estimate_says_which_stake_cannot_demand_a_withheld_state() -> None:
-    market = Pooled()
+    market = VerifierPoolMarket()
     market.submit(VERIFIERS[0], workers.Declare("verifier", 2))
     assert market.estimate().undeclared == BOND
 
 
 def test_no_solver_is_drawn_below_the_required_pool_and_the_task_is_refunded() -> None:
-    market = Pooled()
+    market = VerifierPoolMarket()
     market.set_capacity(VERIFIERS[2:], 0)
     market.to_pooled().until("expired")
     assert market.record.attempt == 0
@@ -133,7 +133,7 @@ def test_a_task_of_an_earlier_client_is_drawn_from_any_pool_and_that_is_recorded
 
 
 def test_a_proof_waits_until_the_pool_is_well_above_what_it_requires() -> None:
-    market = Pooled(pool_blocks=40).prove_without(VERIFIERS[2:])
+    market = VerifierPoolMarket(pool_blocks=40).prove_without(VERIFIERS[2:])
     market.skip(8)
     assert market.board.audits == ()
     market.set_capacity(VERIFIERS[2:4], 8)
@@ -146,7 +146,7 @@ def test_a_proof_waits_until_the_pool_is_well_above_what_it_requires() -> None:
 
 
 def test_a_proof_waits_while_other_jobs_crowd_verifiers_out() -> None:
-    market = Pooled().to_training()
+    market = VerifierPoolMarket().to_training()
     ctx = Context(market.state, market.number, market.number, b"", b"")
     for name in VERIFIERS[1:]:
         workers.lock(ctx, account(name), "verifier", bytes(32), BOND)
@@ -159,7 +159,7 @@ def test_a_proof_waits_while_other_jobs_crowd_verifiers_out() -> None:
 
 
 def test_if_the_pool_never_returns_the_rest_audits_the_solver_is_paid_and_the_record_says_so() -> None:
-    market = Pooled().prove_without(VERIFIERS[1:])
+    market = VerifierPoolMarket().prove_without(VERIFIERS[1:])
     market.until("auditing", blocks=WAIT + 4)
     assert market.auditors() == VERIFIERS[:1]
     market.accept_audit(VERIFIERS[0])
@@ -172,14 +172,14 @@ def test_if_the_pool_never_returns_the_rest_audits_the_solver_is_paid_and_the_re
 
 
 def test_if_every_verifier_leaves_the_solver_is_paid_as_unaudited() -> None:
-    market = Pooled().prove_without(VERIFIERS)
+    market = VerifierPoolMarket().prove_without(VERIFIERS)
     market.until("settled")
     assert market.record.payments[0].account == account(SOLVERS[0])
     assert not proofs.POOLS.contains(market.state, market.task)
 
 
 def test_verifiers_that_decline_lower_the_record_but_cause_no_wait() -> None:
-    market = Pooled().to_auditing()
+    market = VerifierPoolMarket().to_auditing()
     for _ in range(4):
         market.submit(market.auditors("drawn")[0], proofs.Decline(market.task))
         market.skip(1)
@@ -189,7 +189,7 @@ def test_verifiers_that_decline_lower_the_record_but_cause_no_wait() -> None:
 
 
 def test_a_redraw_waits_too_and_the_record_keeps_the_worst_pool() -> None:
-    market = Pooled(pool_blocks=40).prove_without(VERIFIERS[3:])
+    market = VerifierPoolMarket(pool_blocks=40).prove_without(VERIFIERS[3:])
     market.until("auditing")
     (first,) = market.auditors()
     others = [name for name in VERIFIERS if name != first]
@@ -204,7 +204,9 @@ def test_a_redraw_waits_too_and_the_record_keeps_the_worst_pool() -> None:
 
 
 def test_a_full_audit_that_waits_offers_no_share_meanwhile() -> None:
-    market = Pooled(replace(SPEC, verifiers=4, audits=1), Options(full_audit=True)).prove_without(VERIFIERS[2:])
+    market = VerifierPoolMarket(replace(SPEC, verifiers=4, audits=1), Options(full_audit=True)).prove_without(
+        VERIFIERS[2:]
+    )
     for _ in range(WAIT - 1):
         market.skip(1)
         assert market.board.audits == ()
@@ -213,7 +215,7 @@ def test_a_full_audit_that_waits_offers_no_share_meanwhile() -> None:
 
 @pytest.mark.parametrize("leaving", [workers.SetTerms("verifier", 1, False), workers.Unbond("verifier", 9 * BOND)])
 def test_one_rich_account_that_joins_for_the_estimate_holds_up_no_task(leaving: Record) -> None:
-    market = Pooled()
+    market = VerifierPoolMarket()
     market.submit(VERIFIERS[0], workers.BondMore("verifier", 8 * BOND))
     market.requirements = Requirements(market.estimate().floor)
     market.submit(VERIFIERS[0], leaving)
@@ -227,7 +229,7 @@ def test_the_floor_is_half_of_the_pool_with_its_largest_bond_capped(bonds: tuple
 
 
 def test_a_pool_stays_unknown_if_an_earlier_runtime_drew_a_verifier() -> None:
-    market = Pooled().to_auditing()
+    market = VerifierPoolMarket().to_auditing()
     market.backend.apply({proofs.POOLS.key(market.task): None})
     market.submit(market.auditors()[0], proofs.Decline(market.task))
     market.skip(1)
@@ -237,7 +239,7 @@ def test_a_pool_stays_unknown_if_an_earlier_runtime_drew_a_verifier() -> None:
 
 def test_only_the_pool_of_a_settled_task_outlasts_pruning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tasks.storage, "RETENTION", 2)
-    market = Pooled().to_settled()
+    market = VerifierPoolMarket().to_settled()
     record = market.drawn_pool
     market.skip(4)
     assert not proofs.PROOFS.contains(market.state, market.task)
@@ -252,7 +254,7 @@ def test_only_the_pool_of_a_settled_task_outlasts_pruning(monkeypatch: pytest.Mo
 def test_only_a_task_that_asks_for_it_excludes_solvers_that_cannot_be_slashed(
     declared: int, slashable: bool, status: str
 ) -> None:
-    market = Pooled()
+    market = VerifierPoolMarket()
     market.requirements = Requirements(slashable=slashable)
     market.submit(SOLVERS[0], workers.Declare("solver", declared))
     market.to_pooled().skip(3)
@@ -260,7 +262,7 @@ def test_only_a_task_that_asks_for_it_excludes_solvers_that_cannot_be_slashed(
 
 
 def test_a_solver_that_undeclares_after_the_draw_can_still_be_slashed() -> None:
-    market = Pooled()
+    market = VerifierPoolMarket()
     market.requirements = Requirements(slashable=True)
     market.to_assigned()
     market.author(*[(market.solver, workers.Declare("solver", version)) for version in (1, 0)])
@@ -293,7 +295,7 @@ def test_more_huge_bonds_than_half_a_sample_do_not_inflate_the_stake_of_the_othe
 
 @pytest.mark.extended
 def test_on_a_large_network_a_pool_is_sampled_at_a_bounded_weight() -> None:
-    market = Pooled().to_pooled()
+    market = VerifierPoolMarket().to_pooled()
     state = market.state
     for number in range(4 * COUNTED - len(VERIFIERS)):
         price = PRICE if number % 4 else SPEC.price_limit + 1

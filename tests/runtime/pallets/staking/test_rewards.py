@@ -30,7 +30,7 @@ from tests.support.chain import TestChain, account
 EPOCH = 120
 
 
-class Paying(Market, Network):
+class ValidatorPayMarket(Market, Network):
     """Three validators, of which Charlie misses every other slot of its own. One task settles in the first session."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class Paying(Market, Network):
 
 
 def test_a_played_task_pays_validators_by_their_blocks_what_the_benchmark_computes() -> None:
-    chain = Paying()
+    chain = ValidatorPayMarket()
     fee, share = chain.paid(*workers.ROLES), chain.paid(tasks.PaymentRole.TREASURY)
     blocks = Counter(slot_of(block.header.digest).author for block in chain.blocks)
     assert blocks[key_of("//Charlie")] < blocks[key_of("//Bob")]

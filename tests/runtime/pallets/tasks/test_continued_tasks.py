@@ -97,7 +97,7 @@ def test_an_init_program_may_make_the_first_state_of_the_bases() -> None:
     assert all(second.segments(verifier)[0] == 0 for verifier in second.auditors()), "what it makes must be audited"
 
 
-class Bringing(Market):
+class UploadedStartMarket(Market):
     """A market whose task starts from a tensor of its submitter's own."""
 
     __test__ = False
@@ -118,7 +118,7 @@ def knowing_all(market: Market) -> Market:
 
 
 def test_a_task_may_start_from_tensors_that_its_submitter_brings() -> None:
-    market = knowing_all(Bringing()).to_pooled()
+    market = knowing_all(UploadedStartMarket()).to_pooled()
     assert market.events(tasks.Continued) == []
     assert [item.root for item in tasks.STARTS.get(market.state, market.task) or ()] == list(FINAL)
     start = (tasks.Location(END, "https://example.org/start.safetensors"),)
@@ -132,7 +132,7 @@ def test_a_task_may_start_from_tensors_that_its_submitter_brings() -> None:
 
 
 def test_tensors_that_are_brought_must_be_those_that_the_spec_names() -> None:
-    market = Bringing()
+    market = UploadedStartMarket()
     given = market.submission()
     for start, reason in (((), "0 tensors to start from"), ((OTHER,), "names, dtypes, shapes and content")):
         assert reason in market.reject(SUBMITTER, replace(given, start=start), "WrongBase").error.message
@@ -143,7 +143,7 @@ def test_tensors_that_are_brought_must_be_those_that_the_spec_names() -> None:
 
 
 def test_only_workers_who_know_of_brought_tensors_are_drawn_and_only_new_networks_take_them() -> None:
-    market = Bringing().to_pooled()
+    market = UploadedStartMarket().to_pooled()
     assert tasks.needed_rules(market.state, market.task) == 2
     given = market.submission()
     figures = (given.spec, given.program, given.init_program, workers.parameters(market.state))

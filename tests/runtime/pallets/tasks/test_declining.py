@@ -6,7 +6,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallets import profiles, proofs, tasks, workers
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.keeping import Keeping
+from tests.runtime.pallets.blobs.keeping import HolderMarket
 from tests.support.chain import account
 
 
@@ -71,7 +71,7 @@ def test_a_task_that_too_many_turn_down_is_over() -> None:
 
 def test_rivals_that_say_nothing_do_not_use_up_the_attempts_of_a_task_whose_data_are_kept() -> None:
     """Holders have the data, so that there is nobody else at fault. Each rival loses a part of its fee."""
-    market = Keeping(solvers=5).to_placed()
+    market = HolderMarket(solvers=5).to_placed()
     silent = set[str]()
     for _ in range(4):
         market.until("assigned")

@@ -51,7 +51,7 @@ def trace(base: bytes, number: int, **changes: Any) -> proofs.TraceStart:
     return proofs.TraceStart(MERGE, base, f"{number}/", 2, 1, (replace(shared, **changes),))
 
 
-class Merging(Stacked):
+class MergeMarket(Stacked):
     """Two tasks have ended in states that a third one starts from: the first has settled, the second may yet fall."""
 
     __test__ = False
@@ -72,7 +72,7 @@ class Merging(Stacked):
 
 
 def test_a_task_made_of_others_stands_once_they_have_settled() -> None:
-    market = Merging()
+    market = MergeMarket()
     assert market.footing == "proven", "nothing has been said of its bases, so that its start is the submitter's own"
     market.submit(SUBMITTER, trace(market.first, 0))
     assert market.footing == "proven"
@@ -87,7 +87,7 @@ def test_a_task_made_of_others_stands_once_they_have_settled() -> None:
 
 
 def test_a_task_falls_with_what_it_is_made_of() -> None:
-    market = Merging()
+    market = MergeMarket()
     market.submit(SUBMITTER, trace(market.second, 1))
     for changes in ({"status": "failed"}, {"status": "settled", "final_root": bytes(32)}):
         state = market.state
@@ -97,7 +97,7 @@ def test_a_task_falls_with_what_it_is_made_of() -> None:
 
 def test_a_footing_is_inherited_through_tasks_for_which_none_is_stored() -> None:
     """As on chains of earlier runtimes, and where a task settles before its base."""
-    market = Merging()
+    market = MergeMarket()
     market.submit(SUBMITTER, trace(market.second, 1))
     state, heirs = market.state, [bytes([number]) * 32 for number in range(3)]
     settled = replace(tasks.require_task(state, MERGE), status="settled", final_root=END)
@@ -111,7 +111,7 @@ def test_a_footing_is_inherited_through_tasks_for_which_none_is_stored() -> None
 
 
 def test_only_what_lies_in_both_states_is_entered() -> None:
-    market = Merging()
+    market = MergeMarket()
     other = bytes([3]) * 32
     for wrong in (
         trace(market.first, 0, root=other),
@@ -131,7 +131,7 @@ def test_only_what_lies_in_both_states_is_entered() -> None:
 
 
 def test_each_tensor_is_shown_once_by_the_submitter_while_the_task_is_open() -> None:
-    market = Merging()
+    market = MergeMarket()
     market.reject("//Solver0", trace(market.first, 0), "NotTheSubmitter")
     market.submit(SUBMITTER, trace(market.first, 0))
     market.reject(SUBMITTER, trace(market.first, 0), "WrongOrigin")
@@ -143,7 +143,7 @@ def valued(given: tasks.Submit, value: int) -> tasks.SubmitWithOptions:
     return tasks.SubmitWithOptions(tasks.SubmitCounted(given, tasks.most_distinct(given)), tasks.Options(value))
 
 
-class Rounds(Stacked):
+class RoundsMarket(Stacked):
     """The first task, which has a ``value``, is in its window, and the others start from its end."""
 
     __test__ = False
@@ -196,7 +196,7 @@ class Rounds(Stacked):
         return {"disputes": {"clock_blocks": 6}}
 
 
-def cost_of(market: Rounds, spec: tasks.TaskSpec) -> int:
+def cost_of(market: RoundsMarket, spec: tasks.TaskSpec) -> int:
     task = tasks.require_task(market.state, tasks.task_id(spec))
     assert task.status == "settled"
     return sum(one.amount for one in task.payments if one.role != "refund")
@@ -205,7 +205,7 @@ def cost_of(market: Rounds, spec: tasks.TaskSpec) -> int:
 @pytest.mark.extended
 def test_the_value_of_a_refuted_proof_repays_four_shards_that_started_from_it() -> None:
     value = 15 * TOKEN
-    market = Rounds(value)
+    market = RoundsMarket(value)
     cheat, estimate = market.solver, market.record.estimate
     stake = 2 * (estimate.solver_fee + estimate.verifier_fee) + 5 * value // 2
     assert market.worker(cheat).locked == estimate.solver_lock == stake
@@ -224,7 +224,7 @@ def test_the_value_of_a_refuted_proof_repays_four_shards_that_started_from_it() 
 @pytest.mark.parametrize("value", [0, 3 * TOKEN, 30 * TOKEN])
 @pytest.mark.parametrize("audit", [{}, {"verifiers": 3, "audits": 4}])
 def test_colluders_never_recover_a_tenth_of_a_slash(value: int, audit: dict[str, int]) -> None:
-    market = Rounds(value, **audit)
+    market = RoundsMarket(value, **audit)
     voided, payments = market.refute_base(), market.record.payments
     pot = sum(one.amount for one in payments if one.role == "jackpot")
     assert voided.to_treasury + pot >= voided.slashed // 10
@@ -250,7 +250,7 @@ def test_a_value_is_staked_only_by_a_solver_that_has_agreed_to_it() -> None:
 
 @pytest.mark.extended
 def test_a_task_that_continues_one_on_a_refuted_base_inherits_its_footing() -> None:
-    market = Rounds()
+    market = RoundsMarket()
     shard = market.add_shard(20)
     market.refute_base()
     market.look_at(shard)

@@ -11,15 +11,15 @@ from solvent.runtime.pallets.disputes.storage import StateDelivered
 from solvent.runtime.pallets.tasks import forgetting, storage
 from solvent.runtime.pallets.tasks.storage import PROGRAMS, USES
 from solvent.runtime.state import Map, State
-from tests.runtime.dispute.test_pallet import Court
+from tests.runtime.dispute.test_pallet import DisputeMarket
 from tests.runtime.market import referee
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, WHISTLEBLOWERS, Market, submission, with_salt
 from tests.runtime.market.test_takeover import take_over
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.test_demands import Withholding
+from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
 from tests.runtime.pallets.proofs.test_outcomes import open_dispute, win
 from tests.runtime.pallets.tasks.stacked import Stacked
-from tests.runtime.pallets.test_magnitudes import ANNA, Told, commitment, revelation
+from tests.runtime.pallets.test_magnitudes import ANNA, ClaimedMagnitudesMarket, commitment, revelation
 from tests.support.chain import account
 
 PALLETS = (tasks, proofs, disputes, reports, profiles, jackpot)
@@ -120,21 +120,21 @@ def test_a_program_stays_as_long_as_a_task_names_it_that_is_not_forgotten() -> N
 
 
 def test_a_dispute_is_forgotten_a_while_after_it_has_ended() -> None:
-    court = Court()
-    court.open()
-    assert court.play(moves=3) == 3
-    court.skip(30)
-    assert court.dispute().status == "open"
-    court.skip(court.dispute().deadline - court.number + 2)
-    assert court.dispute().ended
-    court.skip(30)
-    assert disputes.OLDEST.get(court.state) == 1
-    assert not {"disputes", "verdicts", "moves"} & stored(court)
+    dispute_market = DisputeMarket()
+    dispute_market.open()
+    assert dispute_market.play(moves=3) == 3
+    dispute_market.skip(30)
+    assert dispute_market.dispute().status == "open"
+    dispute_market.skip(dispute_market.dispute().deadline - dispute_market.number + 2)
+    assert dispute_market.dispute().ended
+    dispute_market.skip(30)
+    assert disputes.OLDEST.get(dispute_market.state) == 1
+    assert not {"disputes", "verdicts", "moves"} & stored(dispute_market)
 
 
 @pytest.mark.extended
 def test_a_demand_for_a_state_is_forgotten_with_its_task() -> None:
-    market = Withholding()
+    market = WithholdingMarket()
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
     market.submit(verifier, market.demand(verifier))
@@ -161,7 +161,7 @@ def test_tolerant_tasks_are_forgotten_with_their_profiles_and_reports() -> None:
 
 
 def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None:
-    market = Told(challenge_blocks=12).to_window()
+    market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     segment = market.segments(market.auditors()[0])[1]
     market.submit(ANNA, commitment(market, ANNA, segment))
     market.to_exposed()

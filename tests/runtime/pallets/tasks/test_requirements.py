@@ -45,7 +45,7 @@ def with_operator(program: Program, name: str) -> Program:
     return replace(program, nodes=(*program.nodes[:-1], Node(name, last.attributes, last.inputs)))
 
 
-class Newer(Market):
+class NewOperatorMarket(Market):
     """A market whose task uses an operator that came after the first version of the rules."""
 
     __test__ = False
@@ -58,7 +58,7 @@ class Newer(Market):
         return tasks.Submit(encode(self.spec), encode(self.program), encode(init_program()), ())
 
 
-class NewerTolerant(tolerant.Tolerant):
+class NewOperatorTolerantMarket(tolerant.Tolerant):
     """The same for a tolerant task, which a verifier profiles first."""
 
     __test__ = False
@@ -92,7 +92,7 @@ def test_a_worker_says_what_it_knows_and_is_forgotten_with_its_role() -> None:
 
 def test_a_newer_task_is_drawn_among_those_who_know_it_alone() -> None:
     """Released workers say nothing: they keep their bonds whole, whatever is submitted."""
-    market, able = Newer(), ["//Solver3", "//Verifier1", "//Verifier4"]
+    market, able = NewOperatorMarket(), ["//Solver3", "//Verifier1", "//Verifier4"]
     market.author(*knowing(*able))
     market.to_settled()
     assert tasks.needed_rules(market.state, market.task) == NOW
@@ -103,7 +103,7 @@ def test_a_newer_task_is_drawn_among_those_who_know_it_alone() -> None:
 
 
 def test_who_replaces_a_verifier_knows_the_task_too() -> None:
-    market, able = Newer(), {"//Verifier0", "//Verifier2", "//Verifier5"}
+    market, able = NewOperatorMarket(), {"//Verifier0", "//Verifier2", "//Verifier5"}
     market.author(*knowing("//Solver0", *sorted(able)))
     market.to_auditing()
     first = market.auditors()
@@ -113,19 +113,19 @@ def test_who_replaces_a_verifier_knows_the_task_too() -> None:
 
 
 def test_a_newer_task_is_profiled_by_those_who_know_it() -> None:
-    market = NewerTolerant()
+    market = NewOperatorTolerantMarket()
     market.author(*knowing("//Verifier2"), *knowing("//Verifier3", rules=NOW - 1))
     market.to_profiling()
     assert market.profiler == "//Verifier2"
 
 
 def test_a_newer_task_waits_for_who_knows_it_and_ends_as_others_that_nobody_takes() -> None:
-    market = Newer()
+    market = NewOperatorMarket()
     market.author(*knowing("//Solver1"))  # and no verifier does
     market.to_pooled()
     market.until("expired")
     assert market.record.escrow == 0
-    late = Newer().to_pooled()
+    late = NewOperatorMarket().to_pooled()
     late.skip(3)
     late.author(*knowing("//Solver1", "//Verifier0", "//Verifier1", rules=NOW + 5))
     late.until("assigned")
@@ -161,7 +161,7 @@ def test_draws_for_other_tasks_are_what_they_were() -> None:
 
 
 def test_a_task_that_needs_newer_rules_than_the_chain_has_is_refused_in_words() -> None:
-    market = Newer("sub_next")
+    market = NewOperatorMarket("sub_next")
     said = market.reject(SUBMITTER, market.submission(), "InvalidSpec").error.message
     assert f"sub_next needs runtime version {NOW + 1}, and this network runs version {NOW}" in said
 

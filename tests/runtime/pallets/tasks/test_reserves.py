@@ -9,7 +9,7 @@ from solvent.runtime.pallets import blobs, disputes, tasks, workers
 from solvent.runtime.pallets.tasks.reserves import reserves_of
 from tests.runtime.market.market import SPEC, SUBMITTER, TOKEN, VERIFIERS, Market
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.test_demands import Withholding
+from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
 
 
 def dearest_dispute(market: Market) -> int:
@@ -39,7 +39,7 @@ def test_in_a_tolerant_task_the_solver_reserves_one_against_each_verifier_and_th
 
 
 def test_where_states_can_be_demanded_the_solver_reserves_the_pay_of_their_holders() -> None:
-    market = Withholding()
+    market = WithholdingMarket()
     market.to_drawn()
     pot = blobs.compute_pot(market.state, [blobs.Item(bytes(32), 16)])
     assert reserve(market, market.solver) == tasks.segment_count(market.spec) * pot > 0
@@ -57,14 +57,14 @@ def test_nobody_trains_what_no_verifier_has_stake_and_reserve_for(lacking: int, 
 
 def test_a_task_whose_states_could_cost_the_solver_more_than_it_pays_is_refused_with_the_limit_that_does() -> None:
     """Else its submitter's own verifiers demand them all, and its own holders are paid by an honest solver."""
-    market = Withholding(price=TOKEN // 100)
+    market = WithholdingMarket(price=TOKEN // 100)
     refusal = market.reject(SUBMITTER, market.submission(), "InvalidSpec")
     market.spec = replace(market.spec, price_limit=int(refusal.error.message.split()[-1].replace(",", "")))
     market.submit(SUBMITTER, market.submission())
 
 
 def test_a_solver_is_paid_what_the_demands_of_its_verifiers_can_cost_it_however_little_solvers_ask() -> None:
-    market = Withholding(solvers=8, price=TOKEN // 100)
+    market = WithholdingMarket(solvers=8, price=TOKEN // 100)
     market.spec = replace(market.spec, price_limit=100_000_000)
     market.task = tasks.task_id(market.spec)
     market.to_placed().to_assigned()

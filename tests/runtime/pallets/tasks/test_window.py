@@ -23,7 +23,7 @@ def agree(market: Market, who: str, blocks: int) -> None:
     market.author((who, workers.Declare(role, 4)), (who, workers.SetTerms(role, ANY_STAKE, False, blocks)))
 
 
-class Patient(Market):
+class LongWindowMarket(Market):
     """A market whose workers have agreed to the window that its task asks for. Mutable."""
 
     def __init__(self, blocks: int) -> None:
@@ -32,13 +32,13 @@ class Patient(Market):
         for who in (SOLVERS[0], *VERIFIERS[:2]):
             agree(self, who, BLOCKS)
 
-    def to_pooled(self) -> Patient:
+    def to_pooled(self) -> LongWindowMarket:
         self.submit(SUBMITTER, with_window(self, self.window))
         return self
 
 
 def test_the_window_lasts_as_asked_and_each_worker_is_paid_for_its_stake() -> None:
-    usual, market = Patient(0).to_window(), Patient(BLOCKS).to_window()
+    usual, market = LongWindowMarket(0).to_window(), LongWindowMarket(BLOCKS).to_window()
     assert market.board.window - market.board.begun == BLOCKS > usual.board.window - usual.board.begun
     priced = market.record.estimate
     solver, verifier = (stake * 500 * BLOCKS // 10**9 for stake in (priced.solver_lock, priced.verifier_lock))

@@ -11,13 +11,13 @@ from solvent.runtime.pallets import groups, proofs, system, tasks, workers
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts
 from tests.runtime.market.market import BOND, SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, with_salt
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
-from tests.runtime.pallets.test_groups import BOX, PUBLIC, Closed, keys_for
+from tests.runtime.pallets.test_groups import BOX, PUBLIC, PrivateMarket, keys_for
 from tests.support.chain import account
 
 NOW, VICTIM, PUPPET = system.RULES_VERSION, "//Solver3", "//Verifier1"
 
 
-class Chosen(Closed, Tolerant):
+class PrivateTolerantMarket(PrivateMarket, Tolerant):
     """A private tolerant task for one solver and one verifier."""
 
     __test__ = False
@@ -26,7 +26,7 @@ class Chosen(Closed, Tolerant):
         super().__init__(chosen=(VICTIM, PUPPET), spec=replace(TOLERANT, verifiers=1), **changes)
 
     def to_sought(self) -> Market:
-        return Closed.to_pooled(self)
+        return PrivateMarket.to_pooled(self)
 
     to_pooled = Tolerant.to_pooled
 
@@ -89,7 +89,7 @@ def test_no_job_stakes_more_than_its_worker_allows() -> None:
 
 
 def test_a_private_task_waits_until_its_solver_has_opted_in() -> None:
-    market = Closed(chosen=(VICTIM, *VERIFIERS[:2]))
+    market = PrivateMarket(chosen=(VICTIM, *VERIFIERS[:2]))
     market.submit(VICTIM, workers.SetTerms("solver", ANY_STAKE, False))
     market.to_pooled().skip(6)
     assert market.record.status == "pooled"
@@ -130,7 +130,7 @@ def test_a_profiler_is_paused_for_a_missed_acceptance() -> None:
 @pytest.mark.parametrize("rules", [2, NOW])
 def test_a_stranger_that_names_an_offline_solver_only_loses(rules: int) -> None:
     """It pays the profile to its own verifier, and the solver's fine used to repay that."""
-    market = Chosen(pool_blocks=8)
+    market = PrivateTolerantMarket(pool_blocks=8)
     market.submit(VICTIM, workers.Declare("solver", rules))
     victim, gang, drawn = market.owned(VICTIM), market.owned(SUBMITTER) + market.owned(PUPPET), 0
     for number in range(3):
@@ -157,7 +157,7 @@ def test_an_absent_verifier_with_a_small_bond_is_fined_by_what_it_locks() -> Non
 
 @pytest.mark.parametrize("is_listed", [False, True], ids=["left out", "given unusable keys"])
 def test_a_verifier_whose_keys_are_taken_away_is_not_fined(is_listed: bool) -> None:
-    market = Closed()
+    market = PrivateMarket()
     locked_out, _ = market.to_opened().auditors()
     kept = keys_for(SUBMITTER, *(who for who in market.chosen if is_listed or who != locked_out), box=BOX + bytes(32))
     market.submit(SUBMITTER, groups.ChangeKeys(market.task, kept, PUBLIC))
@@ -214,7 +214,7 @@ def test_verifiers_that_leave_cannot_draw_audits_until_an_honest_segment_fails(l
 
 @pytest.mark.extended
 def test_the_submitter_may_audit_a_private_tolerant_proof_that_nobody_has_passed() -> None:
-    market = Chosen()
+    market = PrivateTolerantMarket()
     market.submit(SUBMITTER, workers.Register("verifier", BOND, 400_000, 8))
     market.submit(SUBMITTER, workers.Declare("verifier", 2))
     market.to_auditing()
