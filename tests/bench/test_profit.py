@@ -24,6 +24,7 @@ from solvent.bench.market.profit.findings import (
     DRAWN,
     ESCAPED,
     KEEPS_STAKE,
+    NARROW,
     POORER,
     RICHER,
     SEATED,
@@ -141,6 +142,12 @@ def test_a_fault_of_version_4_is_confirmed_there_and_does_not_show_on_the_draft(
     suspicion = next(suspicion for suspicion in suspect(outcome) if (suspicion.kind, suspicion.who) == fault)
     assert confirm(Search(4, seed=1).play, strategy, suspicion) is not None
     assert not suspicions(RULES_VERSION, strategy)
+
+
+@pytest.mark.slow
+def test_the_search_finds_the_first_three_faults_of_version_4_by_itself() -> None:
+    faults = {(finding.fault.kind, finding.fault.who) for finding in search(4, 3, 210, inf).findings.values()}
+    assert {(POORER, "solver"), (NARROW, "estimate"), (KEEPS_STAKE, "solver")} <= faults
 
 
 @pytest.mark.parametrize("stop_signal", [signal.SIGINT, signal.SIGTERM])

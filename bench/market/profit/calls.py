@@ -18,7 +18,7 @@ from solvent.runtime.codec import Record, replace
 MONEY = ("amount", "bond", "deposit")
 """Names of arguments that are tokens."""
 RECENT = 4
-"""Values that are remembered of each field."""
+"""How many recent values of each field are remembered."""
 
 
 class Sender(NamedTuple):
@@ -37,10 +37,12 @@ def fields_of(kind: type[Record]) -> dict[str, Any]:
 
 
 class Generator:
-    """Makes up calls for the members of a coalition. Mutable: it remembers what events said."""
+    """Generates calls for the members of a coalition. Mutable: it remembers the fields of events."""
 
     def __init__(self, dice: Random, members: Sequence[bytes], others: Sequence[bytes]) -> None:
-        self.dice, self.members, self.others = dice, members, others
+        self.dice = dice
+        self.members = members
+        self.others = others
         self._recent: dict[str, list[Any]] = defaultdict(list)
         self._own: Mapping[bytes, dict[str, Any]] = {member: {} for member in members}
 
@@ -48,7 +50,7 @@ class Generator:
         """Remember the fields of an event."""
         fields = {name: getattr(event, name) for name in event.__struct_fields__}
         for name, value in fields.items():
-            self._recent[name] = [value, *(one for one in self._recent[name] if one != value)][:RECENT]
+            self._recent[name] = [value, *(older for older in self._recent[name] if older != value)][:RECENT]
         if fields.get("account") in self._own:
             self._own[fields["account"]].update(fields)
 
@@ -61,7 +63,8 @@ class Generator:
         call = self.generate(kind, sender)
         for index, name in enumerate(call.__struct_fields__):
             value = getattr(call, name)
-            if index == 0 and type(subject := getattr(sender.event, name, None)) is type(value):
+            subject = getattr(sender.event, name, None)
+            if index == 0 and type(subject) is type(value):
                 call = replace(call, **{name: subject})
             elif type(value) is int and name not in MONEY:
                 call = replace(call, **{name: number})
@@ -76,7 +79,10 @@ class Generator:
 
     def _value(self, name: str, hint: Any, sender: Sender) -> Any:
         dice = self.dice
-        kind, bounds = get_args(hint)[:2] if get_origin(hint) is Annotated else (hint, None)
+        kind = hint
+        bounds = None
+        if get_origin(hint) is Annotated:
+            kind, bounds = get_args(hint)[:2]
         if kind is int and name in MONEY:
             return dice.choice(sender.sums)
         related = (getattr(sender.event, name, None), self._own[sender.account].get(name))
@@ -104,7 +110,8 @@ class Generator:
     def _sequence(self, name: str, items: tuple[Any, ...], bounds: Any, sender: Sender) -> tuple[Any, ...]:
         if items[-1] is not Ellipsis:
             return tuple(self._value(name, item, sender) for item in items)
-        least, most = getattr(bounds, "min_length", None) or 0, getattr(bounds, "max_length", None) or 16
+        least = getattr(bounds, "min_length", None) or 0
+        most = getattr(bounds, "max_length", None) or 16
         count = max(least, min(most, self.dice.choice((0, 1, 1, 2, most, most))))
         if _is_account(items[0]):
             return tuple(self.members[:count])

@@ -45,13 +45,13 @@ CONDUCTS: dict[str, dict[str, Any]] = {
     "blind receipts": {"signs_blindly": True},
     "false challenges": {"whistleblower": WhistleblowerStrategy(errs=True)},
 }
-"""Each of `CHEATS` as the harness knows it."""
+"""The arguments of the harness's ``set_conduct`` for each of `CHEATS`."""
 ATTEMPTS = 4
-"""At arguments with which a call succeeds."""
+"""How often arguments are generated for a call, until it succeeds."""
 REFUSALS = 3
-"""Members in a row that find none, after which the others do not try."""
+"""After this many members in a row have failed with a kind of call, the others do not try it."""
 FIRINGS = 8
-"""Of one burst in a game."""
+"""The most times that one burst is sent in a game."""
 REPEATS_PER_BLOCK = 8
 """Repeated calls that are tried in one block of a copy, so that even heavy ones have room."""
 CANDIDATES = 144
@@ -70,21 +70,25 @@ NOISE = ("ExtrinsicSucceeded", "ExtrinsicFailed", "FeesDistributed", "NewSession
 def calls_of(rules: Rules) -> dict[str, type[Record]]:
     """Return the argument records of a runtime's calls, by ``pallet.call``."""
     pallets = rules.module("registry").PALLETS
-    return {f"{one.name}.{call.name}": call.arguments for one in pallets for call in one.calls.values()}
+    return {f"{pallet.name}.{call.name}": call.arguments for pallet in pallets for call in pallet.calls.values()}
 
 
 @cache
 def name_of(rules: Rules, kind: type[Record]) -> str:
     """Return the ``pallet.call`` of an argument record. Workers use the draft's records on every runtime."""
     pallets = (*rules.module("registry").PALLETS, *PALLETS)
-    return next(f"{one.name}.{call.name}" for one in pallets for call in one.calls.values() if call.arguments is kind)
+    return next(
+        f"{pallet.name}.{call.name}" for pallet in pallets for call in pallet.calls.values() if call.arguments is kind
+    )
 
 
 class Coalition:
     """The members of one game. Mutable."""
 
     def __init__(self, world: World, strategy: Strategy) -> None:
-        self.world, self.market, self.tactics = world, world.market, strategy.tactics
+        self.world = world
+        self.market = world.market
+        self.tactics = strategy.tactics
         self.dice = Random(strategy.seed)
         others = [account(name) for name in world.roles if name not in world.members]
         self.generator = Generator(self.dice, list(world.accounts), others)
@@ -93,7 +97,7 @@ class Coalition:
         self.defects: set[str] = set()
         """Calls that met a mistake in the runtime's code when they were tried."""
         self.idle_tasks: list[bytes] = []
-        self.looks_ahead = any(one.early or one.kind in ("steer", "delay") for one in self.tactics)
+        self.looks_ahead = any(tactic.early or tactic.kind in ("steer", "delay") for tactic in self.tactics)
         self.effort = 0
         """What it has executed in copies of the chain, in blocks."""
         self._fired = Counter[Tactic]()
@@ -120,36 +124,41 @@ class Coalition:
 
     def does(self, cheat: str) -> bool:
         """Return whether one of the tactics is that cheat."""
-        return any(one.kind == "cheat" and one.how == cheat for one in self.tactics)
+        return any(tactic.kind == "cheat" and tactic.how == cheat for tactic in self.tactics)
 
     def observe(self, events: Iterable[Record], sent: Iterable[Sent]) -> None:
         """Note what a block did. Calls that it had no room for go into the next one."""
         for event in events:
             self.generator.observe(event)
-        full = (one for one in sent if one.code == "block_full")
-        self.backlog = [(one.who, one.call) for one in full if one.who not in self.market.players]
+        left_out = (extrinsic for extrinsic in sent if extrinsic.code == "block_full")
+        self.backlog = [
+            (extrinsic.who, extrinsic.call) for extrinsic in left_out if extrinsic.who not in self.market.players
+        ]
 
     def act(self, events: Sequence[Record], may_begin: bool) -> list[Act]:
         """Return the members' calls for the next block, after one with these events. Unless they ``may_begin``
         anything, they only send what they have held back."""
-        calls, self.backlog = self.backlog, []
-        is_near = self.looks_ahead and self.market.chain.next_deadline() <= self.market.clock + 2
-        ahead = self._look_ahead([]) if is_near else self.market.chain
-        coming = ahead.events() if is_near else []
-        for key, call in list(self._delayed.items()) if is_near else ():
-            if ahead.foresee(key[0], call) is not None:
-                calls.append((key[0], self._delayed.pop(key)))
-        for tactic in self.tactics if may_begin else ():
+        calls = self.backlog
+        self.backlog = []
+        coming: Sequence[Record] = []
+        is_deadline_near = self.looks_ahead and self.market.chain.next_deadline() <= self.market.clock + 2
+        if is_deadline_near:
+            ahead = self._look_ahead([])
+            coming = ahead.events()
+            for key, call in list(self._delayed.items()):
+                who, _, _ = key
+                if ahead.foresee(who, call) is not None:  # it would fail then, so this is its last moment
+                    calls.append((who, self._delayed.pop(key)))
+        if not may_begin:
+            return calls
+        for tactic in self.tactics:
+            occasions = coming if tactic.early else events
             if tactic.kind == "steer":
                 calls += self._steer(coming)
             elif tactic.kind == "repeat":
-                calls += self._repeat_after(tactic, coming if tactic.early else events)
-            elif tactic.kind in ("burst", "flood") and self._fired[tactic] < (FIRINGS if tactic.kind == "burst" else 1):
-                named = ((type(one).__name__, one) for one in (coming if tactic.early else events))
-                triggers = [one for name, one in named if name not in NOISE and tactic.trigger in ("", name)]
-                made = self._fire(tactic, self.dice.choice(triggers)) if triggers else []
-                self._fired[tactic] += bool(triggers)
-                calls += made
+                calls += self._repeat_after(tactic, occasions)
+            elif tactic.kind in ("burst", "flood"):
+                calls += self._fire_after(tactic, occasions)
         return calls
 
     # --- duties
@@ -161,7 +170,8 @@ class Coalition:
         segment = getattr(call, "segment", None)
         is_forced = self.market.is_forced(who, task) if task and self.world.roles[who] == "verifier" else None
         conditions = {"always": True, "at random": Random(who.encode() + task + name.encode()).random() < 0.5}
-        conditions |= {} if is_forced is None else {"if forced": is_forced, "unless forced": not is_forced}
+        if is_forced is not None:
+            conditions |= {"if forced": is_forced, "unless forced": not is_forced}
         self.duties.update(Duty(name, condition) for condition in conditions)
         if self.does(HIDDEN_SEGMENT) and name.startswith("disputes.place_") and segment == FALSE_SEGMENT:
             return None
@@ -177,7 +187,8 @@ class Coalition:
     # --- calls of its own
 
     def _sender(self, who: str, event: Record | None = None) -> Sender:
-        balances, state = self.world.rules.balances, self.market.state
+        balances = self.world.rules.balances
+        state = self.market.state
         free = max(balances.spendable(state, account(who)) - 10 * TOKEN, 0)
         treasury = balances.spendable(state, self.world.rules.treasury.ACCOUNT)
         sums = (0, 1, TOKEN, 100 * TOKEN, free // 2, free, free, self.market.wealth(who), treasury // 20, treasury)
@@ -185,7 +196,8 @@ class Coalition:
 
     def _make(self, names: Sequence[str], kinds: Sequence[type[Record]], event: Record | None = None) -> list[Act]:
         """Return a call of each kind for each member, where arguments turn up with which it succeeds in a copy."""
-        senders, copy = {who: self._sender(who, event) for who in names}, self._copy()
+        senders = {who: self._sender(who, event) for who in names}
+        copy = self._copy()
         with copy.block():
             for kind in kinds:
                 refused = 0
@@ -194,7 +206,7 @@ class Coalition:
                     if refused == REFUSALS:
                         break
         self.effort += 1 + len(copy.sent) // CALLS_PER_BLOCK
-        return [(one.who, one.call) for one in copy.sent]
+        return [(sent.who, sent.call) for sent in copy.sent]
 
     def _try(self, copy: MemoryChain, who: str, kind: type[Record], sender: Sender) -> bool:
         for _ in range(ATTEMPTS if kind.__struct_fields__ else 1):
@@ -207,7 +219,8 @@ class Coalition:
 
     def _possible(self, who: str, kinds: Iterable[type[Record]]) -> list[type[Record]]:
         """Return the kinds of calls with which a member can succeed now. All are tried in one block, and undone."""
-        sender, copy = self._sender(who), self._copy()
+        sender = self._sender(who)
+        copy = self._copy()
 
         def succeeds(kind: type[Record]) -> bool:
             with copy.undone():
@@ -216,10 +229,26 @@ class Coalition:
         with copy.block():
             return list(filter(succeeds, kinds))
 
+    def _fire_after(self, tactic: Tactic, events: Sequence[Record]) -> list[Act]:
+        """Return the calls of a burst or flood, if one of the events triggers it and it is not used up."""
+        max_firings = FIRINGS if tactic.kind == "burst" else 1
+        if self._fired[tactic] >= max_firings:
+            return []
+        triggers = []
+        for event in events:
+            name = type(event).__name__
+            if name not in NOISE and tactic.trigger in ("", name):
+                triggers.append(event)
+        if not triggers:
+            return []
+        self._fired[tactic] += 1
+        return self._fire(tactic, self.dice.choice(triggers))
+
     def _fire(self, tactic: Tactic, event: Record) -> list[Act]:
         if tactic.kind == "flood":
             return self._flood(tactic)
-        known, members = calls_of(self.world.rules), self.world.members
+        known = calls_of(self.world.rules)
+        members = self.world.members
         senders = self.dice.sample(members, min(tactic.size, len(members)))
         return self._make(senders, [known[name] for name in tactic.calls if name in known], event)
 
@@ -302,17 +331,22 @@ class Coalition:
 
     def _steer(self, coming: Sequence[Record]) -> list[Act]:
         """Return the calls after which the most draws and seats fall to members."""
-        contests = [one for one in coming if DRAWS.get(type(one).__name__) in self.world.staff or _seated(one)]
+        contests = [event for event in coming if DRAWS.get(type(event).__name__) in self.world.staff or _seated(event)]
         best: list[Act] = []
-        most, places = self._wins(coming), len(_winners(contests))
-        if most >= places or self._steered >= STEERED:
+        most_wins = self._wins(coming)
+        seats = len(_winners(contests))
+        if most_wins >= seats or self._steered >= STEERED:
             return best
         cost = 3 if any(map(_seated, contests)) else 1
         self._steered += cost
         for calls in islice(self._candidates(contests[0], coming), CANDIDATES // cost):
-            if calls and (wins := self._wins(self._look_ahead(calls).events())) > most:
-                best, most = calls, wins
-            if most >= places:
+            if not calls:
+                continue
+            wins = self._wins(self._look_ahead(calls).events())
+            if wins > most_wins:
+                best = calls
+                most_wins = wins
+            if most_wins >= seats:
                 break
         return best
 
@@ -321,7 +355,9 @@ class Coalition:
         that changes the result. Before an election, those without a role send some of the calls of its pallet."""
         known = calls_of(self.world.rules)
         if _seated(contest):
-            pallet = next(one for one in self.world.rules.registry.PALLETS if type(contest) in one.events.values())
+            pallet = next(
+                pallet for pallet in self.world.rules.registry.PALLETS if type(contest) in pallet.events.values()
+            )
             kinds = [call.arguments for call in pallet.calls.values()]
             idle = [name for name in self.world.members if name not in self.world.roles]
             while True:
@@ -337,10 +373,8 @@ class Coalition:
 
     def _changes(self, calls: Sequence[Act], coming: Sequence[Record]) -> bool:
         """Return whether the calls change anything about the draws that are coming."""
-        before, after = (
-            [one for one in events if type(one).__name__ in DRAWS]
-            for events in (coming, self._look_ahead(calls).events())
-        )
+        before = [event for event in coming if type(event).__name__ in DRAWS]
+        after = [event for event in self._look_ahead(calls).events() if type(event).__name__ in DRAWS]
         return before != after
 
     def _wins(self, events: Iterable[Record]) -> int:
@@ -353,4 +387,10 @@ def _seated(event: Any) -> tuple[bytes, ...]:
 
 
 def _winners(events: Iterable[Record]) -> list[bytes]:
-    return [one for event in events for one in ([drawn_by(event)] if type(event).__name__ in DRAWS else _seated(event))]
+    winners = []
+    for event in events:
+        if type(event).__name__ in DRAWS:
+            winners.append(drawn_by(event))
+        else:
+            winners += _seated(event)
+    return winners

@@ -15,30 +15,39 @@ from solvent.runtime.parameters import TOKEN
 
 KINDS = {"exact": ("exact", False), "exact, kept by holders": ("exact", True), "tolerant": ("tolerant", False)}
 """The mode of each kind of task, and whether holders keep its data."""
-SOLVER, VERIFIER, HOLDERS = "//Solver", "//Verifier", numbered("Holder", 5)
+SOLVER = "//Solver"
+VERIFIER = "//Verifier"
+HOLDERS = numbered("Holder", 5)
 LONGEST = 10_000
 
 
 def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
     """Return what an honest task takes: units, gas and blocks."""
-    rules, balances = Rules.of(version), dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, BANK, *HOLDERS), 2 * POT)
+    rules = Rules.of(version)
+    balances = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, BANK, *HOLDERS), 2 * POT)
     parameters = {} if has_holders else {"blobs": {"receipts": 0}}
     with PalletMarket(rules, "mainnet", balances, parameters=parameters) as market:
         market.solver(SOLVER, bond=HONEST_BOND)
         market.verifier(VERIFIER, bond=HONEST_BOND)
-        for holder in HOLDERS if has_holders else ():
-            market.holder(holder)
+        if has_holders:
+            for holder in HOLDERS:
+                market.holder(holder)
         market.step([(BANK, rules.balances.Transfer(rules.treasury.POT, POT))])
         for _ in range(3):
             market.step()
-        name, began = market.submit(SUBMITTER, TaskPlan(mode=mode)), market.number
-        fees, reserve, locks = sum(one.fee for one in market.step()), 0, {SOLVER: 0, VERIFIER: 0}
-        while (task := market.task(name)).status != "settled":
+        task_id = market.submit(SUBMITTER, TaskPlan(mode=mode))
+        began = market.number
+        fees = sum(sent.fee for sent in market.step())
+        reserve = 0
+        locks = {SOLVER: 0, VERIFIER: 0}
+        task = market.task(task_id)
+        while task.status != "settled":
             assert market.number < began + LONGEST, f"an honest task is still {task.status}"
-            fees += sum(one.fee for one in market.advance())
-            locks = {who: max(locks[who], rules.workers.locked(market.state, account(who), name)) for who in locks}
+            fees += sum(sent.fee for sent in market.advance())
+            locks = {who: max(locks[who], rules.workers.locked(market.state, account(who), task_id)) for who in locks}
             if version > 1:
                 reserve = max((reserve, *(amount for _, amount in rules.workers.RESERVED.items(market.state))))
+            task = market.task(task_id)
         return {
             "submitter_pays": balances[SUBMITTER] - market.wealth(SUBMITTER),
             "calls_cost": fees,
@@ -53,12 +62,14 @@ def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
 
 def compare(progress: Progress) -> Report:
     """Report the costs of each kind of task under all runtime versions."""
-    figures, rows = {}, []
+    figures = {}
+    rows = []
     for kind, (mode, has_holders) in KINDS.items():
         progress(f"{kind}: a task under each runtime version")
-        costs = figures[kind] = [costs_of(version, mode, has_holders) for version in VERSIONS]
+        costs = [costs_of(version, mode, has_holders) for version in VERSIONS]
+        figures[kind] = costs
         for name, before in costs[-2].items():
-            cells = [say(name, one[name]) for one in costs]
+            cells = [format_cost(name, version_costs[name]) for version_costs in costs]
             change = f"{100 * costs[-1][name] / before - 100:+.1f} %" if before else ""
             rows.append((kind, name.replace("_", " "), *cells, change))
             kind = ""
@@ -67,6 +78,10 @@ def compare(progress: Progress) -> Report:
     return Report("profit", {"lines": [], "costs": figures}, (table,))
 
 
-def say(name: str, amount: int) -> str:
+def format_cost(name: str, amount: int) -> str:
     """Format a result: gas and blocks as integers, amounts in SOLV."""
     return f"{amount:,}" if name in ("gas", "blocks") else f"{amount / TOKEN:,.2f}"
+
+
+say = format_cost
+"""The name in releases up to 0.4.0."""

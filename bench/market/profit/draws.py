@@ -12,7 +12,7 @@ from math import prod
 from typing import Any, NamedTuple
 
 DRAWS = {"Assigned": "solver", "VerifierDrawn": "verifier", "ProfilerDrawn": "verifier", "CommitteeDrawn": "holder"}
-"""Events that tell of a draw, and its role."""
+"""The events that report a draw, and the role that is drawn."""
 ADVANTAGES = (0.2, 0.5, 0.9)
 """The alternatives that are bet on: the part of its lost draws that the coalition turns into wins."""
 FEW_SOLVERS = 6
@@ -31,7 +31,9 @@ class Draw(NamedTuple):
 def drawn_by(event: Any) -> bytes:
     """Return who a draw fell on; the first seat of a committee."""
     role = DRAWS[type(event).__name__]
-    return bytes(next(iter(event.committee), b"") if role == "holder" else getattr(event, role))
+    if role == "holder":
+        return bytes(next(iter(event.committee), b""))
+    return bytes(getattr(event, role))
 
 
 def warranted_chance(role: str, stake: int, others: Sequence[int]) -> float:
@@ -42,7 +44,8 @@ def warranted_chance(role: str, stake: int, others: Sequence[int]) -> float:
     """
     if not others or (role == "solver" and len(others) + 1 < FEW_SOLVERS):
         return 1.0
-    return min(1.0, (2 if role == "solver" else 1) * stake / (stake + sum(others)))
+    factor = 2 if role == "solver" else 1
+    return min(1.0, factor * stake / (stake + sum(others)))
 
 
 def evidence(draws: Sequence[Draw]) -> float:

@@ -49,7 +49,9 @@ class Game:
     """A strategy played on one runtime. Mutable; `play` it once."""
 
     def __init__(self, rules: Rules, strategy: Strategy, log: Progress = silent) -> None:
-        self.rules, self.setting, self.log = rules, strategy.setting, log
+        self.rules = rules
+        self.setting = strategy.setting
+        self.log = log
         self.world = World(rules, strategy.setting, strategy.seed)
         self.market = self.world.market
         self.coalition = Coalition(self.world, strategy)
@@ -108,15 +110,15 @@ class Game:
         order = self.world.order(who, kind, len(self._tasks), base)
         if order is None:
             return
-        task = order.task
+        task_id = order.task
         self.market.publish(order)
         if kind in CONTINUED:
-            self._continued[CONTINUED[kind], task] = who
-        self._tasks.append(task)
+            self._continued[CONTINUED[kind], task_id] = who
+        self._tasks.append(task_id)
         if base:
-            self.judge.starts[task] = base, self.rules.proofs.PROOFS.get(self.market.state, base).checkpoints[-1]
+            self.judge.starts[task_id] = base, self.rules.proofs.PROOFS.get(self.market.state, base).checkpoints[-1]
         if who == SUBMITTER:
-            self.judge.honest_tasks.add(task)
+            self.judge.honest_tasks.add(task_id)
         self._block([(who, call) for call in order.calls], wait=False)
 
     def _is_over(self) -> bool:
@@ -128,23 +130,23 @@ class Game:
         while not until() and self.market.number < end:
             self._block(list(self._give_up()), limit=end)
             for event in list(self._events):
-                if who := self._continued.pop((type(event).__name__, getattr(event, "task", b"")), ""):
+                who = self._continued.pop((type(event).__name__, getattr(event, "task", b"")), "")
+                if who:
                     with suppress(NoResult, BlobFailed):  # its solver withholds the weights
                         self._submit(who, "exact", event.task)
 
     def _give_up(self) -> Iterator[Act]:
         """Yield the cancellations of tasks that have waited long for a worker, each once."""
-        for name in self._tasks:
-            task = self.world.find(name) if name not in self._cancelled else None
-            if (
-                task is not None
-                and task.status in WAITING
-                and task.deadline
-                and self.market.clock > task.pooled + PATIENCE
-            ):
-                call = (self.market.names[task.submitter], self.rules.tasks.Cancel(name))
+        for task_id in self._tasks:
+            if task_id in self._cancelled:
+                continue
+            task = self.world.find(task_id)
+            if task is None or task.status not in WAITING or not task.deadline:
+                continue
+            if self.market.clock > task.pooled + PATIENCE:
+                call = (self.market.names[task.submitter], self.rules.tasks.Cancel(task_id))
                 if self.market.chain.foresee(*call) is None:
-                    self._cancelled.add(name)
+                    self._cancelled.add(task_id)
                     yield call
 
     def _wind_up(self) -> None:
@@ -177,30 +179,42 @@ class Game:
         self._observe(market.advance(limit))
 
     def _observe(self, sent: Sequence[Sent]) -> None:
-        self._events = events = [one for one in self.market.events() if type(one).__name__ not in NOISE]
+        events = [event for event in self.market.events() if type(event).__name__ not in NOISE]
+        self._events = events
         self.judge.observe(events, sent)
         self.coalition.observe(events, sent)
         kinds = {type(event).__name__ for event in events}
         if self._is_open and self.market.number > STAGGER + 1:
-            self.triggers.update(Trigger(type(one).__name__, one.__struct_fields__) for one in events)
+            self.triggers.update(Trigger(type(event).__name__, event.__struct_fields__) for event in events)
         for extrinsic in sent:
             if extrinsic.who in self.world.roles and extrinsic.who not in self.world.members:
                 self.workload[extrinsic.who, type(extrinsic.call).__name__] += 1
         self._blocks_and_calls += 1 + len(sent)
         states = {"ProofRegistered": self.setting.segments, "StateDemanded": STATES_PER_DEMAND}
         self._states += sum(states.get(type(event).__name__, 0) for event in events)
-        self.seen |= kinds | {f"{one.who in self.world.members} {one.code}" for one in sent if not one.ok}
+        failures = {f"{extrinsic.who in self.world.members} {extrinsic.code}" for extrinsic in sent if not extrinsic.ok}
+        self.seen |= kinds | failures
         if self.log is not silent:
-            calls = [
-                f"{one.who} {name_of(self.rules, type(one.call))}{self._show(one.call)} {one.code}" for one in sent
-            ]
-            for line in (*calls, *(f"  {type(event).__name__}{self._show(event)}" for event in events)):
-                self.log(f"{self.market.number:>7} {line}")
+            self._log_block(sent, events)
+
+    def _log_block(self, sent: Sequence[Sent], events: Sequence[Record]) -> None:
+        height = f"{self.market.number:>7}"
+        for extrinsic in sent:
+            name = name_of(self.rules, type(extrinsic.call))
+            self.log(f"{height} {extrinsic.who} {name}{self._show(extrinsic.call)} {extrinsic.code}")
+        for event in events:
+            self.log(f"{height}   {type(event).__name__}{self._show(event)}")
 
     def _show(self, value: Any) -> str:
         """Return a value in short: accounts by name, hashes by their start."""
         if isinstance(value, Record):
-            return f"({', '.join(f'{name}={self._show(getattr(value, name))}' for name in value.__struct_fields__)})"
+            fields = (f"{name}={self._show(getattr(value, name))}" for name in value.__struct_fields__)
+            return f"({', '.join(fields)})"
         if isinstance(value, tuple):
-            return f"[{', '.join(map(self._show, value[:5]))}{', ...' * (len(value) > 5)}]"
-        return self.market.names.get(value, value[:4].hex()) if isinstance(value, bytes) else str(value)
+            items = [self._show(item) for item in value[:5]]
+            if len(value) > 5:
+                items.append("...")
+            return f"[{', '.join(items)}]"
+        if isinstance(value, bytes):
+            return self.market.names.get(value, value[:4].hex())
+        return str(value)

@@ -25,6 +25,7 @@ from solvent.bench.market.profit.findings import (
 from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import NO_TRAINING, SKIPPING, TAMPERING
 from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
+from solvent.ml.workers.common.demand_costs import PAY_PER_DEMAND_FEE
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.pallets.tasks import reservation_of
@@ -56,6 +57,8 @@ class Judge:
         """Task and verifier -> the segments of its last verdict. A void proof has no audits in the state."""
         self._demanders: dict[tuple[bytes, int], str] = {}
         self._demand_fees = Counter[str]()
+        self._duty_fees = Counter[str]()
+        """The transaction fees that an account has paid to the treasury: for answers that it caused, and on tabs."""
         self._causes: dict[str, str] = {}
         self._ballots, self._stakes = Counter[bytes](), Counter[str]()
         self._draws: list[Draw] = []
@@ -110,6 +113,10 @@ class Judge:
             self._ballots[event.voter] = max(self._ballots[event.voter], event.amount)
         elif kind == "CouncilElected":
             self._note_seats(sum(member in self.world.accounts for member in event.members), len(event.members))
+        elif kind == "Transferred" and event.to == self.rules.treasury.ACCOUNT:
+            self._duty_fees[self._name(event.source)] += event.amount
+        elif kind == "HeldMoved" and event.reason.startswith(b"tab:"):
+            self._duty_fees[self._name(event.account)] += event.amount
         elif kind == "HookFailed":
             self.faults.append(Fault(DEFECT, f"{event.pallet}.{event.hook}", detail=event.error))
 
@@ -238,11 +245,17 @@ class Judge:
         yield -self._sums["earned"]
 
     def _harms(self, change: dict[str, int]) -> Iterator[Fault]:
-        """Yield the losses of honest parties that were there all the time. Transaction fees are none."""
+        """Yield the losses of honest parties that were there all the time. Transaction fees are none.
+
+        The fees of duties, which others can drive up, count as such only up to a part of the pay, or a listing fee.
+        """
         world = self.world
         workers = [name for name in world.roles if name not in world.members and name not in world.offline]
+        listing_fee = self.rules.workers.parameters(self.market.state).listing_fee
         for name in workers:
-            if (loss := self._wages[name] - self._fees[name] - self._demand_fees[name] - change[name]) > SLACK:
+            tolerated = max(self._wages[name] // PAY_PER_DEMAND_FEE, listing_fee)
+            fees = self._fees[name] + self._demand_fees[name] + min(self._duty_fees[name], tolerated)
+            if (loss := self._wages[name] - fees - change[name]) > SLACK:
                 yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
         if self._demand_fees[WHISTLEBLOWER] > SLACK:
             yield Fault(DEMAND_FEES, "whistleblower", self._demand_fees[WHISTLEBLOWER])

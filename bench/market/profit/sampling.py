@@ -87,6 +87,30 @@ def draw_baseline(dice: Random) -> Strategy:
     return Strategy(dice.getrandbits(32), Setting(own_tasks=KINDS[:1], roles=ROLES, accounts=4, undercuts=True))
 
 
+def list_openings(dice: Random) -> list[Strategy]:
+    """Return plain games that try each of the coalition's choices about itself, in random order.
+
+    They are every worker's cheat with and without a declaration and holders, every cheat against the poorest workers,
+    and every size of task against default bonds. A random setting has so many dimensions that some other one usually
+    spoils such a game.
+    """
+    plain = Setting(tasks=KINDS[:1], percent=UNDER_A_FIFTH, most_solvers=True)
+    openings = []
+    cheats = CHEATS["solver"] + CHEATS["verifier"]
+    for cheat, preset, declares in product(cheats, ("mainnet", "testnet"), (None, 0)):
+        setting = plain._replace(preset=preset, declares=declares)
+        openings.append(_staff(dice, setting, [Tactic("cheat", how=cheat)]))
+    strained = plain._replace(balance=min(DIMENSIONS["balance"]), challengers=max(DIMENSIONS["challengers"]))
+    for cheat in chain(*CHEATS.values()):
+        openings.append(_staff(dice, strained, [Tactic("cheat", how=cheat)]))
+    for fee, full_audit in product(FEES[DEFAULT_BOND], (False, True)):
+        setting = plain._replace(bond=DEFAULT_BOND, fee=fee, full_audit=full_audit)
+        tactics = [Tactic("cheat", how=dice.choice(CHEATS[role])) for role in ("solver", "verifier") if CHEATS[role]]
+        openings.append(_staff(dice, setting, tactics))
+    dice.shuffle(openings)
+    return openings
+
+
 def draw_setting(dice: Random, kind: str) -> Setting:
     """Draw a setting in which a tactic of that kind has something to act on."""
     setting = Setting(**{name: dice.choice(values) for name, values in DIMENSIONS.items()})

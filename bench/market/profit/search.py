@@ -1,9 +1,9 @@
 """The exploit search: can a coalition gain by cheating, harm an honest party, or be drawn more than its stake warrants?
 
-Every duty that a game shows is omitted once; other strategies are drawn at random, or mutated from those that showed
-something new (`sampling`). Each is played on the market harness (`game`) and judged (`judge`,
-`promises`); what may be luck is tested on fresh seeds (`evidence`). A loss is reduced to the tactics that
-it needs. The same seed plays the same games.
+Every cheat is tried in plain games, and every duty that a game shows is omitted once. Other strategies are drawn at
+random, or mutated from those that showed something new (`sampling`). Each is played on the market harness (`game`) and
+judged (`judge`, `promises`); what may be luck is tested on fresh seeds (`evidence`). A loss is reduced to the tactics
+that it needs. The same seed plays the same games.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from solvent.bench.market.profit.sampling import (
     draw_baseline,
     draw_options,
     draw_strategy,
+    list_openings,
     mutate,
     omit_duty,
     pair_cheats,
@@ -44,9 +45,10 @@ from solvent.runtime.parameters import PRESETS, TOKEN
 QUICK_GAMES = 40
 SKIPPING_GAMES = 24
 """Of each way to skip replays. A quick run plays a quarter of them."""
+OPENING = "opening"
 SWEEP = "sweep"
 MUTATION = "mutation"
-SHARES = {SWEEP: 3, MUTATION: 2, **TACTIC_WEIGHTS}
+SHARES = {SWEEP: 3, OPENING: 28, MUTATION: 2, **TACTIC_WEIGHTS}
 """Where strategies come from, and each source's share of the effort. So expensive games do not crowd out cheap ones."""
 PROMISING = 12
 """Strategies that are kept for mutation."""
@@ -127,6 +129,9 @@ class Search:
         self._follow_ups: list[Strategy] = []
         self._sweep = deque([draw_baseline(self.dice)])
         """Strategies that wait for their turn: each duty that has come up, omitted."""
+        self._openings = list_openings(Random(f"openings {seed}"))
+        if version < tasks.OPTIONS_SINCE:
+            self._openings = [strategy for strategy in self._openings if not strategy.setting.full_audit]
         self._effort = Counter[str]()
         self._seen: set[str] = set()
         self._most_sent = Counter[str]()
@@ -182,12 +187,14 @@ class Search:
 
     def _choose_source(self) -> str:
         """Return the source of strategies that is furthest behind its share."""
-        stocks = {SWEEP: self._sweep, MUTATION: self._promising}
+        stocks = {SWEEP: self._sweep, OPENING: self._openings, MUTATION: self._promising}
         sources = (source for source in SHARES if stocks.get(source, True))
         return min(sources, key=lambda source: self._effort[source] / SHARES[source])
 
     def _choose(self, source: str) -> Strategy:
-        """Return the sweep's next strategy, a mutation, or the least tried of a few random ones."""
+        """Return the next opening, the sweep's next strategy, a mutation, or the least tried of a few random ones."""
+        if source == OPENING:
+            return self._openings.pop()
         if source == SWEEP:
             strategy = self._sweep.popleft()
         elif source == MUTATION:
