@@ -17,6 +17,7 @@ from solvent.ml.workers.audit.profile_duties import continue_profile, profile_st
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
 from solvent.ml.workers.common.declining import downloading_before, prepare_or_decline
+from solvent.ml.workers.common.demand_costs import are_demands_too_expensive
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
@@ -232,7 +233,14 @@ class Verifier(HasStrategy):
         """Return the first segment whose exact replay differs, if any: one decides. The initialisation comes first,
         since it needs nothing that the solver could withhold. Raises `StateMissing`."""
         for segment in segments:
-            if not self.auditor.holds(task_id, task.spec, proof, segment):
+            try:
+                holds = self.auditor.holds(task_id, task.spec, proof, segment)
+            except StateMissing:
+                if segment - 1 not in segments or not are_demands_too_expensive(self.session, task_id, task):
+                    raise
+                self.auditor.derive_state(task_id, task.spec, proof, segment)
+                holds = self.auditor.holds(task_id, task.spec, proof, segment)
+            if not holds:
                 return (segment,)
         return ()
 

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
-from solvent.ml.training.replay import StepRunner, replay_roots
+from solvent.ml.training.replay import StepRunner, replay, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld_checkpoints import fetch_start
 from solvent.ml.workers.common.result_cache import ResultCache
@@ -74,6 +74,13 @@ class Replayer:
                 "segment_replayed", task=task_id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
             )
         return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
+
+    def derive_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> None:
+        """Compute the state before a segment by replaying the one before it, which must hold, and keep that state."""
+        job = claim_of(spec, proof.checkpoints, segment - 1).job
+        start = self.state_before(task_id, spec, proof, segment - 1)
+        state = self.run(task_id, replay, self.runner(task_id, spec, segment - 1), job, start)
+        self.keep_state(task_id, spec, proof, segment, state)
 
     def reserve_states(self, task_id: bytes, spec: TaskSpec, is_taken: bool = False, least: int = 0) -> None:
         """Reserve the disk for all states that one audit keeps.

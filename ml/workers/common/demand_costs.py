@@ -1,7 +1,7 @@
-"""What answers to demands cost, and whether a solver can pay for them under runtime version 4.
+"""What demands cost: whether a solver can pay for its answers, and whether they are worth it to a verifier.
 
-There anybody can demand the audited states for free, and the solver pays a fee for each answer. One that runs out of
-money, or of its proxy's cap, loses its stake. Later versions make the demander pay.
+Under runtime version 4 anybody can demand the audited states for free, and the solver pays a fee for each answer. One
+that runs out of money, or of its proxy's cap, loses its stake. Later versions make the demander pay.
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 UNPAID_ANSWERS_VERSION = 4
 SPARE_CALLS = 4
-"""Besides the answers to free demands: the acceptance, the proof, the losses, and one demand that is paid for later."""
+"""Besides the answers: the acceptance, the proof, the losses, and one answer that must be repeated."""
+PAY_PER_DEMAND_FEE = 4
+"""Verifiers spend at most one part in so many of their pay on demands that they can avoid. That fits their credit."""
 
 
 class Unaffordable(SolventError):
@@ -56,15 +58,30 @@ def require_affordable(session: Session) -> None:
 
 
 def compute_worst_cost(session: Session, task_id: bytes) -> int:
-    """Return the units that a task's solver pays if every state is demanded that can be for free."""
+    """Return the units that a task's solver pays if every state is demanded.
+
+    However few segments are audited, all can be demanded for free: a verifier that leaves is replaced by one that draws
+    others.
+    """
     task: tasks.Task = session.chain.read(tasks.TASKS, task_id)
     network = session.chain.read(system.PARAMETERS)
-    segments = task.spec.verifiers * count_audited(task.spec, network.market, read_options(session, task_id))
-    states_per_segment = 2 if task.spec.mode == tasks.TOLERANT else 1
-    states = min(segments * states_per_segment, tasks.segment_count(task.spec))
+    states = tasks.segment_count(task.spec)
     answers_per_state = 2 if network.blobs.receipts else 1  # a state that holders have can be appealed to validators
     holders_pay = (session.chain.read(RESERVES, task_id) or NO_RESERVES).demands
     return (states * answers_per_state + SPARE_CALLS) * compute_answer_fee(session.chain, task_id) + holders_pay
+
+
+def are_demands_too_expensive(session: Session, task_id: bytes, task: tasks.Task) -> bool:
+    """Return whether a solver that withholds every state would cost its verifiers much of their pay, and more than the
+    task's listing fee. A submitter with its own solver could burn their money that way."""
+    if session.chain.read(system.RUNTIME_VERSION) < UNPAID_ANSWERS_VERSION:  # it has no full audits
+        return False
+    market = session.chain.read(system.PARAMETERS).market
+    states = task.spec.verifiers * count_audited(task.spec, market, read_options(session, task_id))
+    demand_fee = compute_answer_fee(session.chain, task_id)  # a demand weighs about as much as its answer
+    cost = states * (demand_fee + compute_prepaid_fees(session.chain, disputes.DemandState(task_id, 1, b"")))
+    pay = task.spec.verifiers * task.estimate.verifier_fee
+    return cost > max(pay // PAY_PER_DEMAND_FEE, task.estimate.listing_fee)
 
 
 def compute_answer_fee(chain: Reader, task_id: bytes) -> int:

@@ -188,6 +188,22 @@ def test_a_verifier_without_means_audits_and_pays_its_tab_from_its_pay(has_proxy
         market.check()
 
 
+@pytest.mark.parametrize(("false_segments", "phase"), [((), "done"), ((20,), "void")], ids=["true", "false"])
+def test_a_solver_that_withholds_every_state_of_a_cheap_full_audit_costs_each_verifier_one_demand_at_most(
+    false_segments: tuple[int, ...], phase: str
+) -> None:
+    with Market(market={"listing_fee": TOKEN // 10}) as market:
+        market.start()
+        market.verifier(STRANGERS[0], bond=BOND)
+        market.set_conduct(SOLVER, shares=False, false_segments=false_segments)
+        task = market.submit(SUBMITTER, WIDE._replace(segments=24, verifiers=2, price_limit=1, fee=0))
+        market.run_until(task, "auditing")
+        market.to_end_of_proof(task)
+        assert [demand.call.segment for demand in market.sent(disputes.DemandState)] == [13]
+        assert proofs.AUDITS.get(market.state, task).phase == phase
+        assert list(market.slashes(task)) == ([account(SOLVER)] if false_segments else [])
+
+
 def test_a_whistleblower_that_has_only_its_bond_reveals_and_wins() -> None:
     with Market() as market:
         market.start(solver="corrupt", verifier="acquit")
@@ -387,7 +403,7 @@ def test_on_version_4_a_solver_declines_a_task_whose_answers_it_could_not_pay(ha
 @pytest.mark.parametrize("has_proxy", [False, True])
 def test_on_version_4_it_takes_an_ordinary_task_with_as_many_tensors(has_proxy: bool) -> None:
     with Market(4) as market:
-        plan = PLAN._replace(segments=48, tensors=800, audits=3, full_audit=False)
+        plan = PLAN._replace(segments=10, tensors=800, audits=3, full_audit=False)
         short_of_fees(market, has_proxy, plan, means=2 * TOKEN)
         assert market.sent(tasks.Accept)
 
@@ -402,6 +418,23 @@ def test_on_version_4_the_least_that_a_solver_accepts_pays_for_all_answers() -> 
         market.demand_all(task)
         market.run_until(task, "settled")
         assert len(market.sent(disputes.PlaceState)) == SEGMENTS
+
+
+def test_on_version_4_a_solver_counts_the_demands_of_verifiers_that_leave_and_are_replaced() -> None:
+    def give_no_verdict(_: str, call: Record) -> Record | None:
+        return None if isinstance(call, proofs.SubmitVerdict) else call
+
+    with Market(4) as market:
+        for name in STRANGERS:
+            market.verifier(name, bond=BOND)
+            market.set_conduct(name, filter=give_no_verdict)
+        market.solver(SOLVER, bond=BOND)
+        market.set_conduct(SOLVER, shares=False)  # so that the verifiers demand all that they draw
+        task = market.submit(SUBMITTER, PLAN._replace(segments=24, audits=3, full_audit=False))
+        market.run_until(task, "training", "proved")
+        counted = compute_worst_cost(market.workers[SOLVER].session, task)
+        market.run(lambda: len(market.sent(disputes.PlaceState)) == 9)
+        assert sum(answer.fee for answer in market.sent(disputes.PlaceState)) < counted
 
 
 @pytest.mark.slow
