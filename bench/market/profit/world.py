@@ -51,6 +51,8 @@ USEFUL_BONDS = {"solver": 5_000 * TOKEN, "verifier": 4_000 * TOKEN, "holder": 10
 """With which a member can take a job of the default size."""
 MOST_SOLVERS = 4
 """Among the members."""
+MOST_TOLERANT_TENSORS = 40
+"""With many more, the chain refuses the harness's tiny program in tolerant mode."""
 MAJORITY = 60
 """Percent of the solvers' stake, with which the cheapest asks win every auction."""
 POCKET = 2_000 * TOKEN
@@ -273,7 +275,7 @@ class World:
         if "private" in kind and self.rules.version > 1:
             plan = plan._replace(readers=self._list_readers(is_own))
         if "tolerant" in kind:
-            plan = plan._replace(mode=tasks.TOLERANT)
+            plan = plan._replace(mode=tasks.TOLERANT, tensors=min(plan.tensors, MOST_TOLERANT_TENSORS))
         elif setting.full_audit:
             verifiers = min(setting.verifiers, setting.segments)
             plan = plan._replace(full_audit=True, audits=setting.sample, verifiers=verifiers)
