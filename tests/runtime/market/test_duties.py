@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -14,14 +14,28 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules, build_call
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.pool import Pool, TooLowPriority
+from solvent.client import Client
 from solvent.ml.adversaries.verifiers import erring_runner
+from solvent.ml.submitter.engine.budget import price_demand
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.common.demand_costs import compute_prepaid_fees, compute_worst_cost
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.errors import InvalidExtrinsic
-from solvent.runtime.pallets import balances, caps, disputes, proofs, proxy, system, tasks, treasury, utility, workers
+from solvent.runtime.pallets import (
+    balances,
+    blobs,
+    caps,
+    disputes,
+    proofs,
+    proxy,
+    system,
+    tasks,
+    treasury,
+    utility,
+    workers,
+)
 from solvent.runtime.pallets.transaction_payment import compute_fee
 from solvent.runtime.pallets.workers.bonds import can_owe
 from solvent.runtime.pallets.workers.storage import TABS, Tab
@@ -307,6 +321,29 @@ def test_a_client_knows_what_a_demand_pays_in_advance(demanded: tuple[Market, di
     assert chain.step([(SUBMITTER, demand)])[0].ok
     (prepaid,) = (event for event in chain.events() if isinstance(event, balances.Transferred))
     assert prepaid.amount == compute_prepaid_fees(market.connection(SUBMITTER), demand)
+
+
+def test_a_budget_covers_all_that_a_demand_for_the_model_and_a_chunk_challenge_cost() -> None:
+    with Market() as market:
+        market.start()
+        task = market.submit(SUBMITTER, WIDE)
+        market.to_window(task)
+        line = market.connection(SUBMITTER)
+        budgeted = price_demand(cast(Client, line), task)
+        before = market.wealth(SUBMITTER)
+        (demand,) = market.chain.step([(SUBMITTER, disputes.DemandState(task, SEGMENTS + 1, b""))])
+        market.run(lambda: not any(demand.open for _, demand in disputes.DEMANDS.items(market.state)))
+        assert 0.98 * budgeted < before - market.wealth(SUBMITTER) - demand.fee <= budgeted
+
+        ((_, delivered),) = disputes.DEMANDS.items(market.state)
+        holder = next(
+            seat.holder for seat in blobs.PLACEMENTS.get(market.state, delivered.placement).seats if seat.signed
+        )
+        challenge = blobs.ChallengeChunk(delivered.placement, holder, 0, 0)
+        prepaid = compute_prepaid_fees(line, challenge)
+        before = market.wealth(SUBMITTER)
+        (sent,) = market.chain.step([(SUBMITTER, challenge)])
+        assert before - market.wealth(SUBMITTER) - sent.fee == prepaid > 0
 
 
 def test_a_wrong_answer_costs_a_solver_with_money_the_fee(demanded: tuple[Market, disputes.PlaceState]) -> None:
