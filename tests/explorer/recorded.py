@@ -200,7 +200,7 @@ def thin(value: Any) -> Any:
 
 if __name__ == "__main__":
     from solvent.client import Client
-    from tests.runtime.pallets.governance.assembly import ReferendumHistory
+    from tests.runtime.pallets.governance.referendum_history import ReferendumHistory
 
     with tempfile.TemporaryDirectory() as folder:
         found = thin({**record(Client(sys.argv[1]).call), **record_votes(ReferendumHistory(Path(folder)).result)})

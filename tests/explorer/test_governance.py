@@ -12,7 +12,7 @@ from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
 from tests.explorer.test_layout import MIXED_COMPONENTS
 from tests.explorer.test_rare import HOSTILE, U64_MAX
-from tests.runtime.pallets.governance.assembly import ReferendumHistory
+from tests.runtime.pallets.governance.referendum_history import ReferendumHistory
 from tests.support.chain import account
 
 pytestmark = pytest.mark.timeout(300)

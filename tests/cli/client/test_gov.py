@@ -17,7 +17,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.governance_parameters import WATCHED
 from solvent.runtime.pallets import democracy
 from solvent.runtime.releases.versions import draft_version
-from tests.runtime.pallets.governance.assembly import ReferendumHistory
+from tests.runtime.pallets.governance.referendum_history import ReferendumHistory
 from tests.support.chain import account
 from tests.support.node import dev_process, poll_head, solvent
 

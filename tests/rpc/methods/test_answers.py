@@ -19,7 +19,7 @@ from solvent.runtime.pallets import balances, system, tasks
 from tests.rpc.schemas import document, require_answer
 from tests.rpc.story import DisputedTaskChain
 from tests.rpc.view import ask
-from tests.runtime.pallets.governance.town import LOWER_FEE
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import account, build_call, seed
 

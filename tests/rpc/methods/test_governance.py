@@ -19,8 +19,8 @@ from solvent.runtime.parameters import PARTS, TOKEN
 from solvent.runtime.state import State
 from tests.rpc.story import DisputedTaskChain, LedgerChain
 from tests.rpc.view import View, ask
-from tests.runtime.pallets.governance.assembly import GIFT, ReferendumHistory
-from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
+from tests.runtime.pallets.governance.referendum_history import GIFT, ReferendumHistory
 from tests.support.chain import account
 
 

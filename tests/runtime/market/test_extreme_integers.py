@@ -39,7 +39,7 @@ from tests.runtime.market.crowd import PROGRAMS, READERS, SECRET, SOLVERS, VERIF
 from tests.runtime.market.market import SPEC, SUBMITTER, TOKEN
 from tests.runtime.market.people import everybody, mischief
 from tests.runtime.market.tolerant import TOLERANT, init_program, training_program
-from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
 from tests.runtime.pallets.test_groups import keys_for
 from tests.support.chain import TestChain, account
 

@@ -8,7 +8,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, blobs, tasks, treasury
 from solvent.runtime.pallets.blobs.storage import ChunkPosted, ChunkRefused, PlacementLost
 from tests.runtime.market.market import SUBMITTER
-from tests.runtime.pallets.blobs.keeping import BOND, LOCK, HolderMarket
+from tests.runtime.pallets.blobs.holder_market import BOND, LOCK, HolderMarket
 from tests.support.chain import account
 
 CHALLENGER = "//Verifier5"

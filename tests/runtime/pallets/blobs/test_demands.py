@@ -19,7 +19,7 @@ from solvent.runtime.parameters import MAINNET
 from solvent.runtime.renewal import renew
 from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import NAMES, WHISTLEBLOWERS, secret_of
-from tests.runtime.pallets.blobs.keeping import HolderMarket
+from tests.runtime.pallets.blobs.holder_market import HolderMarket
 from tests.support.chain import account
 
 OUTSIDER = "//Verifier5"

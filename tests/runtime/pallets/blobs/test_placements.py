@@ -9,7 +9,7 @@ import pytest
 from solvent.runtime.pallets import balances, blobs, tasks
 from solvent.runtime.pallets.blobs.storage import CommitteeDrawn, Placed, PlacementFailed
 from tests.runtime.market.market import SUBMITTER, Market, submission
-from tests.runtime.pallets.blobs.keeping import BOND, DATA, HOLDERS, LOCK, HolderMarket
+from tests.runtime.pallets.blobs.holder_market import BOND, DATA, HOLDERS, LOCK, HolderMarket
 from tests.support.chain import account
 
 

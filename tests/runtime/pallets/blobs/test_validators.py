@@ -14,7 +14,7 @@ from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithhe
 from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.market.market import NAMES
-from tests.runtime.pallets.blobs.keeping import BOND, HolderMarket
+from tests.runtime.pallets.blobs.holder_market import BOND, HolderMarket
 from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import TestChain, account

@@ -18,7 +18,7 @@ from solvent.runtime.pallets.blobs import holders
 from solvent.runtime.pallets.tasks.money import hold_of_bond
 from solvent.runtime.parameters import LIVE_AVAILABILITY, TOKEN
 from tests.runtime.market.market import BOND, SOLVERS, Market
-from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain, quicken
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain, quicken
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import TestChain, account, pallet_of
 

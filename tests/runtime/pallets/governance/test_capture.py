@@ -16,7 +16,7 @@ from solvent.runtime.pallets.democracy.storage import ReferendumBegan, Referendu
 from solvent.runtime.pallets.payments import MAXIMUM_REQUESTS, Ask, Part, Pay, RequestEnded, Withdraw
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.archives import import_sealed
-from tests.runtime.pallets.governance.town import LOWER_FEE, PEOPLE, GovernanceChain, quicken
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, PEOPLE, GovernanceChain, quicken
 from tests.support.chain import GENESIS_FILE, CountedChain, account
 
 COUNCIL = PEOPLE[:3]

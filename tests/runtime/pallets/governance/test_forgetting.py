@@ -8,7 +8,7 @@ from solvent.runtime.pallets import democracy, payments
 from solvent.runtime.pallets.democracy import forgetting
 from solvent.runtime.pallets.payments import Part, Pay
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
 from tests.support.chain import account
 
 KEPT = 40

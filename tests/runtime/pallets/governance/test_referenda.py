@@ -24,7 +24,7 @@ from solvent.runtime.pallets.democracy.storage import (
 )
 from solvent.runtime.pallets.governance import Change
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.governance.town import LOWER_FEE, GovernanceChain
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
 from tests.support.chain import account
 
 

@@ -6,7 +6,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallets import profiles, proofs, tasks, workers
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.keeping import HolderMarket
+from tests.runtime.pallets.blobs.holder_market import HolderMarket
 from tests.support.chain import account
 
 
