@@ -37,7 +37,7 @@ UNCERTIFIABLE = "no settled task has the weights that it ends with; a callback m
 
 @dataclass
 class CertifiedFolder:
-    """The folder that a call writes; without a ``path``, the call only says how to get one. Mutable."""
+    """The folder that a call writes; without a ``path``, the call only prints how to get one. Mutable."""
 
     path: Path | None = None
     loaded_tasks: list[bytes] = field(default_factory=list)
@@ -79,7 +79,9 @@ class CertifiedFolder:
         earlier = EarlierResult.read(self.path) if self.path else None
         if earlier is None or earlier.task_id in own_tasks:
             return
-        if advances and (earlier.task_id in start.tasks or not _list_lineage(earlier).isdisjoint(own_tasks)):
+        if advances and earlier.task_id in start.tasks:  # the model of the round before
+            return
+        if advances and not _list_lineage(earlier).isdisjoint(own_tasks):  # the model of a later round
             return
         raise InvalidRequest(
             f"`certify`: {self.path} holds {earlier.describe()}, which is not this training. Nothing was paid; choose "
@@ -145,13 +147,14 @@ class CertifiedFolder:
 
 
 def _report_earlier_files(folder: Path, compiled: Path) -> None:
-    """Say so if a folder lacks the call's configuration or tokenizer, because an earlier call fixed none or another."""
-    wanted = Bundle.open(compiled).model_format if (compiled / RECORD_FILE).exists() else PLAIN
-    differing = wanted.companions.keys() - find_local_companions(wanted, [folder]).keys()
-    if explanation := explain_unfixed_files(folder):
+    """Report if a folder lacks the call's configuration or tokenizer, because an earlier call fixed none or another."""
+    model_format = Bundle.open(compiled).model_format if (compiled / RECORD_FILE).exists() else PLAIN
+    differing = model_format.companions.keys() - find_local_companions(model_format, [folder]).keys()
+    explanation = explain_unfixed_files(folder)
+    if explanation:
         print_line(explanation)
         differing.clear()
-    for path, text in wanted.files.items():
+    for path, text in model_format.files.items():
         if not (folder / path).is_file() or (folder / path).read_bytes() != text.encode():
             differing.add(path)
     if differing:
@@ -164,9 +167,10 @@ def _report_earlier_files(folder: Path, compiled: Path) -> None:
 def _find_checkpoint_folder(trainer: Any) -> Path | None:
     """Return the folder in which a trainer of Transformers saves checkpoints, if it saves any."""
     arguments = getattr(trainer, "args", None)
-    if getattr(arguments, "save_strategy", "no") == "no" or not getattr(arguments, "output_dir", None):
+    output_dir = getattr(arguments, "output_dir", None)
+    if getattr(arguments, "save_strategy", "no") == "no" or not output_dir:
         return None
-    return Path(getattr(arguments, "output_dir", ""))
+    return Path(output_dir)
 
 
 def _list_lineage(earlier: EarlierResult) -> set[bytes]:

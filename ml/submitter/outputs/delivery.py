@@ -14,6 +14,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from functools import partial
 
 from solvent.amounts import show_amount
@@ -30,9 +31,11 @@ from solvent.ml.submitter.inputs.private_tasks import restore_keys
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import End, fetch_end, keep_end, kept_folder, read_layout
+from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import get_root, tensor_content
 from solvent.ml.training.tensors import Layout
 from solvent.ml.workers.audit import withheld_checkpoints
+from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.session import CallFailed, Session, read_options
@@ -49,18 +52,28 @@ from solvent.runtime.pallets.tasks.storage import ASSIGNED, POOLED
 Fetch = Callable[[bytes, End], object]
 """Downloads the state in which a task ends, or raises `SolventError`."""
 QUICK_TRIES = 3
-"""So many downloads follow each other at every look; later ones pause, unless the window is about to end."""
+"""How many downloads are tried without a pause. Later ones wait, unless the challenge window is about to end."""
+DEMAND_PHASES = (SEARCHING, AUDITS_RUN, WINDOW)
+"""The phases of an audit in which a state can be demanded."""
 SENT = {
     "state_demanded": "Demanded the model of {task} on chain. Its solver must deliver it, or is not paid.",
     "state_rejected": "Proved on chain that the solver of {task} delivered a wrong ciphertext.",
     "holder_challenged": "Challenged the holders that signed for the model of {task}, and do not serve it.",
 }
-"""A worker's event -> what a submitter is told."""
+"""A worker's event -> the message for a submitter."""
+
+
+class _Notice(Enum):
+    """The kinds of notices, each of which is given once for a proof."""
+
+    BASE_MODEL = auto()
+    STATE_MISSING = auto()
+    CANNOT_DEMAND = auto()
 
 
 @dataclass(frozen=True)
-class _Session(Session):
-    """A session whose calls go by a ``line``, such as a run's budget."""
+class _BudgetedSession(Session):
+    """A worker's session whose calls are sent through a ``line``, such as a run's budget."""
 
     line: Line = field(kw_only=True)
 
@@ -73,166 +86,199 @@ class _Session(Session):
 
 class Delivery:
     """Secures the models of an account's tasks. Without the submitter's ``seed`` it can only download and warn.
-    Mutable: it remembers which models are here, and what it has reported."""
+
+    Mutable: it remembers which models are downloaded, and what it has reported.
+    """
 
     def __init__(self, client: Client, seed: bytes = b"", line: Line | None = None, fetch: Fetch | None = None) -> None:
-        journal = EventLog("submitter", stream=io.StringIO())
-        self._client, self._fetch = client, fetch or partial(fetch_end, client)
-        self._session = _Session(client, seed, kept_folder(), journal, ThreadedJobs(1, journal), line=line or client)
+        event_log = EventLog("submitter", stream=io.StringIO())
+        jobs = ThreadedJobs(1, event_log)
+        self._client = client
+        self._fetch = fetch or partial(fetch_end, client)
+        self._session = _BudgetedSession(client, seed, kept_folder(), event_log, jobs, line=line or client)
         self._demander = withheld_checkpoints.Demander(self._session, withheld_checkpoints.GRACE_SECONDS)
-        self._here: set[tuple[bytes, int]] = set()
+        self._downloaded: set[tuple[bytes, int]] = set()
+        """The task ids and attempts whose final state is on this machine."""
         self._missing: dict[bytes, Proof] = {}
+        """Task id -> its proof whose final state could not be downloaded."""
         self._tries = Counter[bytes]()
-        self._said: set[tuple[bytes, str]] = set()
+        self._notices: set[tuple[bytes, _Notice]] = set()
 
-    def look(self, name: bytes) -> Generator[Waiting, None, bool]:
-        """Take the next step for a task, and return whether the final state of its unsettled proof is here."""
-        task: Task | None = self._client.read(tasks.TASKS, name)
-        is_at_stake = task is not None and task.status in proofs.LIVE_STATUSES
-        proof: Proof | None = self._client.read(proofs.PROOFS, name) if is_at_stake else None
-        if task is not None and self._missing.get(name, proof) != proof:
-            yield from self._end_search(name, task)
-        if task is not None and task.status in (tasks.PROFILING, POOLED, ASSIGNED):
-            yield from self._supply_base(name, task)
-        if task is None or proof is None:
+    def look(self, task_id: bytes) -> Generator[Waiting, None, bool]:
+        """Take the next step for a task, and return whether the final state of its unsettled proof is downloaded."""
+        task: Task | None = self._client.read(tasks.TASKS, task_id)
+        if task is None:
             return False
-        if (name, proof.attempt) in self._here:
+        proof: Proof | None = None
+        if task.status in proofs.LIVE_STATUSES:
+            proof = self._client.read(proofs.PROOFS, task_id)
+        if task_id in self._missing and self._missing[task_id] != proof:
+            yield from self._report_undelivered(task_id, task)
+        if task.status in (tasks.PROFILING, POOLED, ASSIGNED):
+            yield from self._supply_base_model(task_id, task)
+        if proof is None:
+            return False
+        if (task_id, proof.attempt) in self._downloaded:
             return True
-        board: Board = self._client.read(proofs.AUDITS, name)
-        deadline = board.window if board.phase == WINDOW else 0
-        if self._tries[name] >= QUICK_TRIES and self._demander.waits(name) and not self._demander.is_urgent(deadline):
+
+        board: Board = self._client.read(proofs.AUDITS, task_id)
+        if self._is_pausing(task_id, board):
             return False
-        self._tries[name] += 1
+        self._tries[task_id] += 1
         try:
-            self._download(name, task, proof, board)
-        except withheld_checkpoints.StateMissing as missing:
-            self._missing[name] = proof
-            yield from self._say(name, f"The state of {_label(name)} cannot be fetched ({missing.reason}).", "missing")
-            yield from self._demand(name, task, board, missing)
+            self._download(task_id, task, proof, board)
+        except StateMissing as missing:
+            self._missing[task_id] = proof
+            text = f"The state of {_label(task_id)} cannot be fetched ({missing.reason})."
+            yield from self._notify_once(task_id, _Notice.STATE_MISSING, text)
+            yield from self._demand(task_id, task, board, missing)
             return False
-        self._here.add((name, proof.attempt))
-        if self._missing.pop(name, None):
-            yield Waiting(f"The model of {_label(name)} has arrived.")
+        self._downloaded.add((task_id, proof.attempt))
+        if self._missing.pop(task_id, None):
+            yield Waiting(f"The model of {_label(task_id)} has arrived.")
         return True
 
-    def _supply_base(self, name: bytes, task: Task) -> Iterator[Waiting]:
+    def _is_pausing(self, task_id: bytes, board: Board) -> bool:
+        """Return whether the next download should wait, after several have failed."""
+        if self._tries[task_id] < QUICK_TRIES:
+            return False
+        return self._demander.waits(task_id) and not self._demander.is_urgent(_get_deadline(board))
+
+    def _supply_base_model(self, task_id: bytes, task: Task) -> Iterator[Waiting]:
         """Upload a base model after all if a worker or holder asks the node for it: the hub has failed that one."""
-        client, seed = self._client, self._session.seed
-        if (name, "base") in self._said or not read_options(self._session, name).base_url:
+        if (task_id, _Notice.BASE_MODEL) in self._notices or not self._is_base_model_wanted(task_id):
             return
-        if (placement := client.read(blobs.PLACEMENTS, name)) is not None and placement.status == blobs.PLACED:
-            return  # holders serve it
-        if not client.wanted_blobs([item.root for item in client.read(tasks.STARTS, name) or ()]):
-            return
-        problem, bundle = (
-            f"A worker or holder cannot fetch the base model of {_label(name)} from its hub",
-            kept_bundle(name),
-        )
+        problem = f"A worker or holder cannot fetch the base model of {_label(task_id)} from its hub"
+        bundle = kept_bundle(task_id)
         try:
-            if not seed or bundle is None:
-                raise InvalidRequest("run `solvent task watch` with --suri on the machine that submitted it")
-            state = fetch_start(client, bundle.with_halves(find_halves(_read_start(client, task.spec))), task.spec)
-            with transferring("uploading the base model", sum(array.nbytes for array in state.values())):
-                for array in state.values():
-                    client.put_blob(tensor_content(array), seed, get_root(array))
+            self._upload_base_model(task, bundle)
         except SolventError as error:
             if is_transient(error):
                 raise
-            yield from self._say(name, f"{problem}, and it cannot be uploaded from here: {error}.", "base")
+            text = f"{problem}, and it cannot be uploaded from here: {error}."
         else:
-            yield from self._say(name, f"{problem}, so it was uploaded.", "base")
+            text = f"{problem}, so it was uploaded."
+        yield from self._notify_once(task_id, _Notice.BASE_MODEL, text)
 
-    def _end_search(self, name: bytes, task: Task) -> Iterator[Waiting]:
+    def _is_base_model_wanted(self, task_id: bytes) -> bool:
+        if not read_options(self._session, task_id).base_url:
+            return False
+        placement = self._client.read(blobs.PLACEMENTS, task_id)
+        if placement is not None and placement.status == blobs.PLACED:
+            return False  # holders serve it
+        start_tensors = self._client.read(tasks.STARTS, task_id) or ()
+        return bool(self._client.wanted_blobs([tensor.root for tensor in start_tensors]))
+
+    def _upload_base_model(self, task: Task, bundle: Bundle | None) -> None:
+        seed = self._session.seed
+        if not seed or bundle is None:
+            raise InvalidRequest("run `solvent task watch` with --suri on the machine that submitted it")
+        halves = find_halves(_read_start_layout(self._client, task.spec))
+        state = fetch_start(self._client, bundle.with_halves(halves), task.spec)
+        with transferring("uploading the base model", sum(array.nbytes for array in state.values())):
+            for array in state.values():
+                self._client.put_blob(tensor_content(array), seed, get_root(array))
+
+    def _report_undelivered(self, task_id: bytes, task: Task) -> Iterator[Waiting]:
         """Report how a proof ended whose final state never came."""
-        del self._missing[name]
-        self._said = {one for one in self._said if one[0] != name}
+        del self._missing[task_id]
+        self._notices -= {(task_id, kind) for kind in _Notice}
         if task.status != tasks.TaskStatus.SETTLED:
-            yield Waiting(f"The solver of {_label(name)} did not deliver the model, and is not paid.")
+            yield Waiting(f"The solver of {_label(task_id)} did not deliver the model, and is not paid.")
 
-    def _download(self, name: bytes, task: Task, proof: Proof, board: Board) -> None:
+    def _download(self, task_id: bytes, task: Task, proof: Proof, board: Board) -> None:
         """Fetch the final state: from its committee if it is placed, else from the solver. Raises `StateMissing`."""
-        segment, began = len(proof.checkpoints), time.monotonic()
-        end, layout = End(proof.manifest, proof.checkpoints[-1], False), read_layout(self._client, task.spec)
-        can_open = bool(self._session.seed) or self._client.read(groups.READERS, name) is None
+        segment = len(proof.checkpoints)  # the final state counts as the start of the segment after the last
+        began = time.monotonic()
+        end = End(proof.manifest, proof.checkpoints[-1], is_settled=False)
+        layout = read_layout(self._client, task.spec)
+        can_read = bool(self._session.seed) or self._client.read(groups.READERS, task_id) is None
         try:
-            with limit_downloads(self._spare_seconds(task, board)):
-                if can_open and (
-                    state := withheld_checkpoints.fetch_placed(self._session, name, proof, segment, layout)
-                ):
-                    keep_end(name, end.root, state)
-                self._fetch_with_keys(name, end)
-        except withheld_checkpoints.StateMissing:
+            with limit_downloads(self._choose_timeout(task, board)):
+                if can_read:
+                    state = withheld_checkpoints.fetch_placed(self._session, task_id, proof, segment, layout)
+                    if state:
+                        keep_end(task_id, end.root, state)
+                self._fetch_with_keys(task_id, end)
+        except StateMissing:
             raise
         except SolventError as error:
             if is_transient(error) and not isinstance(error, BlobFailed):  # others can keep a node too busy to fetch
                 raise
-            missing = withheld_checkpoints.StateMissing(segment, str(error), size=withheld_checkpoints.size_of(layout))
+            missing = StateMissing(segment, str(error), size=withheld_checkpoints.size_of(layout))
             missing.waited = time.monotonic() - began
             raise missing from None
 
-    def _fetch_with_keys(self, name: bytes, end: End) -> None:
+    def _fetch_with_keys(self, task_id: bytes, end: End) -> None:
         try:
-            self._fetch(name, end)
+            self._fetch(task_id, end)
         except NoResult:  # its keys are not on this machine
             if not self._session.seed:
                 raise
-            restore_keys(self._client, self._session.seed, name)
-            self._fetch(name, end)
+            restore_keys(self._client, self._session.seed, task_id)
+            self._fetch(task_id, end)
 
-    def _spare_seconds(self, task: Task, board: Board) -> float:
-        """Return half of the time in which the state can still be demanded, so that a trickle cannot outlast it."""
+    def _choose_timeout(self, task: Task, board: Board) -> float:
+        """Return half of the seconds left to demand the state, so that a slow download cannot use them up."""
         block = self._client.read(system.PARAMETERS).block
-        if block.instant_finality or board.phase not in (SEARCHING, AUDITS_RUN, WINDOW) or self._find_obstacle(task):
+        if block.instant_finality or board.phase not in DEMAND_PHASES or self._find_obstacle(task):
             return math.inf
-        left = board.window - self._session.clock() if board.phase == WINDOW else task.estimate.challenge_blocks
-        return float(max(left / 2, 1) * block.slot_milliseconds / 1000)
+        blocks_left = board.window - self._session.clock() if board.phase == WINDOW else task.estimate.challenge_blocks
+        return float(max(blocks_left / 2, 1) * block.slot_milliseconds / 1000)
 
     def _find_obstacle(self, task: Task) -> str:
         """Explain why this account cannot demand a task's final state; empty if it can."""
-        since, receipts = self._client.read(disputes.DEMANDS_SINCE), self._client.read(system.PARAMETERS).blobs.receipts
-        if not since:
+        demands_since = self._client.read(disputes.DEMANDS_SINCE)
+        receipts = self._client.read(system.PARAMETERS).blobs.receipts
+        if not demands_since:
             return "that needs runtime version 4. The solver will be paid; `solvent task verify` computes the model"
-        if not disputes.allows_demands(receipts, since, task, tasks.segment_count(task.spec)):
+        if not disputes.allows_demands(receipts, demands_since, task, tasks.segment_count(task.spec)):
             return "the task was assigned before the runtime upgrade. `solvent task verify` computes the model"
         if not self._session.seed or self._session.account != task.submitter:
             return "that needs the submitter's secret. Run `solvent task watch` with --suri before the window ends"
         return ""
 
-    def _demand(
-        self, name: bytes, task: Task, board: Board, missing: withheld_checkpoints.StateMissing
-    ) -> Iterator[Waiting]:
-        """Send what is due about a missing state, or say why that is impossible."""
-        is_open, obstacle = board.phase in (SEARCHING, AUDITS_RUN, WINDOW), self._find_obstacle(task)
-        deadline = board.window if board.phase == WINDOW else 0
+    def _demand(self, task_id: bytes, task: Task, board: Board, missing: StateMissing) -> Iterator[Waiting]:
+        """Send the call that is due about a missing state, or report why that is impossible."""
+        obstacle = self._find_obstacle(task)
+        deadline = _get_deadline(board)
         try:
-            if obstacle or not is_open:
-                self._demander.may_come(name, task.attempt, missing, deadline)
-            elif self._demander.see_to(name, task.attempt, b"", missing, deadline):
+            if obstacle or board.phase not in DEMAND_PHASES:
+                self._demander.may_come(task_id, task.attempt, missing, deadline)
+            elif self._demander.see_to(task_id, task.attempt, b"", missing, deadline):
                 event = self._session.journal.names()[-1]
-                yield Waiting(SENT[event].format(task=_label(name)) + self._describe_cost(name, event))
+                yield Waiting(SENT[event].format(task=_label(task_id)) + self._describe_cost(task_id, event))
         except SolventError as error:
             if is_transient(error):
                 raise
             obstacle = str(error)
         if obstacle:
-            yield from self._say(name, f"Cannot demand the model of {_label(name)}: {obstacle}.", "obstacle")
+            text = f"Cannot demand the model of {_label(task_id)}: {obstacle}."
+            yield from self._notify_once(task_id, _Notice.CANNOT_DEMAND, text)
 
-    def _describe_cost(self, name: bytes, event: str) -> str:
-        cost = price_demand(self._client, name) if event == "state_demanded" else 0
+    def _describe_cost(self, task_id: bytes, event: str) -> str:
+        if event != "state_demanded":
+            return ""
+        cost = price_demand(self._client, task_id)
         return f" If it delivers, that costs you up to {show_amount(cost, 'up')}." if cost else ""
 
-    def _say(self, name: bytes, text: str, kind: str) -> Iterator[Waiting]:
-        """Yield one notice of a kind for each proof."""
-        if (name, kind) not in self._said:
-            self._said.add((name, kind))
+    def _notify_once(self, task_id: bytes, kind: _Notice, text: str) -> Iterator[Waiting]:
+        if (task_id, kind) not in self._notices:
+            self._notices.add((task_id, kind))
             yield Waiting(text)
 
 
-def _read_start(client: Client, spec: tasks.TaskSpec) -> Layout:
-    """Return the layout of a task's start state."""
-    first = check_bytes(client.read(tasks.PROGRAMS, spec.init_program or spec.program))
-    return {name: (kind.dtype, kind.shape) for name, _, kind in first.start_state}
+def _get_deadline(board: Board) -> int:
+    """Return the end of the challenge window; 0 if it is not running."""
+    return board.window if board.phase == WINDOW else 0
 
 
-def _label(name: bytes) -> str:
-    return note.name if (note := read_note(name)) else f"task {name.hex()[:8]}"
+def _read_start_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
+    first_program = check_bytes(client.read(tasks.PROGRAMS, spec.init_program or spec.program))
+    return {name: (kind.dtype, kind.shape) for name, _, kind in first_program.start_state}
+
+
+def _label(task_id: bytes) -> str:
+    """Return what messages call a task: its local name, or else the start of its id."""
+    note = read_note(task_id)
+    return note.name if note else f"task {task_id.hex()[:8]}"

@@ -36,9 +36,9 @@ if TYPE_CHECKING:
 
 Module = TypeVar("Module", bound="torch.nn.Module")
 MODEL = "model."
-"""What stands before the names of a model's tensors in a training state."""
+"""The prefix of the model's tensors in a training state."""
 SCORED = 16
-"""Batches whose loss is computed where a model has no accuracy: each takes as long as a step."""
+"""How many test batches give the loss of a model without an accuracy. Each takes as long as a step."""
 PROVEN = (PROVED, AUDITING, DISPUTED, SETTLED)
 """The statuses in which a task has a final state that others can start from."""
 
@@ -55,14 +55,18 @@ class Trained:
 
     def model(self) -> dict[str, torch.Tensor]:
         """Return the model's parameters and buffers by their PyTorch names. Frozen ones keep their dtype."""
-        return {name: _to_torch(*found) for name, found in self._stored().items()}
+        return {name: stored.to_torch() for name, stored in self._collect_tensors().items()}
 
-    def _stored(self) -> dict[str, tuple[np.ndarray, str]]:
-        """Return each of the model's tensors as the state has it, with its half-precision format, if any."""
-        trained = {name.removeprefix(MODEL): array for name, array in self.state.items() if name.startswith(MODEL)}
-        whole = self.bundle.complete(trained) if self.bundle else trained
-        names = {name: training.tensors.split_tensor_name(name, array) for name, array in whole.items()}
-        return {plain: (whole[name], suffix) for name, (plain, suffix) in names.items()}
+    def _collect_tensors(self) -> dict[str, _StoredTensor]:
+        """Return the model's tensors by their PyTorch names, with those that stayed on this machine."""
+        arrays = {name.removeprefix(MODEL): array for name, array in self.state.items() if name.startswith(MODEL)}
+        if self.bundle:
+            arrays = self.bundle.complete(arrays)
+        tensors = {}
+        for stored_name, array in arrays.items():
+            name, half_format = training.tensors.split_tensor_name(stored_name, array)
+            tensors[name] = _StoredTensor(array, half_format)
+        return tensors
 
     def load_into(self, module: Module) -> Module:
         """Copy the trained weights into ``module``, which keeps its dtypes, and return it.
@@ -71,29 +75,33 @@ class Trained:
         """
         import torch
 
-        own = {**dict(module.named_parameters()), **dict(module.named_buffers())}
-        trained = self._stored()
-        shapes = {name: array.shape[:-1] if suffix else array.shape for name, (array, suffix) in trained.items()}
-        for name in sorted({*own, *trained}):
-            here, there = tuple(own[name].shape) if name in own else None, shapes.get(name)
-            if here != there:
+        targets = {**dict(module.named_parameters()), **dict(module.named_buffers())}
+        trained = self._collect_tensors()
+        for name in sorted({*targets, *trained}):
+            module_shape = tuple(targets[name].shape) if name in targets else None
+            trained_shape = trained[name].shape if name in trained else None
+            if module_shape != trained_shape:
                 raise IncompatibleStart(
-                    f"{name!r} is {_describe(here)} in this {type(module).__name__}, and {_describe(there)} in the "
-                    f"model of task 0x{self.name.hex()}; build the module as its task file does"
+                    f"{name!r} is {_describe_shape(module_shape)} in this {type(module).__name__}, and "
+                    f"{_describe_shape(trained_shape)} in the model of task 0x{self.name.hex()}; build the module as "
+                    "its task file does"
                 )
         with torch.no_grad():
-            for name, tensor in own.items():
-                tensor.copy_(_to_torch(*trained[name]))
+            for name, target in targets.items():
+                target.copy_(trained[name].to_torch())
         return module
 
     def save(self, path: Path | str) -> int:
         """Write the model's ``state_dict`` to a safetensors file, and return its number of tensors."""
         if self.bundle:
-            model = self.bundle.model_format.select_state_dict(self.bundle.export_stored(self.state))
+            model_format = self.bundle.model_format
+            tensors = self.bundle.export_stored(self.state)
         else:
-            model = self.model_format.select_state_dict({x: self.state[y] for x, y in name_model(self.state).items()})
-        training.tensor_files.write_model(Path(path), model)
-        return len(model)
+            model_format = self.model_format
+            tensors = {name: self.state[state_name] for name, state_name in name_model(self.state).items()}
+        state_dict = model_format.select_state_dict(tensors)
+        training.tensor_files.write_model(Path(path), state_dict)
+        return len(state_dict)
 
     def certify(self, folder: Path | str, client: Client) -> int:
         """Write what ``save_pretrained`` would, the trainer's tokenizer, a certificate and a model card.
@@ -115,35 +123,61 @@ class Trained:
         return self.bundle.held_out_loss(self.state, threads, SCORED) if self.bundle else None
 
 
-def _to_torch(array: np.ndarray, suffix: str) -> torch.Tensor:
-    import torch
+class _StoredTensor(NamedTuple):
+    """A tensor as a training state has it. One in half precision is stored as bytes, in an extra last dimension."""
 
-    tensor = torch.tensor(array)
-    training.large_arrays.page_out(array)
-    return tensor.view({"bf16": torch.bfloat16, "f16": torch.float16}[suffix]).squeeze(-1) if suffix else tensor
+    array: np.ndarray
+    half_format: str
+    """``bf16`` or ``f16``; empty if the array has the tensor's own dtype."""
+
+    @property
+    def shape(self) -> tuple[int, ...]:
+        return self.array.shape[:-1] if self.half_format else self.array.shape
+
+    def to_torch(self) -> torch.Tensor:
+        import torch
+
+        tensor = torch.tensor(self.array)
+        training.large_arrays.page_out(self.array)
+        if not self.half_format:
+            return tensor
+        dtype = {"bf16": torch.bfloat16, "f16": torch.float16}[self.half_format]
+        return tensor.view(dtype).squeeze(-1)
 
 
-def _describe(shape: tuple[int, ...] | None) -> str:
+def _describe_shape(shape: tuple[int, ...] | None) -> str:
     return "missing" if shape is None else f"of shape {list(shape)}"
 
 
-def fetch_trained(client: Client, name: bytes, bundle: Bundle | None, have: Tensors | None = None) -> Trained:
+def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None, have: Tensors | None = None) -> Trained:
     """Download a settled task's result, except frozen weights that are in ``have``. Raises `SolventError`."""
-    state = fetch_final_state(client, name, have)
+    state = fetch_final_state(client, task_id, have)
     if bundle is not None:
-        return Trained(name, state, bundle)
-    training.bundle.require_nothing_at_home(take_snapshot(client, name).task.spec.data.fields)
-    return Trained(name, state, None, find_format(_read_inits(client, name), name_model(state)))
+        return Trained(task_id, state, bundle)
+    spec = take_snapshot(client, task_id).task.spec
+    training.bundle.require_nothing_at_home(spec.data.fields)
+    model_format = find_format(_read_init_programs(client, task_id), name_model(state))
+    return Trained(task_id, state, None, model_format)
 
 
-def _read_inits(client: Client, name: bytes) -> Iterator[bytes | None]:
-    """Yield the init programs of a task and its ancestors, the nearest first; None for one that is pruned."""
-    names = [name]
-    for one in names:
-        if (task := client.read(tasks.TASKS, one)) is not None:
-            yield task.spec.init_program and client.read(tasks.PROGRAMS, task.spec.init_program)
-            bases = dict(list_bases(task.spec, client.read(proofs.ORIGINS, one) or ()))
-            names += [base for base in bases if base not in names]
+def _read_init_programs(client: Client, task_id: bytes) -> Iterator[bytes | None]:
+    """Yield the init programs of a task and its ancestors, the nearest first.
+
+    A task that has none yields empty bytes, and one whose program is pruned yields None.
+    """
+    lineage = [task_id]
+    for ancestor_id in lineage:  # the list grows as bases are found
+        task = client.read(tasks.TASKS, ancestor_id)
+        if task is None:
+            continue
+        if task.spec.init_program:
+            yield client.read(tasks.PROGRAMS, task.spec.init_program)
+        else:
+            yield b""
+        origins = client.read(proofs.ORIGINS, ancestor_id) or ()
+        for base_id, _ in list_bases(task.spec, origins):
+            if base_id not in lineage:
+                lineage.append(base_id)
 
 
 class Result(NamedTuple):
@@ -156,7 +190,7 @@ class Result(NamedTuple):
 
 def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     client: Client,
-    name: bytes,
+    task_id: bytes,
     bundle: Bundle | None,
     out: Path,
     threads: int = 1,
@@ -170,32 +204,34 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     If neither a bundle nor the task says how the model is saved, ``out`` has the state's names, as in every release.
     ``discards_earlier`` and ``warn`` are those of `write_model_folder`.
     """
-    trained = fetch_trained(client, name, bundle)
+    trained = fetch_trained(client, task_id, bundle)
     if folder is not None:
-        write_folder = training.saved_models.model_folder.write_model_folder
-        count = write_folder(client, name, trained.state, bundle, folder, discards_earlier, warn)
-    elif bundle is None and trained.model_format == PLAIN:
-        training.tensor_files.write_model(
-            out, model := {key: trained.state[key] for key in name_model(trained.state).values()}
+        tensor_count = training.saved_models.model_folder.write_model_folder(
+            client, task_id, trained.state, bundle, folder, discards_earlier, warn
         )
-        count = len(model)
+    elif bundle is None and trained.model_format == PLAIN:
+        tensors = {state_name: trained.state[state_name] for state_name in name_model(trained.state).values()}
+        training.tensor_files.write_model(out, tensors)
+        tensor_count = len(tensors)
     else:
-        count = trained.save(out)
+        tensor_count = trained.save(out)
     accuracy = trained.accuracy(threads)
     if whole is not None:
         training.tensor_files.write_tensors(whole, trained.state)
-    return Result(accuracy, trained.loss(threads) if accuracy is None else None, count)
+    loss = trained.loss(threads) if accuracy is None else None
+    return Result(accuracy, loss, tensor_count)
 
 
-def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) -> Tensors:
+def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = None) -> Tensors:
     """Download a settled task's final state, and verify it against the chain. Raises `SolventError`."""
-    record = take_snapshot(client, name).task
-    if record.status != "settled":
-        raise NoResult(f"task {name.hex()} is {record.status}; there is a model once it is settled")
-    end = find_end(client, name)
+    task = take_snapshot(client, task_id).task
+    if task.status != SETTLED:
+        raise NoResult(f"task {task_id.hex()} is {task.status}; there is a model once it is settled")
+    end = find_end(client, task_id)
     if end is None:
-        raise NoResult(f"task {name.hex()} is settled, but the chain does not record where its model is")
-    return fetch_end(client, name, end, have)[0]
+        raise NoResult(f"task {task_id.hex()} is settled, but the chain does not record where its model is")
+    state, _ = fetch_end(client, task_id, end, have)
+    return state
 
 
 class End(NamedTuple):
@@ -207,49 +243,61 @@ class End(NamedTuple):
 
 
 class Base(NamedTuple):
-    """A task that is merged, its final state root, and the roots of that state's tensors."""
+    """A task that is merged, its final state, and the roots of that state's tensors."""
 
     task: bytes
     end: Tensors
     roots: Mapping[str, bytes]
 
 
-def find_end(client: Client, name: bytes) -> End | None:
+def find_end(client: Client, task_id: bytes) -> End | None:
     """Return the end of a task's current proof, settled or not; None if it has no proof."""
-    record: Task | None = client.read(tasks.TASKS, name)
-    if record is None or record.status not in PROVEN:
+    task: Task | None = client.read(tasks.TASKS, task_id)
+    if task is None or task.status not in PROVEN:
         return None
-    proof = client.read(proofs.PROOFS, name)
-    kept = proof or client.read(proofs.RESULTS, name)  # old proofs are forgotten, but for where the model is
-    if kept is None:
+    proof = client.read(proofs.PROOFS, task_id)
+    proof_or_result = proof or client.read(proofs.RESULTS, task_id)  # a pruned proof leaves the model's location
+    if proof_or_result is None:
         return None
-    return End(kept.manifest, record.final_root or proof.checkpoints[-1], record.status == SETTLED)
+    root = task.final_root or proof.checkpoints[-1]
+    return End(proof_or_result.manifest, root, is_settled=task.status == SETTLED)
 
 
 def fetch_end(
-    client: Client, name: bytes, end: End, have: Tensors | None = None, layout: Layout | None = None
+    client: Client, task_id: bytes, end: End, have: Tensors | None = None, layout: Layout | None = None
 ) -> tuple[Tensors, dict[str, bytes]]:
-    """Download a proof's final state and its tensors' roots, except frozen tensors in ``have`` (default: the task's
-    upload). An unsettled state is checked against ``layout`` (default: the program's), and is kept on this machine,
-    since nobody has to serve it later. Raises `SolventError`."""
+    """Return a proof's final state and its tensors' roots, from this machine or else by downloading it.
+
+    An unsettled state is kept on this machine, since nobody has to serve it later.
+
+    :param have: frozen tensors that need no download; by default those that the task uploaded.
+    :param layout: what an unsettled state is checked against; by default the layout of the task's program.
+    :raises SolventError: if the state cannot be fetched, or is not the one that the proof names.
+    """
     from solvent.ml.privacy.packs import fetch_elsewhere
     from solvent.ml.training.checkpoints.partial_checkpoints import read_hashed
 
-    readers: groups.Readers | None = client.read(groups.READERS, name)
-    sealed, blobs = readers.start if readers is not None else (), _KeptBlobs(client, name, not end.is_settled)
-    find = partial(fetch_elsewhere, blobs, sealed, lambda: _read_brought(name) if have is None else have)
+    def read_local_tensors() -> Tensors:
+        return _read_uploaded(task_id) if have is None else have
+
+    readers: groups.Readers | None = client.read(groups.READERS, task_id)
+    encrypted_start = readers.start if readers is not None else ()
+    blobs = _CachedBlobs(client, task_id, stores_downloads=not end.is_settled)
+    find_frozen = partial(fetch_elsewhere, blobs, encrypted_start, read_local_tensors)
     with suppress(OSError, training.tensors.ArtifactError):
-        return read_hashed(_state_file(name, end.root).read_bytes(), end.root, find, layout)
+        return read_hashed(_state_file(task_id, end.root).read_bytes(), end.root, find_frozen, layout)
+
     if layout is None and not end.is_settled:
-        layout = read_layout(client, client.read(tasks.TASKS, name).spec)
+        layout = read_layout(client, client.read(tasks.TASKS, task_id).spec)
     with transferring("downloading the trained state"):
-        readable = readable_blobs(client, name, blobs)
-        return training.proof.fetch_hashed(readable, end.manifest, name, end.root, find, layout)
+        decrypted_blobs = readable_blobs(client, task_id, blobs)
+        return training.proof.fetch_hashed(decrypted_blobs, end.manifest, task_id, end.root, find_frozen, layout)
 
 
 def read_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
     """Return the names, dtypes and shapes of the state of a task that is not over."""
-    return training.proof.state_layout(check_bytes(client.read(tasks.PROGRAMS, spec.program)))
+    program = check_bytes(client.read(tasks.PROGRAMS, spec.program))
+    return training.proof.state_layout(program)
 
 
 def kept_folder() -> Path:
@@ -257,35 +305,35 @@ def kept_folder() -> Path:
     return data_path("results")
 
 
-def keep_end(name: bytes, root: bytes, state: Tensors) -> None:
+def keep_end(task_id: bytes, root: bytes, state: Tensors) -> None:
     """Keep a task's final state where `fetch_end` finds it, readable only by this user: the task may be private."""
     kept_folder().mkdir(parents=True, exist_ok=True)
     kept_folder().chmod(0o700)
-    training.tensor_files.write_tensors(_state_file(name, root), state)
+    training.tensor_files.write_tensors(_state_file(task_id, root), state)
 
 
-def forget_end(name: bytes) -> None:
+def forget_end(task_id: bytes) -> None:
     """Delete what is kept of a task's final state."""
-    shutil.rmtree(kept_folder() / name.hex(), ignore_errors=True)
+    shutil.rmtree(kept_folder() / task_id.hex(), ignore_errors=True)
 
 
-def _state_file(name: bytes, root: bytes) -> Path:
-    return kept_folder() / name.hex() / f"{root.hex()}.safetensors"
+def _state_file(task_id: bytes, root: bytes) -> Path:
+    return kept_folder() / task_id.hex() / f"{root.hex()}.safetensors"
 
 
 @dataclass(frozen=True)
-class _KeptBlobs:
-    """A node's blobs, behind the copies that are kept of a task's. If it ``keeps``, it adds to those."""
+class _CachedBlobs:
+    """A node's blobs, with the local copies of one task's blobs as a cache."""
 
     client: Client
-    task: bytes
-    keeps: bool
+    task_id: bytes
+    stores_downloads: bool
 
     def get_blob(self, root: bytes, max_bytes: int = 2**40) -> bytes:
         from solvent.ml.workers.common.start_state import fetch_cached
 
-        folder = kept_folder() / self.task.hex()
-        if self.keeps or (folder / root.hex()).exists():
+        folder = kept_folder() / self.task_id.hex()
+        if self.stores_downloads or (folder / root.hex()).exists():
             with suppress(OSError):  # a full disk must not keep the model from a program that holds it in memory
                 return fetch_cached(self.client, root, max_bytes, folder)
         return self.client.get_blob(root, max_bytes)
@@ -297,16 +345,19 @@ class _KeptBlobs:
         self.client.save_blob(root, path, max_bytes)
 
 
-def _read_brought(name: bytes) -> Tensors:
+def _read_uploaded(task_id: bytes) -> Tensors:
     """Read those of a task's uploaded weights that are still on this machine."""
-    bundle = kept_bundle(name)
+    bundle = kept_bundle(task_id)
     try:
         return bundle.start if bundle else {}
     except (OSError, training.tensors.ArtifactError):
         return {}
 
 
-def is_audited(client: Client, name: bytes) -> bool:
+def is_audited(client: Client, task_id: bytes) -> bool:
     """Return whether verifiers audited the training of a settled task."""
-    board, left = client.read(proofs.AUDITS, name), client.read(proofs.RESULTS, name)
-    return left.audited if board is None and left is not None else board is not None and not proofs.is_unaudited(board)
+    board = client.read(proofs.AUDITS, task_id)
+    result = client.read(proofs.RESULTS, task_id)
+    if board is not None:
+        return not proofs.is_unaudited(board)
+    return result is not None and result.audited  # the board is pruned

@@ -19,10 +19,10 @@ from solvent.client import Client
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.privacy.blobs import SealedBlobs
-from solvent.ml.submitter.outputs import task_verify
+from solvent.ml.submitter.outputs import segment_replays
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.results import fetch_final_state
-from solvent.ml.submitter.outputs.task_verify import Outcome, Verification, Verified
+from solvent.ml.submitter.outputs.verification import Outcome, Verification, Verified
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import Tensors
@@ -258,7 +258,8 @@ def test_replaying_all_slashes_a_false_segment_without_any_state_of_the_solver(
 def test_a_check_that_is_killed_after_every_block_and_segment_repeats_nothing_and_wins(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    replay, replayed = task_verify.replay, list[int]()
+    replay = segment_replays.replay
+    replayed: list[int] = []
 
     def replay_one(runner: Any, job: Any, start: Any) -> Any:
         if replayed[-1:] == [market.number]:
@@ -266,7 +267,7 @@ def test_a_check_that_is_killed_after_every_block_and_segment_repeats_nothing_an
         replayed.append(market.number)
         return replay(runner, job, start)
 
-    monkeypatch.setattr(task_verify, "replay", replay_one)
+    monkeypatch.setattr(segment_replays, "replay", replay_one)
     with playing("mainnet") as market:
         task = plant(market, 8)
         check = Check(market, task)
