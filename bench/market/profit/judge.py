@@ -45,13 +45,18 @@ class Judge:
     """Follows the events of one game. Mutable."""
 
     def __init__(self, world: World, coalition: Coalition) -> None:
-        self.world, self.market, self.rules, self.coalition = world, world.market, world.rules, coalition
+        self.world = world
+        self.market = world.market
+        self.rules = world.rules
+        self.coalition = coalition
         self.honest_tasks: set[bytes] = set()
         self.starts: dict[bytes, tuple[bytes, bytes]] = {}
         """Task -> the task that it starts from, and the state in which that was said to end."""
         self.faults: list[Fault] = []
         self._before = self._wealth()
-        self._fees, self._wages, self._sums = Counter[str](), Counter[str](), Counter[str]()
+        self._fees = Counter[str]()
+        self._wages = Counter[str]()
+        self._sums = Counter[str]()
         self._unpaid: dict[tuple[bytes, str], int] = {}
         self._audited: dict[tuple[bytes, bytes], Sequence[int]] = {}
         """Task and verifier -> the segments of its last verdict. A void proof has no audits in the state."""
@@ -60,7 +65,8 @@ class Judge:
         self._duty_fees = Counter[str]()
         """The transaction fees that an account has paid to the treasury: for answers that it caused, and on tabs."""
         self._causes: dict[str, str] = {}
-        self._ballots, self._stakes = Counter[bytes](), Counter[str]()
+        self._ballots = Counter[bytes]()
+        self._stakes = Counter[str]()
         self._draws: list[Draw] = []
         self._first_drawn: dict[tuple[bytes, str], tuple[int, list[bytes]]] = {}
         """Task and role -> the block of its first draws, and who was drawn in it."""
@@ -68,7 +74,9 @@ class Judge:
         self._promises = PromiseCheck(world, falsifies=any(map(coalition.does, NO_TRAINING + TAMPERING)))
 
     def _wealth(self) -> dict[str, int]:
-        world, state, treasury = self.world, self.market.state, self.rules.treasury
+        world = self.world
+        state = self.market.state
+        treasury = self.rules.treasury
         funds = {"the pot": treasury.POT, "the treasury": treasury.ACCOUNT}
         people = {name: self.market.wealth(name) for name in (SUBMITTER, *world.roles, *world.members)}
         return people | {name: self.rules.balances.free(state, fund) for name, fund in funds.items()}
@@ -77,15 +85,15 @@ class Judge:
 
     def observe(self, events: Sequence[Any], sent: Sequence[Sent]) -> None:
         """Note the calls and events of a block."""
-        for one in sent:
-            self._fees[one.who] += one.fee
-            if one.code == "Defect":
-                self.faults.append(Fault(DEFECT, type(one.call).__name__))
-        for place, event in enumerate(events):
+        for extrinsic in sent:
+            self._fees[extrinsic.who] += extrinsic.fee
+            if extrinsic.code == "Defect":
+                self.faults.append(Fault(DEFECT, type(extrinsic.call).__name__))
+        for index, event in enumerate(events):
             self._note(event)
-            if type(event).__name__ == "Slashed":
-                later = (one for one in events[place:] if hasattr(one, "penalty") or hasattr(one, "slashed"))
-                self._causes[self._name(event.account)] = next((_explain(one) for one in later), "")
+            if type(event).__name__ == "Slashed":  # the event that has the reason comes after it
+                causes = (later for later in events[index:] if hasattr(later, "penalty") or hasattr(later, "slashed"))
+                self._causes[self._name(event.account)] = next(map(_explain, causes), "")
         if any(map(_moves_stake, events)) or not self._rivals:
             self._rivals = {role: self._note_stakes(role) for role in set(DRAWS.values())}
         for event in events:
@@ -132,16 +140,19 @@ class Judge:
                 return self.rules.blobs.HOLDERS.get(self.market.state, account(name))
             return self.rules.workers.WORKERS.get(self.market.state, (account(name), role))
 
-        def has_room(one: Any) -> bool:
-            is_open = not one.leaving if role == "holder" else len(one.jobs) < min(one.capacity, CAPACITY // 2)
-            return is_open and 2 * one.locked < one.bond
+        def has_capacity(worker: Any) -> bool:
+            is_open = not worker.leaving if role == "holder" else len(worker.jobs) < min(worker.capacity, CAPACITY // 2)
+            return is_open and 2 * worker.locked < worker.bond
 
-        stake = sum(one.bond for one in map(record, self.world.members) if one)
+        stake = sum(member.bond for member in map(record, self.world.members) if member)
         self._stakes[role] = max(self._stakes[role], stake)
-        present = (name for name in self.world.honest[role] if name not in self.world.offline)
-        rivals = {account(name): worker for name in present if (worker := record(name)) and has_room(worker)}
-        # A private task may lock only half of a bond.
-        return {who: Rival(worker.bond, worker.bond // 2 - worker.locked) for who, worker in rivals.items()}
+        rivals = {}
+        for name in self.world.honest[role]:
+            worker = record(name)
+            if worker and name not in self.world.offline and has_capacity(worker):
+                # A private task may lock only half of a bond.
+                rivals[account(name)] = Rival(worker.bond, worker.bond // 2 - worker.locked)
+        return rivals
 
     def _note_draw(self, role: str, event: Any) -> None:
         """Count the first block's draws of a role for an honest task: later, honest workers may be excluded."""
@@ -189,17 +200,18 @@ class Judge:
         if not any(map(self.coalition.does, SKIPPING)):
             return 1
         segments = [segment for segment in self._audited.get((payment.task, payment.account), ()) if segment]
-        return 0 if self.coalition.does("no replay") else sum(one % 2 == 0 for one in segments) / max(len(segments), 1)
+        if self.coalition.does("no replay"):
+            return 0
+        replayed = [segment for segment in segments if segment % 2 == 0]
+        return len(replayed) / max(len(segments), 1)
 
     def _note_demand(self, event: Any) -> None:
         """Tell version 2's price of the honest whistleblower's demands from its other losses. In later versions, any
         loss of it is an ordinary one. The stated price of a model that came only on demand is no loss either."""
         if type(event).__name__ == "StateDelivered" and self._demanders.get((event.task, event.segment)) == SUBMITTER:
             state = self.market.state
-            network, pot = (
-                self.rules.system.parameters(state),
-                self.rules.blobs.PLACEMENTS.get(state, event.placement).pot,
-            )
+            network = self.rules.system.parameters(state)
+            pot = self.rules.blobs.PLACEMENTS.get(state, event.placement).pot
             self._demand_fees[SUBMITTER] += pot + compute_delivery_price(network, self.market.task(event.task), pot)
         if type(event).__name__ == "StateDemanded":
             self._demanders[event.task, event.segment] = self._name(event.demander)
@@ -210,13 +222,15 @@ class Judge:
     def _note_forcing(self, event: Any) -> None:
         state = self.market.state
         audits = self.rules.proofs.AUDITS.get(state, event.task).audits
-        jackpot = next(one.jackpot for one in reversed(audits) if one.verifier == event.verifier)
+        jackpot = next(audit.jackpot for audit in reversed(audits) if audit.verifier == event.verifier)
         self._sums["jackpots"] += jackpot // self.rules.workers.parameters(state).forced_rarity
-        self._sums["offered"] += jackpot if self.market.is_forced(self._name(event.verifier), event.task) else 0
+        if self.market.is_forced(self._name(event.verifier), event.task):
+            self._sums["offered"] += jackpot
 
     def _note_seats(self, won: int, seats: int) -> None:
         """A seat is warranted by as many tokens as each honest candidate has."""
-        votes, ballot = sum(self._ballots.values()), self.world.ballot
+        votes = sum(self._ballots.values())
+        ballot = self.world.ballot
         if won - (seats - min(seats, len(self.world.voters))) > votes // ballot:
             share = votes / (votes + ballot * len(self.world.voters))
             self.faults.append(Fault(SEATED, "council", detail=f"{won} of {seats} seats with {share:.0%} of the votes"))
@@ -226,7 +240,8 @@ class Judge:
     def conclude(self) -> Outcome:
         """Return the outcome of a game that is over."""
         change = {name: units - self._before[name] for name, units in self._wealth().items()}
-        sums, members = self._sums, self.world.members
+        sums = self._sums
+        members = self.world.members
         gain = sum(change[name] for name in members) - sums["earned"] - sums["collected"]
         unearned = sum(self._unearned())
         losses = {"the submitter": unearned, "the treasury": -change["the treasury"], "the pot": sums["jackpots"]}
@@ -238,10 +253,10 @@ class Judge:
 
     def _unearned(self) -> Iterator[int]:
         """Yield what the honest submitter paid members beyond their work."""
-        for name in self.honest_tasks:
-            for one in self.market.task(name).payments:
-                if one.account in self.world.accounts and one.role in WAGES:
-                    yield one.amount
+        for task_id in self.honest_tasks:
+            for payment in self.market.task(task_id).payments:
+                if payment.account in self.world.accounts and payment.role in WAGES:
+                    yield payment.amount
         yield -self._sums["earned"]
 
     def _harms(self, change: dict[str, int]) -> Iterator[Fault]:
@@ -255,7 +270,8 @@ class Judge:
         for name in workers:
             tolerated = max(self._wages[name] // PAY_PER_DEMAND_FEE, listing_fee)
             fees = self._fees[name] + self._demand_fees[name] + min(self._duty_fees[name], tolerated)
-            if (loss := self._wages[name] - fees - change[name]) > SLACK:
+            loss = self._wages[name] - fees - change[name]
+            if loss > SLACK:
                 yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
         if self._demand_fees[WHISTLEBLOWER] > SLACK:
             yield Fault(DEMAND_FEES, "whistleblower", self._demand_fees[WHISTLEBLOWER])
@@ -263,12 +279,14 @@ class Judge:
             if name in workers and worth > SLACK and name not in self._causes:
                 yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")
         price = sum(self._price(name) for name in self.honest_tasks)
-        if (excess := -change[SUBMITTER] - self._fees[SUBMITTER] - self._demand_fees[SUBMITTER] - price) > SLACK:
+        excess = -change[SUBMITTER] - self._fees[SUBMITTER] - self._demand_fees[SUBMITTER] - price
+        if excess > SLACK:
             yield Fault(OVERPAYS, "submitter", excess)
 
-    def _price(self, name: bytes) -> int:
+    def _price(self, task_id: bytes) -> int:
         """Return the most that a task may cost: its escrow if it settled on a true start, else listing and profile."""
-        task, (base, start) = self.market.task(name), self.starts.get(name, (b"", b""))
+        task = self.market.task(task_id)
+        base, start = self.starts.get(task_id, (b"", b""))
         if task.status == "settled" and (not base or self.market.task(base).final_root == start):
             return int(task.estimate.escrow)
         share = self.rules.workers.parameters(self.market.state).treasury_share
