@@ -123,13 +123,15 @@ def sample_stakes(stakes: Stakes, randomness: bytes) -> Iterator[tuple[bytes, in
 def compute_floor(bonds: Sequence[int]) -> int:
     """Return half of the stake of a pool with these bonds, the largest first.
 
-    The largest counts for at most twice the next. Otherwise one rich account could join before an estimate and leave
-    after it, and every task would wait. It still can if that next bond is larger than all the rest: a lower floor would
-    let that one verifier audit alone.
+    The largest counts for at most twice the next, and the others always suffice. Otherwise one rich account could join
+    before an estimate and leave after it, and every task would wait. It still can beside a single other verifier, which
+    a lower floor would let audit alone, however small its bond.
     """
     if len(bonds) < 2:
         return sum(bonds) // 2
-    return (min(bonds[0], 2 * bonds[1]) + sum(bonds[1:])) // 2
+    others = sum(bonds[1:])
+    half = (min(bonds[0], 2 * bonds[1]) + others) // 2
+    return half if len(bonds) == 2 else min(half, others)
 
 
 def count_towards_floor(pool: Pool) -> int:

@@ -213,9 +213,12 @@ def test_a_full_audit_that_waits_offers_no_share_meanwhile() -> None:
         assert not proofs.is_share_offered(market.board)
 
 
+@pytest.mark.parametrize("second_bond", [BOND, 5 * BOND], ids=["equal bonds", "one larger than the rest"])
 @pytest.mark.parametrize("leaving", [workers.SetTerms("verifier", 1, False), workers.Unbond("verifier", 9 * BOND)])
-def test_one_rich_account_that_joins_for_the_estimate_holds_up_no_task(leaving: Record) -> None:
+def test_one_rich_account_that_joins_for_the_estimate_holds_up_no_task(leaving: Record, second_bond: int) -> None:
     market = VerifierPoolMarket()
+    market.submit(VERIFIERS[5], workers.SetAsk("verifier", PRICE, 0))
+    market.submit(VERIFIERS[1], workers.BondMore("verifier", second_bond - BOND))
     market.submit(VERIFIERS[0], workers.BondMore("verifier", 8 * BOND))
     market.requirements = Requirements(market.estimate().floor)
     market.submit(VERIFIERS[0], leaving)
@@ -223,7 +226,9 @@ def test_one_rich_account_that_joins_for_the_estimate_holds_up_no_task(leaving: 
     assert not proofs.SHORTAGES.contains(market.state, market.task)
 
 
-@pytest.mark.parametrize(("bonds", "floor"), [((), 0), ((10,), 5), ((10, 10), 10), ((80, 20), 30), ((999, 1, 1), 2)])
+@pytest.mark.parametrize(
+    ("bonds", "floor"), [((), 0), ((10,), 5), ((10, 10), 10), ((80, 20), 30), ((999, 1, 1), 2), ((999, 30, 10), 40)]
+)
 def test_the_floor_is_half_of_the_pool_with_its_largest_bond_capped(bonds: tuple[int, ...], floor: int) -> None:
     assert compute_floor(bonds) == floor
 
