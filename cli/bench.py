@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from solvent.bench.report import Progress, Report, machine_line, silent
+from solvent.cli.options import JSON, option_with_default
 from solvent.cli.output import AMOUNT, Styled, fail, print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.runtime.pallets.system import RULES_VERSION
@@ -27,7 +28,7 @@ def command() -> None:
 
 def bench_options(function: Any) -> Any:
     """Options that every benchmark has."""
-    function = click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
+    function = JSON(function)
     return click.option("--quick", is_flag=True, help="Finish within a minute, with less precise results.")(function)
 
 
@@ -53,14 +54,20 @@ def measure(name: str, quick: bool, as_json: bool, is_long: bool = False, **opti
     return report
 
 
+def measure_on_cluster(name: str, quick: bool, as_json: bool, **options: Any) -> None:
+    """Run a benchmark that starts a network of nodes, and exit with a message if that network fails."""
+    from solvent.bench.network.cluster import ClusterError
+
+    try:
+        measure(name, quick, as_json, **options)
+    except ClusterError as error:
+        fail(str(error))
+
+
 @command.command()
 @bench_options
-@click.option(
-    "--device",
-    type=click.Choice(["cpu", "cuda"]),
-    default="cpu",
-    show_default=True,
-    help="Run Solvent's kernels on the CPU or on an NVIDIA GPU.",
+@option_with_default(
+    "--device", "cpu", click.Choice(["cpu", "cuda"]), "Run Solvent's kernels on the CPU or on an NVIDIA GPU."
 )
 @click.option(
     "--only", default="", metavar="WORD", help="Run only models whose name contains WORD, such as ResNet or GPT-2."
@@ -78,14 +85,20 @@ def exact(quick: bool, as_json: bool, device: str, only: str) -> None:
 @command.command()
 @bench_options
 @click.option(
-    "--model", "models", multiple=True, type=click.Choice(["tiny", "135M", "1.1B"]),
+    "--model",
+    "models",
+    multiple=True,
+    type=click.Choice(["tiny", "135M", "1.1B"]),
     help="Measure this model; repeatable. Default: 135M and 1.1B.",
-)  # fmt: skip
+)
 @click.option(
-    "--tokens", "lengths", multiple=True, type=click.IntRange(2, 8192),
+    "--tokens",
+    "lengths",
+    multiple=True,
+    type=click.IntRange(2, 8192),
     help="Train on rows of this length; repeatable. Default: 256 and 2048.",
-)  # fmt: skip
-@click.option("--steps", default=2, show_default=True, type=click.IntRange(2, 6), help="Train this many steps.")
+)
+@option_with_default("--steps", 2, click.IntRange(2, 6), "Train this many steps.")
 @click.option("--cheat", is_flag=True, help="Have the solver lie in attention's backward pass; measure the dispute.")
 def large(quick: bool, as_json: bool, **options: Any) -> None:
     """Fine-tune Llama-type models with LoRA: each role's CPU time and peak memory, compared with PyTorch.
@@ -98,9 +111,12 @@ def large(quick: bool, as_json: bool, **options: Any) -> None:
 @command.command()
 @bench_options
 @click.option(
-    "--steps", "lengths", multiple=True, type=click.IntRange(2),
+    "--steps",
+    "lengths",
+    multiple=True,
+    type=click.IntRange(2),
     help="Train this many steps; repeatable. Default: 100 and 10.",
-)  # fmt: skip
+)
 def finetune(quick: bool, as_json: bool, **options: Any) -> None:
     """Fine-tune SmolLM2-135M-Instruct with a Trainer and LoRA: each role's CPU time, compared with PyTorch.
 
@@ -115,22 +131,16 @@ def finetune(quick: bool, as_json: bool, **options: Any) -> None:
     "--only", default="", metavar="WORD", help="Run only what has WORD in its name, such as ViT, LoRA or variants."
 )
 @click.option(
-    "--results", type=UserPath(dir_okay=False),
+    "--results",
+    type=UserPath(dir_okay=False),
     help="Keep each result in this JSON file, and resume after those that it has.",
-)  # fmt: skip
+)
 def int8(quick: bool, as_json: bool, **options: Any) -> None:
     """Train a GPT, a ViT and a Llama with LoRA in int8, bfloat16 and float32, and compare held-out losses.
 
     It needs the huggingface extra, downloads 620 MB, and takes about 40 minutes on one core.
     """
     measure("training.int8", quick, as_json, is_long=True, **options)
-
-
-@command.command()
-@bench_options
-def functions(quick: bool, as_json: bool) -> None:
-    """Time exp, GELU, sigmoid and other element-wise functions against PyTorch, in ns per element."""
-    measure("kernels.functions", quick, as_json)
 
 
 @command.command()
@@ -157,7 +167,8 @@ def card(quick: bool, as_json: bool, keep: Path | None) -> None:
     from solvent.bench.kernels.card import faults
 
     report = measure("kernels.card", quick, as_json, keep=keep)
-    counts, has_gpu = report.figures["counts"], report.figures["card"] is not None
+    counts = report.figures["counts"]
+    has_gpu = report.figures["card"] is not None
     if report.figures["error"] and (keep or has_gpu or counts["error"]):
         fail("; ".join(filter(None, (report.figures["error"], counts["error"]))))
     if wrong := faults(report.figures):
@@ -201,44 +212,6 @@ def exhaustive(quick: bool, as_json: bool, functions: tuple[str, ...], processes
 
 @command.command()
 @bench_options
-def padding(quick: bool, as_json: bool) -> None:
-    """Compare the gas of fine-tuning on chats with that of dynamically padded batches.
-
-    It needs transformers and peft.
-    """
-    measure("training.padding", quick, as_json)
-
-
-@command.command()
-@bench_options
-def estimates(quick: bool, as_json: bool) -> None:
-    """Compare the resource estimates of `task compile` with measurements."""
-    measure("training.estimates", quick, as_json)
-
-
-@command.command()
-@bench_options
-def compiling(quick: bool, as_json: bool) -> None:
-    """Time `task compile` against torch.export on the same models."""
-    measure("training.compiling", quick, as_json)
-
-
-@command.command()
-@bench_options
-def workloads(quick: bool, as_json: bool) -> None:
-    """Compare data-parallel training on 2, 4 and 8 solvers with one: loss, time and cheating."""
-    measure("market.workloads", quick, as_json)
-
-
-@command.command()
-@bench_options
-def states(quick: bool, as_json: bool) -> None:
-    """Measure checkpoint traffic by model size: all states, or only those that are needed."""
-    measure("training.states", quick, as_json)
-
-
-@command.command()
-@bench_options
 @click.option(
     "--only", default="", metavar="NAME", help="Run only this library (transformers, timm, ...) or architecture."
 )
@@ -253,23 +226,6 @@ def operators(quick: bool, as_json: bool, only: str) -> None:
         measure("training.operators", quick, as_json, only=only)
     except NothingChosen as error:
         fail(str(error))
-
-
-@command.command()
-@bench_options
-def disputes(quick: bool, as_json: bool) -> None:
-    """Measure a dispute's moves, bytes and chain time by model size."""
-    measure("training.disputes", quick, as_json)
-
-
-@command.command()
-@bench_options
-def detection(quick: bool, as_json: bool) -> None:
-    """Test published spoofing attacks on plain proof-of-learning and on Solvent.
-
-    Also measures how soon audits detect a cheating solver.
-    """
-    measure("comparison.detection", quick, as_json)
 
 
 PICTURES = click.option(
@@ -306,21 +262,14 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
 
 @command.command()
 @bench_options
-@click.option(
-    "--seed",
-    type=click.IntRange(0),
-    default=1,
-    show_default=True,
-    help="Seed the search; the same seed plays the same games.",
-)
-@click.option("--minutes", type=click.FloatRange(0), default=5, show_default=True, help="Search for this many minutes.")
+@option_with_default("--seed", 1, click.IntRange(0), "Seed the search; the same seed plays the same games.")
+@option_with_default("--minutes", 5, click.FloatRange(0), "Search for this many minutes.")
 @click.option("--cpu-time", is_flag=True, help="Count --minutes in CPU time, as suits a busy machine.")
-@click.option(
+@option_with_default(
     "--rules",
-    type=click.Choice([str(version) for version in sorted({*DIGESTS, RULES_VERSION})]),
-    default="2",
-    show_default=True,
-    help=f"Test this runtime version; {RULES_VERSION} runs the sources in runtime/.",
+    "2",
+    click.Choice([str(version) for version in sorted({*DIGESTS, RULES_VERSION})]),
+    f"Test this runtime version; {RULES_VERSION} runs the sources in runtime/.",
 )
 @click.option("--costs", is_flag=True, help="Only compare the cost of an honest task across runtime versions.")
 @click.option("--games", type=click.IntRange(1), help="Stop after this many games, or when the time is up.")
@@ -351,17 +300,7 @@ def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | Non
 
 @command.command()
 @bench_options
-def capacity(quick: bool, as_json: bool) -> None:
-    """Measure tasks settled per block and import times on an overloaded mainnet.
-
-    Runs with 1,024 and 10,000 workers.
-    """
-    measure("network.capacity", quick, as_json)
-
-
-@command.command()
-@bench_options
-@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Seed the draws of workers.")
+@option_with_default("--seed", 1, click.IntRange(0), "Seed the draws of workers.")
 def growth(quick: bool, as_json: bool, seed: int) -> None:
     """Measure state growth per pallet over 100,000 blocks of steady work."""
     measure("market.growth", quick, as_json, seed=seed)
@@ -410,30 +349,6 @@ def tolerance(quick: bool, as_json: bool, picture: Path | None) -> None:
 
 @command.command()
 @bench_options
-def noise(quick: bool, as_json: bool) -> None:
-    """Test whether the first segment's rounding noise predicts that of later ones (tolerant mode)."""
-    measure("tolerance.noise", quick, as_json)
-
-
-@command.command()
-@bench_options
-def leaps(quick: bool, as_json: bool) -> None:
-    """Test whether auditing the largest segment detects a jump to another model (tolerant mode).
-
-    The jump leads to a stolen or a nearly dead model.
-    """
-    measure("tolerance.leaps", quick, as_json)
-
-
-@command.command()
-@bench_options
-def rpc(quick: bool, as_json: bool) -> None:
-    """Measure RPC calls per second by method and transport, and subscription latency."""
-    measure("network.rpc", quick, as_json)
-
-
-@command.command()
-@bench_options
 @click.option(
     "--baseline",
     type=UserPath(exists=True, dir_okay=False),
@@ -442,13 +357,6 @@ def rpc(quick: bool, as_json: bool) -> None:
 def calls(quick: bool, as_json: bool, baseline: Path | None) -> None:
     """Count the RPC calls that a solver and a verifier need for 40 tasks."""
     measure("network.calls", quick, as_json, baseline=baseline and baseline.absolute())
-
-
-@command.command()
-@bench_options
-def transfers(quick: bool, as_json: bool) -> None:
-    """Measure signed transfers per second: authoring, and cold and warm import."""
-    measure("network.transfers", quick, as_json)
 
 
 @command.command()
@@ -472,55 +380,28 @@ def network(quick: bool, as_json: bool, rate: int, seconds: int) -> None:
 @click.option("--docker", is_flag=True, help="Use the containers of docker-compose.yml instead of processes.")
 def recovery(quick: bool, as_json: bool, docker: bool) -> None:
     """Measure the time until finality resumes after a kill, pause, disconnect or restart."""
-    from solvent.bench.network.cluster import ClusterError
-
-    try:
-        measure("network.recovery", quick, as_json, docker=docker)
-    except ClusterError as error:
-        fail(str(error))
+    measure_on_cluster("network.recovery", quick, as_json, docker=docker)
 
 
 @command.command()
 @bench_options
 def upgrade(quick: bool, as_json: bool) -> None:
     """Test a runtime upgrade on containers of release 0.1.0, with a running task and a lagging validator."""
-    from solvent.bench.network.cluster import ClusterError
-
-    try:
-        measure("network.upgrade", quick, as_json)
-    except ClusterError as error:
-        fail(str(error))
+    measure_on_cluster("network.upgrade", quick, as_json)
 
 
 @command.command()
 @bench_options
 def referendum(quick: bool, as_json: bool) -> None:
     """Test referenda for a treasury payment and a runtime upgrade on a network of containers."""
-    from solvent.bench.network.cluster import ClusterError
-
-    try:
-        measure("network.referendum", quick, as_json)
-    except ClusterError as error:
-        fail(str(error))
-
-
-@command.command()
-@bench_options
-def sync(quick: bool, as_json: bool) -> None:
-    """Measure block import early and late in a chain, warp sync, and state tree updates."""
-    measure("network.sync", quick, as_json)
+    measure_on_cluster("network.referendum", quick, as_json)
 
 
 @command.command()
 @bench_options
 def blobs(quick: bool, as_json: bool) -> None:
     """Measure blob transfer between nodes against HTTP at 0 to 200 ms, and finality during a transfer."""
-    from solvent.bench.network.cluster import ClusterError
-
-    try:
-        measure("network.blobs", quick, as_json)
-    except ClusterError as error:
-        fail(str(error))
+    measure_on_cluster("network.blobs", quick, as_json)
 
 
 @command.command()
@@ -536,3 +417,66 @@ def weights(quick: bool, as_json: bool, write: bool, only: str) -> None:
     """Measure each call's worst-case weight, and compare it with the committed table."""
     target = Path(importlib.import_module("solvent.runtime.weights").__file__ or "") if write else None
     measure("weights.table", quick, as_json, target=target, only=only)
+
+
+WITHOUT_OPTIONS = {
+    "functions": (
+        "kernels.functions",
+        "Time exp, GELU, sigmoid and other element-wise functions against PyTorch, in ns per element.",
+    ),
+    "padding": (
+        "training.padding",
+        "Compare the gas of fine-tuning on chats with that of dynamically padded batches.\n\n"
+        "It needs transformers and peft.",
+    ),
+    "estimates": ("training.estimates", "Compare the resource estimates of `task compile` with measurements."),
+    "compiling": ("training.compiling", "Time `task compile` against torch.export on the same models."),
+    "workloads": (
+        "market.workloads",
+        "Compare data-parallel training on 2, 4 and 8 solvers with one: loss, time and cheating.",
+    ),
+    "states": (
+        "training.states",
+        "Measure checkpoint traffic by model size: all states, or only those that are needed.",
+    ),
+    "disputes": ("training.disputes", "Measure a dispute's moves, bytes and chain time by model size."),
+    "detection": (
+        "comparison.detection",
+        "Test published spoofing attacks on plain proof-of-learning and on Solvent.\n\n"
+        "Also measures how soon audits detect a cheating solver.",
+    ),
+    "capacity": (
+        "network.capacity",
+        "Measure tasks settled per block and import times on an overloaded mainnet.\n\n"
+        "Runs with 1,024 and 10,000 workers.",
+    ),
+    "noise": (
+        "tolerance.noise",
+        "Test whether the first segment's rounding noise predicts that of later ones (tolerant mode).",
+    ),
+    "leaps": (
+        "tolerance.leaps",
+        "Test whether auditing the largest segment detects a jump to another model (tolerant mode).\n\n"
+        "The jump leads to a stolen or a nearly dead model.",
+    ),
+    "rpc": ("network.rpc", "Measure RPC calls per second by method and transport, and subscription latency."),
+    "transfers": ("network.transfers", "Measure signed transfers per second: authoring, and cold and warm import."),
+    "sync": ("network.sync", "Measure block import early and late in a chain, warp sync, and state tree updates."),
+}
+"""Command -> (its module in ``bench``, its help), for the benchmarks that only print their report."""
+
+
+def _add_benchmarks_without_options() -> None:
+    for name, (module, help_text) in WITHOUT_OPTIONS.items():
+        callback = bench_options(partial(measure, module))
+        command.command(name=name, help=help_text)(callback)
+
+
+_add_benchmarks_without_options()
+
+
+def __getattr__(name: str) -> click.Command:
+    """Return a command of `WITHOUT_OPTIONS`, each of which was a function in releases up to 0.4.0."""
+    if name not in WITHOUT_OPTIONS:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return command.commands[name]

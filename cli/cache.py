@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.options import SizeType
+from solvent.cli.options import JSON, SizeType
 from solvent.cli.output import print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.machine.directories import data_path
@@ -18,11 +18,11 @@ from solvent.ml import training
 from solvent.ml.submitter.engine.cache_limit import list_weights, prune_weights, read_limit
 from solvent.ml.workers.common.limits import BLOBS
 
-JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 WORK_DIR = click.option(
-    "--work-dir", type=UserPath(file_okay=False),
+    "--work-dir",
+    type=UserPath(file_okay=False),
     help="Look for workers' downloads in this folder. Default: that of `solvent worker`.",
-)  # fmt: skip
+)
 
 
 @click.group(name="cache")
@@ -40,7 +40,8 @@ def command() -> None:
 def list_caches(work_dir: Path | None, as_json: bool) -> None:
     """Show each cache's size, and how much of it unfinished runs or a running worker need."""
     cached = list_weights()
-    sizes, needed = [one.size for one in cached], sum(one.size for one in cached if one.is_needed)
+    sizes = [file.size for file in cached]
+    needed = sum(file.size for file in cached if file.is_needed)
     caches = [_describe("weights", training.weights.weight_cache.cache_folder(), sizes, needed, read_limit())]
     for folder in _find_downloads(work_dir):
         with _locking(folder) as is_stopped:
@@ -49,13 +50,7 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
     if as_json:
         print_json({"caches": caches})
         return
-    rows = [
-        [
-            one["kind"], f"{one['files']:,}", _show(one["bytes"]), _show(one["needed"]),
-            "--max-disk" if one["limit"] is None else _show(one["limit"]), one["folder"],
-        ]
-        for one in caches
-    ]  # fmt: skip
+    rows = [_format_row(cache) for cache in caches]
     print_table("", ["cache", ">files", ">size", ">in use", ">limit", "folder"], rows)
 
 
@@ -70,11 +65,9 @@ def prune(keep: int, workers: bool, work_dir: Path | None, as_json: bool) -> Non
     The frozen weights of a result are then downloaded from the node, for as long as it has them.
     """
     freed = prune_weights(keep)
-    for folder in _find_downloads(work_dir) if workers else ():
-        with _locking(folder) as is_stopped:
-            for path in folder.iterdir() if is_stopped else ():
-                freed += path.stat().st_size
-                path.unlink()
+    if workers:
+        for folder in _find_downloads(work_dir):
+            freed += _delete_unless_in_use(folder)
     if as_json:
         print_json({"freed": freed})
     else:
@@ -92,10 +85,26 @@ def _describe(kind: str, folder: Path, sizes: list[int], needed: int, limit: int
     }
 
 
+def _format_row(cache: dict[str, Any]) -> list[str]:
+    limit = "--max-disk" if cache["limit"] is None else _show(cache["limit"])
+    return [cache["kind"], f"{cache['files']:,}", _show(cache["bytes"]), _show(cache["needed"]), limit, cache["folder"]]
+
+
 def _find_downloads(work_dir: Path | None) -> list[Path]:
     """Return each worker's folder of downloads: ``ROLE/ACCOUNT/blobs``, beside the worker's lock."""
-    found = (work_dir or data_path("workers")).glob(f"*/*/{BLOBS}")
-    return sorted(folder for folder in found if folder.with_name("lock").is_file())
+    folders = (work_dir or data_path("workers")).glob(f"*/*/{BLOBS}")
+    return sorted(folder for folder in folders if folder.with_name("lock").is_file())
+
+
+def _delete_unless_in_use(downloads: Path) -> int:
+    """Delete a worker's downloads unless it is running, and return the bytes freed."""
+    freed = 0
+    with _locking(downloads) as is_stopped:
+        if is_stopped:
+            for path in downloads.iterdir():
+                freed += path.stat().st_size
+                path.unlink()
+    return freed
 
 
 @contextmanager

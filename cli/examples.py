@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from solvent.cli.options import JSON, option_with_default
 from solvent.cli.output import fail, print_json, print_table, say
 from solvent.cli.paths import UserPath
 
@@ -30,13 +31,10 @@ KEPT = "kept"
 
 @click.command(name="examples")
 @click.argument("names", nargs=-1, type=click.Choice(list(EXAMPLES)), metavar="[NAME]...")
-@click.option(
-    "--out", default="examples", show_default=True, type=UserPath(file_okay=False),
-    help="Copy into this folder.",
-)  # fmt: skip
+@option_with_default("--out", "examples", UserPath(file_okay=False), "Copy into this folder.")
 @click.option("--list", "only_list", is_flag=True, help="List the files; copy nothing.")
 @click.option("--force", is_flag=True, help="Replace existing files that differ.")
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def command(names: tuple[str, ...], out: Path, only_list: bool, force: bool, as_json: bool) -> None:
     """Copy the files that the guides use, or only the named ones, to a folder.
 

@@ -37,15 +37,21 @@ def gather(name: str, kind: type[Any], *options: Decorator) -> Decorator:
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(function)
-        def command(**given: Any) -> Any:
-            said = {one.name: given.pop(one.name) for one in fields(kind)}
-            return function(**{name: kind(**said)}, **given)
+        def command(**arguments: Any) -> Any:
+            values = {field.name: arguments.pop(field.name) for field in fields(kind)}
+            return function(**{name: kind(**values)}, **arguments)
 
         return combine(*options)(command)
 
     return decorate
 
 
+def option_with_default(name: str, default: object, value_type: Any, help_text: str) -> Decorator:
+    """Declare an option whose default ``--help`` shows."""
+    return click.option(name, default=default, show_default=True, type=value_type, help=help_text)
+
+
+JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 NODE_URL = click.option(
     "--url",
     default="http://127.0.0.1:9944",

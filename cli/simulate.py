@@ -12,6 +12,7 @@ from concurrent.futures import ProcessPoolExecutor
 
 import click
 
+from solvent.cli.options import option_with_default
 from solvent.cli.output import say
 from solvent.node.simulation.simulator import Report, SimulationFailed, simulate
 
@@ -28,12 +29,11 @@ def run_seed(seed: int, slots: int, harsh: bool) -> Report | str:
 @click.command(name="simulate")
 @click.option("--seeds", default=100, show_default=True, help="Simulate this many networks, one per seed.")
 @click.option("--first", default=0, show_default=True, help="Start at this seed.")
-@click.option(
+@option_with_default(
     "--slots",
-    default=60,
-    type=click.IntRange(min=20),
-    show_default=True,
-    help="Run each network for this many two-second slots, and finalize as many blocks.",
+    60,
+    click.IntRange(min=20),
+    "Run each network for this many two-second slots, and finalize as many blocks.",
 )
 @click.option("--harsh", is_flag=True, help="Crash every node repeatedly, with one partition after another (90 slots).")
 @click.option("--jobs", default=os.cpu_count() or 1, show_default=True, help="Use this many processes.")

@@ -21,8 +21,17 @@ if TYPE_CHECKING:
     from solvent.node.blobs.bucket import Bucket
 
 DEVELOPMENT_ACCOUNTS = (
-    "Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie", "Submitter", "Solver", "Verifier", "Whistleblower",
-)  # fmt: skip
+    "Alice",
+    "Bob",
+    "Charlie",
+    "Dave",
+    "Eve",
+    "Ferdie",
+    "Submitter",
+    "Solver",
+    "Verifier",
+    "Whistleblower",
+)
 """Accounts with a balance on the development chain, by their ``//Name``. Alice makes the blocks."""
 
 DEVELOPMENT_BALANCE = 1_000_000 * TOKEN

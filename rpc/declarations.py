@@ -38,9 +38,19 @@ CALLS_HEAD = """
  */"""
 _PRIMITIVES = {"string": "string", "integer": "number", "number": "number", "boolean": "boolean", "null": "null"}
 _SCALARS = {
-    "AccountId": "AccountId", "Bool": "boolean", "Bytes": "Bytes", "Hash": "Bytes", "I64": "Integer", "None": "null",
-    "Signature": "Bytes", "Text": "string", "U8": "Integer", "U32": "Integer", "U63": "Integer", "U64": "Integer",
-}  # fmt: skip
+    "AccountId": "AccountId",
+    "Bool": "boolean",
+    "Bytes": "Bytes",
+    "Hash": "Bytes",
+    "I64": "Integer",
+    "None": "null",
+    "Signature": "Bytes",
+    "Text": "string",
+    "U8": "Integer",
+    "U32": "Integer",
+    "U63": "Integer",
+    "U64": "Integer",
+}
 
 
 def render_declarations(document: dict[str, Any]) -> str:

@@ -102,9 +102,14 @@ class MethodTable:
             self._add(method)
 
     def call(
-        self, node: NodeView, name: str, params: Any, session: Sessions | None = None, allows_unsafe: bool = True,
+        self,
+        node: NodeView,
+        name: str,
+        params: Any,
+        session: Sessions | None = None,
+        allows_unsafe: bool = True,
         caller: str = "",
-    ) -> Any:  # fmt: skip
+    ) -> Any:
         """Parse ``params`` (a list, an object, or None), call the method and return its JSON. Raises `RpcError`."""
         method = self.methods.get(name)
         if method is None:

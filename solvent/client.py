@@ -163,9 +163,12 @@ class Client:
     """
 
     def __init__(
-        self, url: str | Sequence[str] = "http://127.0.0.1:9944", timeout: float = 30.0, patience: float = 5.0,
+        self,
+        url: str | Sequence[str] = "http://127.0.0.1:9944",
+        timeout: float = 30.0,
+        patience: float = 5.0,
         rate_patience: float = RATE_PATIENCE,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._transport, self._timeout = Transport(url, timeout, patience, rate_patience), timeout
         self._known_facts: _ChainFacts | None = None
         self._signing = DeadlineLock()

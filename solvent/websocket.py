@@ -184,9 +184,14 @@ class Subscription:
     """
 
     def __init__(
-        self, url: str, method: str, params: Sequence[Any], timeout: float, patience: float | None = None,
+        self,
+        url: str,
+        method: str,
+        params: Sequence[Any],
+        timeout: float,
+        patience: float | None = None,
         transport: Transport | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.missed: Missed | None = None
         """The gap before the latest notification, or None: ``seconds`` offline, and the skipped ``blocks``."""
         self._url, self._method, self._params, self._timeout = url, method, params, timeout

@@ -11,6 +11,7 @@ import click
 from solvent.chain.ledger import Ledger
 from solvent.chain.storage.maintenance import check_block, check_state
 from solvent.cli.chains import chain_options, describe_blocks, existing_chain, tell_of_defect
+from solvent.cli.options import JSON
 from solvent.cli.output import fail, format_amount, print_json, say, with_progress_bar
 
 
@@ -37,7 +38,7 @@ def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
     is_flag=True,
     help="Also check the invariants of the resulting state: balances, stakes, escrows and deadlines.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def command(chain: str | None, base_path: Path | None, block: str, invariants: bool, as_json: bool) -> None:
     """Re-execute BLOCK and compare its state root, receipts and events.
 
@@ -69,10 +70,13 @@ def command(chain: str | None, base_path: Path | None, block: str, invariants: b
         if as_json:
             print_json(documents if ".." in block else documents[0])
             return
-        for document in documents if len(documents) <= 20 else ():
-            say("Block {number} {hash}: state root matches, {extrinsics} extrinsics, {events} events, "
-                "{milliseconds} ms".format(**document))  # fmt: skip
-        if len(documents) > 20:
+        if len(documents) <= 20:
+            for document in documents:
+                say(
+                    f"Block {document['number']} {document['hash']}: state root matches, "
+                    f"{document['extrinsics']} extrinsics, {document['events']} events, {document['milliseconds']} ms"
+                )
+        else:
             total = sum(float(str(document["milliseconds"])) for document in documents)
             say(f"{len(documents)} blocks match in state roots, receipts and events ({total / 1000:.1f} s)")
         if invariants:

@@ -23,7 +23,7 @@ from solvent.chain.storage.db import Database
 from solvent.chain.storage.db_snapshot import copy_database
 from solvent.chain.storage.store import Store
 from solvent.cli.chains import chain_options, data_of, miss_chain
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL, option_with_default
 from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar
 from solvent.cli.paths import UserPath
 from solvent.client import Client
@@ -36,13 +36,7 @@ SHOWN = 10
 
 @click.command(name="upgrade")
 @click.option("--try", "is_trial", is_flag=True, help="Dry-run the next runtime version on a copy of the node's data.")
-@click.option(
-    "--blocks",
-    default=200,
-    show_default=True,
-    type=click.IntRange(1),
-    help="With --try: re-execute this many of the latest blocks.",
-)
+@option_with_default("--blocks", 200, click.IntRange(1), "With --try: re-execute this many of the latest blocks.")
 @click.option(
     "--keep",
     type=UserPath(file_okay=False),
@@ -50,7 +44,7 @@ SHOWN = 10
 )
 @chain_options
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def command(
     is_trial: bool, blocks: int, keep: Path | None, chain: str | None, base_path: Path | None, url: str, as_json: bool
 ) -> None:

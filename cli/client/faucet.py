@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, format_amount, print_json, say
 from solvent.client import Client, RpcFailed, WaitTimedOut
 from solvent.outcomes import bytes_of_hex, describe_failure, read_outcome
@@ -28,7 +28,7 @@ class NoTokens(SolventError):
 @click.command(name="faucet")
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def command(account: bytes, url: str, as_json: bool) -> None:
     """Get test tokens for ACCOUNT, and wait until they arrive.
 

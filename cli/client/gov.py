@@ -9,19 +9,17 @@ from solvent.cli.client.gov_output import Clock, tell_after, tell_proposal, tell
 from solvent.cli.client.gov_propose import propose, show_bound
 from solvent.cli.client.gov_treasury import COMMANDS as OF_TREASURY
 from solvent.cli.client.tx import Sending, sending_options
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL, option_with_default
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say
 from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import democracy
 
-JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-CONVICTION = click.option(
+CONVICTION = option_with_default(
     "--conviction",
-    default=1,
-    show_default=True,
-    type=click.IntRange(0, 6),
-    help="Multiply the vote by this factor, in return for a longer lock if it wins. 0 counts a tenth, with no lock "
+    1,
+    click.IntRange(0, 6),
+    "Multiply the vote by this factor, in return for a longer lock if it wins. 0 counts a tenth, with no lock "
     "after the referendum.",
 )
 NUMBER = click.argument("number", type=click.IntRange(0))

@@ -6,7 +6,7 @@ import click
 
 from solvent.cli.client.gov_output import Clock, decide, tell_after, tell_motion
 from solvent.cli.client.tx import Sending, sending_options
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount
 from solvent.client import Client
 from solvent.runtime.pallets import council as pallet
@@ -14,7 +14,7 @@ from solvent.runtime.pallets import council as pallet
 
 @click.command()
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def council(url: str, as_json: bool) -> None:
     """Show the council's members, candidates and open motions."""
     with Client(url, patience=2.0) as client:

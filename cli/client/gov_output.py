@@ -68,9 +68,10 @@ def tell_referendum(clock: Clock, vote: dict[str, Any]) -> None:
     say(f"Referendum {vote['number']}: {summary(vote)}")
     if vote["status"] == "voting":
         say(f"  Voting closes in {clock.span(int(vote['end']) - clock.now)}")
+    elif vote["status"] == "passed":
+        say(f"  Status: passed, takes effect {clock.until(vote['effective'])}")
     else:
-        say(f"  Status: {vote['status']}" + (f", takes effect {clock.until(vote['effective'])}"
-            if vote["status"] == "passed" else ""))  # fmt: skip
+        say(f"  Status: {vote['status']}")
     ayes, nays = (show_amount(int(vote[side])).removesuffix(" SOLV") for side in ("ayes", "nays"))
     turnout = 100 * int(vote["turnout"]) / (int(vote["electorate"]) or 1)
     if turnout:

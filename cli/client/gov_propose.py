@@ -47,6 +47,11 @@ way_options = combine(
         ),
     ),
 )
+payment_options = combine(
+    click.option("--for", "purpose", required=True, help="Record this purpose on chain."),
+    click.option("--parts", default=1, type=click.IntRange(1, 12), help="Pay in this many equal parts. Default: 1."),
+    click.option("--every", default=0, type=click.IntRange(0), help="Wait this many blocks between parts. Default: 0."),
+)
 
 
 @click.group()
@@ -134,9 +139,7 @@ def show_bound(bound: dict[str, str], name: str) -> str:
 @propose.command(name="pay")
 @way_options
 @click.option("--to", required=True, type=ACCOUNT, help="Pay this address, or a development account such as //Bob.")
-@click.option("--for", "purpose", required=True, help="Record this purpose on chain.")
-@click.option("--parts", default=1, type=click.IntRange(1, 12), help="Pay in this many equal parts. Default: 1.")
-@click.option("--every", default=0, type=click.IntRange(0), help="Wait this many blocks between parts. Default: 0.")
+@payment_options
 @click.argument("amount", type=AMOUNT)
 def pay(sending: Sending, way: Way, to: bytes, purpose: str, parts: int, every: int, amount: int) -> None:
     """Propose a treasury payment of AMOUNT SOLV."""

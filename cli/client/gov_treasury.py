@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from solvent.cli.client.gov_output import Clock, decide, events_of
-from solvent.cli.client.gov_propose import payment_of
+from solvent.cli.client.gov_propose import payment_of, payment_options
 from solvent.cli.client.tx import Sending, sending_options
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, format_amount, print_json, print_table, say, show_amount
 from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
@@ -18,7 +18,7 @@ NUMBER = click.argument("number", type=click.IntRange(0))
 
 @click.command()
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def treasury(url: str, as_json: bool) -> None:
     """Show the treasury's balance, obligations and payment requests."""
     with Client(url, patience=2.0) as client:
@@ -54,9 +54,7 @@ def treasury(url: str, as_json: bool) -> None:
 @click.command()
 @sending_options
 @click.option("--to", type=ACCOUNT, help="Pay this account. Default: the sender.")
-@click.option("--for", "purpose", required=True, help="Record this purpose on chain.")
-@click.option("--parts", default=1, type=click.IntRange(1, 12), help="Pay in this many equal parts. Default: 1.")
-@click.option("--every", default=0, type=click.IntRange(0), help="Wait this many blocks between parts. Default: 0.")
+@payment_options
 @click.argument("amount", type=AMOUNT)
 def ask(sending: Sending, to: bytes | None, purpose: str, parts: int, every: int, amount: int) -> None:
     """Request a treasury payment of AMOUNT SOLV from the council.

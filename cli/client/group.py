@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from solvent.cli.client.tx import Sending, sending_options
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, fail, print_json, print_table, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client
@@ -13,7 +13,6 @@ from solvent.keys import account_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups
 
-JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 GROUP = click.argument("group")
 
 

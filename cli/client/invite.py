@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from solvent.cli.node.invitation import Invitation, InvitationType, fetch_genesis, parse_invitation
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import print_json, say, warn
 from solvent.client import Client
 from solvent.node.networks import compute_genesis_hash, describe_known_keys
@@ -14,7 +14,7 @@ from solvent.node.networks import compute_genesis_hash, describe_known_keys
 @click.command(name="invite")
 @click.argument("public_url", type=InvitationType(), required=False)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def command(public_url: Invitation | None, url: str, as_json: bool) -> None:
     """Print the join URL of a node's network, to hand out.
 

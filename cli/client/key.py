@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from solvent.cli.options import JSON, option_with_default
 from solvent.cli.output import print_json, say
 from solvent.cli.paths import UserPath, default_keystore
 from solvent.cli.prompts import NAME_PASSWORD_FILE, ask_unseen
@@ -20,7 +21,7 @@ LABELS = {
     "publicKey": "Public key",
     "address": "Address",
     "file": "File",
-}  # fmt: skip
+}
 """JSON field -> its label in text output."""
 
 
@@ -55,11 +56,13 @@ def read_new_password(password_file: Path | None) -> str:
 
 
 @command.command()
-@click.option(
-    "--words", default=str(DEFAULT_WORDS), show_default=True, type=click.Choice([str(n) for n in WORD_COUNTS]),
-    help="Use this many mnemonic words; 12 match the strength of the key.",
-)  # fmt: skip
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@option_with_default(
+    "--words",
+    str(DEFAULT_WORDS),
+    click.Choice([str(n) for n in WORD_COUNTS]),
+    "Use this many mnemonic words; 12 match the strength of the key.",
+)
+@JSON
 def generate(words: str, as_json: bool) -> None:
     """Generate a key and print its mnemonic, seed and address.
 
@@ -75,7 +78,7 @@ def generate(words: str, as_json: bool) -> None:
 @command.command()
 @click.argument("secret", required=False)
 @click.option("--public", "is_public", is_flag=True, help="Treat SECRET as a public key in hex.")
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def inspect(secret: str | None, is_public: bool, as_json: bool) -> None:
     """Show the address and public key of a SECRET, an address or a public key.
 
@@ -96,10 +99,11 @@ def inspect(secret: str | None, is_public: bool, as_json: bool) -> None:
 )
 @KEYSTORE
 @click.option(
-    "--password-file", type=UserPath(exists=True, dir_okay=False),
+    "--password-file",
+    type=UserPath(exists=True, dir_okay=False),
     help="Read the encryption password from this file. Default: prompt.",
-)  # fmt: skip
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+)
+@JSON
 def insert(suri: str | None, keystore: Path | None, password_file: Path | None, as_json: bool) -> None:
     """Encrypt a key with a password and store it in the keystore (file mode 0600)."""
     seed = ask_secret(suri)
@@ -112,7 +116,7 @@ def insert(suri: str | None, keystore: Path | None, password_file: Path | None, 
 
 @command.command(name="list")
 @KEYSTORE
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def list_(keystore: Path | None, as_json: bool) -> None:
     """List the addresses of the keys in the keystore."""
     folder = keystore or default_keystore()

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from solvent.cli.client.tx import Sending, sending_options
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret
@@ -64,9 +64,14 @@ def command() -> None:
 )
 @sending_options
 def add(
-    key: bytes | None, kind: str, cap: int, out: Path | None, bonds: tuple[tuple[str, int], ...], or_own_key: bool,
+    key: bytes | None,
+    kind: str,
+    cap: int,
+    out: Path | None,
+    bonds: tuple[tuple[str, int], ...],
+    or_own_key: bool,
     sending: Sending,
-) -> None:  # fmt: skip
+) -> None:
     """Add a proxy for a deposit of 0.1 SOLV, or change its cap. Give its address as KEY, or generate it with --out."""
     if (key is None) == (out is None):
         raise click.UsageError("give either the proxy's address as KEY, or --out FILE to generate a key")
@@ -139,7 +144,7 @@ def _write_secret(path: Path, text: str) -> None:
 @command.command(name="list")
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def list_proxies(account: bytes, url: str, as_json: bool) -> None:
     """List the proxies of ACCOUNT, and how much of their caps is used."""
     with Client(url) as client:

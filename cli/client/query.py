@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from solvent import following
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL, option_with_default
 from solvent.cli.output import ACCOUNT, BLOCK_HASH, HEX, fail, format_amount, print_json, print_table, say, show_amount
 from solvent.client import Client
 from solvent.errors import BadArgument
@@ -27,7 +27,7 @@ def command() -> None:
 
 def reading_options(function: Any) -> Any:
     """Add ``--url`` and ``--json``."""
-    function = click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
+    function = JSON(function)
     return NODE_URL(function)
 
 
@@ -148,9 +148,7 @@ def find_block(client: Client, block: str | None) -> str:
 @reading_options
 @click.argument("item")
 @click.argument("key", required=False)
-@click.option(
-    "--limit", default=20, show_default=True, type=click.IntRange(1), help="Show at most this many entries of a map."
-)
+@option_with_default("--limit", 20, click.IntRange(1), "Show at most this many entries of a map.")
 def storage(url: str, as_json: bool, item: str, key: str | None, limit: int) -> None:
     """Read a storage ITEM, such as balances.issuance, or balances.accounts with a KEY.
 
@@ -180,8 +178,10 @@ def storage(url: str, as_json: bool, item: str, key: str | None, limit: int) -> 
                     break
                 values[show(found)] = value
     if as_json:
-        print_json({shown: show(value) for shown, value in values.items()} if isinstance(descriptor, Map)
-                   else show(values[""]))  # fmt: skip
+        if isinstance(descriptor, Map):
+            print_json({shown: show(value) for shown, value in values.items()})
+        else:
+            print_json(show(values[""]))
         return
     print_table(item, ("key", "value"), [(shown, show(value)) for shown, value in values.items()])
 
@@ -272,9 +272,7 @@ def search(url: str, as_json: bool, text: str) -> None:
 @command.command()
 @reading_options
 @click.argument("account", type=ACCOUNT)
-@click.option(
-    "--limit", default=20, show_default=True, type=click.IntRange(1, 100), help="Show at most this many entries."
-)
+@option_with_default("--limit", 20, click.IntRange(1, 100), "Show at most this many entries.")
 def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
     """List the extrinsics and events that involve ACCOUNT, newest first."""
     found = tell(url, as_json, "explorer_accountHistory", to_ss58(account), limit)

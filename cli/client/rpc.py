@@ -57,9 +57,11 @@ def parse(text: str) -> Any:
 @command.command()
 @click.option("--openrpc", is_flag=True, help="Print the OpenRPC document instead.")
 @click.option(
-    "--write", "checkout", type=UserPath(exists=True, file_okay=False),
+    "--write",
+    "checkout",
+    type=UserPath(exists=True, file_okay=False),
     help="Write docs/rpc.md and the JavaScript package's generated files into this Solvent checkout instead.",
-)  # fmt: skip
+)
 def document(openrpc: bool, checkout: Path | None) -> None:
     """Print the reference of all JSON-RPC methods (docs/rpc.md)."""
     if checkout is not None:

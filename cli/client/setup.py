@@ -17,7 +17,7 @@ import click
 
 from solvent.cli.client.faucet import describe_grant, request_tokens
 from solvent.cli.node.accounts import write_key
-from solvent.cli.options import NODE_URL, combine
+from solvent.cli.options import JSON, NODE_URL, combine, option_with_default
 from solvent.cli.output import AMOUNT, fail, format_amount, print_json, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret
@@ -141,7 +141,7 @@ def _wait_until_synced(client: Client) -> None:
 _options: Callable[[Any], Any] = combine(
     click.argument("key", type=UserPath(dir_okay=False)),
     NODE_URL,
-    click.option("--json", "as_json", is_flag=True, help="Print JSON."),
+    JSON,
 )
 
 
@@ -164,13 +164,7 @@ def account(key: Path, url: str, as_json: bool) -> None:
     type=UserPath(dir_okay=False),
     help="Write the key that the worker signs with to this file.",
 )
-@click.option(
-    "--bond",
-    default="1000",
-    show_default=True,
-    type=AMOUNT,
-    help="Fund a bond of this many SOLV, and cap the proxy there.",
-)
+@option_with_default("--bond", "1000", AMOUNT, "Fund a bond of this many SOLV, and cap the proxy there.")
 def worker(role: str, key: Path, url: str, as_json: bool, out: Path, bond: int) -> None:
     """Set up a worker's account, and write the key that the worker needs.
 

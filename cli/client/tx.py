@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 
 import click
 
-from solvent.cli.options import NODE_URL, gather
+from solvent.cli.options import JSON, NODE_URL, gather
 from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_amount, print_json, say, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client, Outcome, Submitted
@@ -124,7 +124,7 @@ sending_options = gather(
     ),
     click.option("--wait/--no-wait", default=True, help="Wait until a block includes the transaction. Default: wait."),
     NODE_URL,
-    click.option("--json", "as_json", is_flag=True, help="Print JSON."),
+    JSON,
 )
 """Adds the options, and hands them to the command as ``sending``."""
 

@@ -10,7 +10,7 @@ import click
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.client.validator_memory import export_command, import_command
 from solvent.cli.node.validating import ask_password
-from solvent.cli.options import NODE_URL
+from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, HEX, fail, format_amount, print_json, say, show_amount
 from solvent.cli.paths import UserPath
 from solvent.client import Client
@@ -83,9 +83,11 @@ def rotate_key(sending: Sending, node_url: str | None) -> None:
     "--session-key", help="Register the key with this address; needed with --proof, or if the keystore holds several."
 )
 @click.option(
-    "--password-file", type=UserPath(exists=True, dir_okay=False), envvar=PASSWORD_VARIABLE,
+    "--password-file",
+    type=UserPath(exists=True, dir_okay=False),
+    envvar=PASSWORD_VARIABLE,
     help="Read the key's password from this file. Default: prompt.",
-)  # fmt: skip
+)
 @click.option(
     "--proof",
     type=HEX,
@@ -130,7 +132,7 @@ def stop(sending: Sending) -> None:
 @command.command()
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def status(account: bytes, url: str, as_json: bool) -> None:
     """Show validator ACCOUNT's stake, session keys and whether it is active."""
     with Client(url, patience=2.0) as client:
@@ -139,8 +141,10 @@ def status(account: bytes, url: str, as_json: bool) -> None:
         print_json(document)
         return
     say(f"Session   {document['session']} of era {document['era']}, {document['members']} active validators")
-    say(f"Stake     {format_amount(int(document['stake']))}" + (f", slashed {format_amount(int(document['slashed']))}"
-        if document["slashed"] != "0" else ""))  # fmt: skip
+    stake = format_amount(int(document["stake"]))
+    if document["slashed"] != "0":
+        stake += f", slashed {format_amount(int(document['slashed']))}"
+    say(f"Stake     {stake}")
     for chunk in document["unbonding"]:
         say(f"Unbonding {format_amount(int(chunk['amount']))}, withdrawable in era {chunk['era']}")
     say(f"Candidate {'yes' if document['isCandidate'] else 'no'}")
@@ -155,7 +159,7 @@ def status(account: bytes, url: str, as_json: bool) -> None:
 @command.command()
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def earnings(account: bytes, url: str, as_json: bool) -> None:
     """Show validator ACCOUNT's authored blocks and its earnings from fees."""
     with Client(url, patience=2.0) as client:

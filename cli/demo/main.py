@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
+from solvent.cli.options import option_with_default
 from solvent.cli.output import Printer, Styled, print_json, print_table, show_amount
 from solvent.cli.paths import UserPath
 from solvent.cli.processes import INTERRUPTED, ROOT, Family, interrupt
@@ -58,17 +59,18 @@ class DemoCommand(click.Command):
 
 @click.command(name="demo", cls=DemoCommand)
 @click.option(
-    "--story", type=click.Choice(["", *STORIES]), default=CHEATED, show_default=True, metavar="NAME",
-    is_flag=False, flag_value="", help="Run this scenario; without NAME, list the scenarios.",
-)  # fmt: skip
-@click.option("--json", "as_json", is_flag=True, help="Print exactly one JSON object on stdout.")
-@click.option(
-    "--steps", default=300, show_default=True, type=click.IntRange(10), help="Train each task for this many steps."
+    "--story",
+    type=click.Choice(["", *STORIES]),
+    default=CHEATED,
+    show_default=True,
+    metavar="NAME",
+    is_flag=False,
+    flag_value="",
+    help="Run this scenario; without NAME, list the scenarios.",
 )
-@click.option(
-    "--output", default="demo-output", show_default=True, type=UserPath(file_okay=False),
-    help="Save the trained models in this folder.",
-)  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="Print exactly one JSON object on stdout.")
+@option_with_default("--steps", 300, click.IntRange(10), "Train each task for this many steps.")
+@option_with_default("--output", "demo-output", UserPath(file_okay=False), "Save the trained models in this folder.")
 @click.option("--stay", is_flag=True, help="Keep the chain and its explorer running afterwards, until Ctrl-C.")
 @click.option("--keep", type=UserPath(file_okay=False), help="Keep the chain and the logs in this folder.")
 def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, keep: Path | None) -> None:

@@ -16,6 +16,7 @@ from solvent.cli.node.accounts import DEVELOPMENT_SECRETS
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, worker_arguments
+from solvent.cli.options import option_with_default
 from solvent.cli.output import Styled, fail, format_amount, say
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.processes import Family
@@ -94,12 +95,11 @@ def print_welcome(node: Node, base_path: Path) -> None:
     help="With --workers: let each worker use this many CPU cores per job. Default: all that this process may use.",
 )
 @click.option("--quiet", is_flag=True, help="Do not print a line per block. Implied by --workers.")
-@click.option(
+@option_with_default(
     "--block-time",
-    type=click.FloatRange(0.05, 60),
-    default=BLOCK_SECONDS,
-    show_default=True,
-    help="Make an empty block after this many idle seconds. Less shortens waits, and also workers' deadlines.",
+    BLOCK_SECONDS,
+    click.FloatRange(0.05, 60),
+    "Make an empty block after this many idle seconds. Less shortens waits, and also workers' deadlines.",
 )
 def command(
     base_path: Path | None, temporary: bool, chain: str, workers: bool, quiet: bool, serving: Serving, **options: Any

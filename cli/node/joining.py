@@ -12,7 +12,7 @@ from solvent.cli.node.invitation import Invitation, InvitationType
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.syncing import Syncing, syncing_options
 from solvent.cli.node.validating import Validating, validating_options
-from solvent.cli.options import gather
+from solvent.cli.options import gather, option_with_default
 from solvent.node.networks import NetworkConfig
 from solvent.p2p.addresses import parse_public_address
 from solvent.p2p.interface import AddressInvalid, Limits
@@ -83,13 +83,7 @@ joining_options = gather(
         metavar="ADDRESS",
         help="Connect to the boot node at this multiaddress, besides those in the genesis file. Repeatable.",
     ),
-    click.option(
-        "--port",
-        default=30333,
-        show_default=True,
-        type=click.IntRange(0, 65535),
-        help="Listen for peers on this TCP port.",
-    ),
+    option_with_default("--port", 30333, click.IntRange(0, 65535), "Listen for peers on this TCP port."),
     click.option(
         "--listen-addr",
         metavar="ADDRESS",
@@ -104,12 +98,11 @@ joining_options = gather(
         help="Announce this address to peers, such as node.example.org:30333 or /ip4/192.0.2.1/tcp/30333. Use it "
         "behind port forwarding or in a container. Repeatable.",
     ),
-    click.option(
+    option_with_default(
         "--connections-per-address",
-        default=Limits().connections_per_address,
-        show_default=True,
-        type=click.IntRange(1),
-        help="Accept at most this many peers per IP address. Raise it for nodes behind one NAT, as in containers.",
+        Limits().connections_per_address,
+        click.IntRange(1),
+        "Accept at most this many peers per IP address. Raise it for nodes behind one NAT, as in containers.",
     ),
     serving_options,
     syncing_options,

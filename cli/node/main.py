@@ -18,7 +18,7 @@ from solvent.cli.node.dev import base_path_of, run_development
 from solvent.cli.node.invitation import Invitation, load_invited
 from solvent.cli.node.joining import Joining, joining_options
 from solvent.cli.node.logs import configure_logging
-from solvent.cli.options import combine
+from solvent.cli.options import JSON, combine, option_with_default
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.service import ServiceGroup
@@ -67,12 +67,8 @@ _node_options = combine(
     click.option("--tmp", "temporary", is_flag=True, help="Use a temporary data directory, removed on exit."),
     click.option("--name", help="Show this name in the startup summary."),
     joining_options,
-    click.option(
-        "--log-level",
-        default="warning",
-        type=click.Choice(["debug", "info", "warning"]),
-        show_default=True,
-        help="Log messages of this level and above.",
+    option_with_default(
+        "--log-level", "warning", click.Choice(["debug", "info", "warning"]), "Log messages of this level and above."
     ),
 )
 
@@ -80,9 +76,14 @@ _node_options = combine(
 @click.group(name="node", cls=ServiceGroup, invoke_without_command=True, subcommand_metavar="")
 @_node_options
 def command(
-    chain: str | None, dev: bool, base_path: Path | None, temporary: bool, log_level: str, name: str | None,
+    chain: str | None,
+    dev: bool,
+    base_path: Path | None,
+    temporary: bool,
+    log_level: str,
+    name: str | None,
     joining: Joining,
-) -> None:  # fmt: skip
+) -> None:
     """Run a full node or a validator.
 
     Without --validator the node syncs the chain, serves RPC, and relays blocks and transactions. Never run two nodes
@@ -149,7 +150,7 @@ def _load_genesis(
 
 @command.command()
 @_node_options
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: bool, **_: Any) -> None:
     """Check that a node can run here: keys, disk, ports, peers and clock.
 

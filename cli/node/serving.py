@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.options import IP_ADDRESS, MIB, Mebibytes, SizeType, combine
+from solvent.cli.options import IP_ADDRESS, MIB, Mebibytes, SizeType, combine, option_with_default
 from solvent.cli.output import AMOUNT
 from solvent.cli.suri import OWN_SURI_HELP, SURI_HELP, read_secret
 from solvent.cli.url_options import list_allowed
@@ -130,22 +130,14 @@ def _parse_networks(context: click.Context, option: click.Parameter, value: str 
 
 
 _OPTIONS = combine(
-    click.option(
-        "--rpc-port",
-        default=9944,
-        show_default=True,
-        type=click.IntRange(0, 65535),
-        help="Serve RPC and the explorer on this port; 0 picks a free one.",
+    option_with_default(
+        "--rpc-port", 9944, click.IntRange(0, 65535), "Serve RPC and the explorer on this port; 0 picks a free one."
     ),
     click.option("--rpc-external", is_flag=True, help="Serve RPC on all interfaces, not only on localhost."),
     click.option("--rpc-host", type=IP_ADDRESS, help="Serve RPC on the interface with this address only."),
     click.option("--ipv6", is_flag=True, help="Listen on IPv6 as well as IPv4 wherever all interfaces are used."),
-    click.option(
-        "--blob-capacity",
-        default="20GiB",
-        show_default=True,
-        type=SizeType(),
-        help="Use at most this much space for blobs, on disk or in --blob-store.",
+    option_with_default(
+        "--blob-capacity", "20GiB", SizeType(), "Use at most this much space for blobs, on disk or in --blob-store."
     ),
     click.option(
         "--blob-store",
@@ -153,21 +145,15 @@ _OPTIONS = combine(
         help="Keep blobs in S3-compatible storage, such as s3://bucket/node-1. Each node needs its own prefix.",
     ),
     click.option("--s3-endpoint", metavar="URL", help="Reach --blob-store at this server. Default: Amazon S3."),
-    click.option(
-        "--blob-cache",
-        default="2GiB",
-        show_default=True,
-        type=SizeType(),
-        help="With --blob-store: also keep this much of the recently used blobs on disk.",
+    option_with_default(
+        "--blob-cache", "2GiB", SizeType(), "With --blob-store: also keep this much of the recently used blobs on disk."
     ),
     click.option(
         "--holder",
         metavar="SECRET",
         help=f"Earn as a holder (storage provider) of tasks' blobs, with this account's secret: {SURI_HELP}.",
     ),
-    click.option(
-        "--holder-bond", default="1000", show_default=True, type=AMOUNT, help="Bond this many SOLV as a holder."
-    ),
+    option_with_default("--holder-bond", "1000", AMOUNT, "Bond this many SOLV as a holder."),
     click.option(
         "--allow-url",
         multiple=True,
@@ -181,19 +167,14 @@ _OPTIONS = combine(
         help=f"Give test tokens to whoever asks, from this account: {OWN_SURI_HELP}. Refused on canary and "
         "mainnet. Default: //Ferdie on development chains, otherwise off.",
     ),
-    click.option(
-        "--faucet-amount",
-        default=str(FAUCET_AMOUNT // TOKEN),
-        show_default=True,
-        type=AMOUNT,
-        help="Give an account this many SOLV, at most once a day.",
+    option_with_default(
+        "--faucet-amount", str(FAUCET_AMOUNT // TOKEN), AMOUNT, "Give an account this many SOLV, at most once a day."
     ),
-    click.option(
+    option_with_default(
         "--faucet-per-address",
-        default=FAUCET_GRANTS,
-        show_default=True,
-        type=click.IntRange(1),
-        help="Give to at most this many accounts a day for one IP address.",
+        FAUCET_GRANTS,
+        click.IntRange(1),
+        "Give to at most this many accounts a day for one IP address.",
     ),
     click.option(
         "--index/--no-index", default=None, help="Keep an index for the explorer. Default: on, except for validators."
@@ -222,63 +203,40 @@ _OPTIONS = combine(
         metavar="ORIGINS",
         help="Allow these browser origins (comma-separated, or `all`). Localhost is always allowed.",
     ),
-    click.option(
-        "--rpc-max-connections",
-        default=DEFAULTS.connections,
-        show_default=True,
-        type=click.IntRange(1),
-        help="Accept at most this many RPC connections.",
+    option_with_default(
+        "--rpc-max-connections", DEFAULTS.connections, click.IntRange(1), "Accept at most this many RPC connections."
     ),
-    click.option(
+    option_with_default(
         "--rpc-max-subscriptions-per-connection",
-        default=DEFAULTS.subscriptions,
-        show_default=True,
-        type=click.IntRange(0),
-        help="Allow at most this many subscriptions per connection.",
+        DEFAULTS.subscriptions,
+        click.IntRange(0),
+        "Allow at most this many subscriptions per connection.",
     ),
-    click.option(
-        "--rpc-max-request-size",
-        default=DEFAULTS.message_bytes // MIB,
-        show_default=True,
-        type=Mebibytes(1, 64),
-        help="Limit a request to this many MiB.",
+    option_with_default(
+        "--rpc-max-request-size", DEFAULTS.message_bytes // MIB, Mebibytes(1, 64), "Limit a request to this many MiB."
     ),
-    click.option(
-        "--rpc-max-batch",
-        default=DEFAULTS.batch,
-        show_default=True,
-        type=click.IntRange(1),
-        help="Limit a batch to this many calls.",
-    ),
-    click.option(
+    option_with_default("--rpc-max-batch", DEFAULTS.batch, click.IntRange(1), "Limit a batch to this many calls."),
+    option_with_default(
         "--rpc-max-held",
-        default=DEFAULTS.held_bytes // MIB,
-        show_default=True,
-        type=Mebibytes(1),
-        help="Buffer at most this many MiB of requests and responses, over all connections.",
+        DEFAULTS.held_bytes // MIB,
+        Mebibytes(1),
+        "Buffer at most this many MiB of requests and responses, over all connections.",
     ),
     click.option(
         "--rpc-rate-limit",
         type=click.IntRange(1),
         help="Limit each IP address to this many calls per minute. Default: no limit.",
     ),
-    click.option(
+    option_with_default(
         "--prometheus-port",
-        default=9615,
-        show_default=True,
-        type=click.IntRange(0, 65535),
-        help="Serve Prometheus metrics at /metrics on this port; 0 picks a free one.",
+        9615,
+        click.IntRange(0, 65535),
+        "Serve Prometheus metrics at /metrics on this port; 0 picks a free one.",
     ),
     click.option("--prometheus-external", is_flag=True, help="Serve metrics on all interfaces."),
     click.option("--prometheus-host", type=IP_ADDRESS, help="Serve metrics on the interface with this address only."),
     click.option("--no-prometheus", is_flag=True, help="Do not serve metrics."),
-    click.option(
-        "--log-format",
-        type=click.Choice(["text", "json"]),
-        default="text",
-        show_default=True,
-        help="Write logs as text or as JSON lines.",
-    ),
+    option_with_default("--log-format", "text", click.Choice(["text", "json"]), "Write logs as text or as JSON lines."),
 )
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from solvent.cli.options import option_with_default
 from solvent.cli.output import BLOCK_HASH
 from solvent.node.config import LEAST_WINDOW
 
@@ -41,12 +42,11 @@ class Syncing:
 def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options, and hand them to the command as ``syncing``."""
 
-    @click.option(
+    @option_with_default(
         "--sync",
-        type=click.Choice(["full", "warp"]),
-        default="full",
-        show_default=True,
-        help="Choose the sync mode: full executes every block; warp verifies only finality proofs, then "
+        "full",
+        click.Choice(["full", "warp"]),
+        "Choose the sync mode: full executes every block; warp verifies only finality proofs, then "
         "downloads a finalized state.",
     )
     @click.option(
@@ -54,20 +54,10 @@ def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
         type=BLOCK_HASH,
         help="Accept only a chain that contains this trusted, finalized block. For --sync warp it must be recent.",
     )
-    @click.option(
-        "--state-pruning",
-        type=Window(),
-        default=4096,
-        show_default=True,
-        help="Keep the state of this many past blocks, or of all (archive).",
+    @option_with_default(
+        "--state-pruning", 4096, Window(), "Keep the state of this many past blocks, or of all (archive)."
     )
-    @click.option(
-        "--blocks-pruning",
-        type=Window(),
-        default=ARCHIVE,
-        show_default=True,
-        help="Keep this many finalized blocks, or all (archive).",
-    )
+    @option_with_default("--blocks-pruning", ARCHIVE, Window(), "Keep this many finalized blocks, or all (archive).")
     @wraps(function)
     def command(
         sync: str, checkpoint: bytes | None, state_pruning: int | str, blocks_pruning: int | str, **others: Any

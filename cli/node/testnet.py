@@ -130,7 +130,7 @@ def read_network(folder: Path) -> list[Member]:
     try:
         lines = (folder / "commands.sh").read_text(encoding="utf-8").splitlines()
         commands = [shlex.split(line)[2:] for line in lines if line.startswith("solvent node ")]
-        members = [_read_member(folder, dict(pairwise(one))) for one in commands]
+        members = [_read_member(folder, dict(pairwise(arguments))) for arguments in commands]
     except (OSError, ValueError, KeyError, IndexError) as error:
         raise NoNetwork(f"{folder} holds no network that can be resumed: {error!r}") from None
     if not members or not (folder / "genesis.json").is_file():
@@ -138,17 +138,24 @@ def read_network(folder: Path) -> list[Member]:
     return members
 
 
-def _read_member(folder: Path, said: dict[str, str]) -> Member:
-    """Reconstruct a member from its command line; ``said`` maps each option to its value."""
-    name, (_, _, host, _, port) = said["--name"], said["--listen-addr"].split("/")
-    opens = said.get("--password-file")
-    if opens is not None and (folder / name / "password").exists():
-        opens = str((folder / name / "password").resolve())
-    metrics = said.get("--prometheus-port")
+def _read_member(folder: Path, options: dict[str, str]) -> Member:
+    """Reconstruct a member from its command line; ``options`` maps each option to its value."""
+    name = options["--name"]
+    _, _, host, _, port = options["--listen-addr"].split("/")
+    password_file = options.get("--password-file")
+    if password_file is not None and (folder / name / "password").exists():
+        password_file = str((folder / name / "password").resolve())
+    metrics_port = options.get("--prometheus-port")
     return Member(
-        name, int(port), int(said["--rpc-port"]), _peer_id(folder / name), None if opens is None else Path(opens), host,
-        None if metrics is None else int(metrics), "--faucet" in said,
-    )  # fmt: skip
+        name=name,
+        port=int(port),
+        rpc_port=int(options["--rpc-port"]),
+        peer=_peer_id(folder / name),
+        password_file=None if password_file is None else Path(password_file),
+        host=host,
+        metrics_port=None if metrics_port is None else int(metrics_port),
+        has_faucet="--faucet" in options,
+    )
 
 
 def _write_keys(folder: Path, password: str | None) -> Validator:

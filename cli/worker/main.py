@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from solvent.cli.options import IP_ADDRESS, NODE_URL, Devices, SizeType, combine
+from solvent.cli.options import IP_ADDRESS, JSON, NODE_URL, Devices, SizeType, combine, option_with_default
 from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
 from solvent.cli.paths import UserPath
 from solvent.cli.service import Service, get_log_stream
@@ -88,9 +88,7 @@ _options = combine(
         help="Compute on the CPU or on NVIDIA GPUs: cuda is the first, and cuda:0,cuda:1 are two, numbered among those "
         "in CUDA_VISIBLE_DEVICES. Exact tasks give the same bits on all.",
     ),
-    click.option(
-        "--threads", default=1, show_default=True, type=click.IntRange(1, 256), help="Use this many CPU cores per job."
-    ),
+    option_with_default("--threads", 1, click.IntRange(1, 256), "Use this many CPU cores per job."),
     click.option(
         "--jobs",
         type=click.IntRange(1, 256),
@@ -110,12 +108,11 @@ _options = combine(
         help="Use at most this much memory for all tasks together, such as 12GiB. The worker is not drawn for a task "
         "that may need more. Default: three quarters of the machine's memory, or of the container's limit.",
     ),
-    click.option(
+    option_with_default(
         "--max-disk",
-        default="64GiB",
-        show_default=True,
-        type=SizeType(),
-        help="Use at most this much disk space for data and checkpoints; files of settled tasks are evicted first. "
+        "64GiB",
+        SizeType(),
+        "Use at most this much disk space for data and checkpoints; files of settled tasks are evicted first. "
         "The worker is not drawn for a task that may need more.",
     ),
     click.option(
@@ -129,20 +126,13 @@ _options = combine(
         type=click.IntRange(0, 65535),
         help="Serve Prometheus metrics on this port; 0 picks a free one. Default: off.",
     ),
-    click.option(
+    option_with_default(
         "--metrics-host",
-        type=IP_ADDRESS,
-        default="127.0.0.1",
-        show_default=True,
-        help="Serve metrics on the interface with this address; 0.0.0.0 or :: for all.",
+        "127.0.0.1",
+        IP_ADDRESS,
+        "Serve metrics on the interface with this address; 0.0.0.0 or :: for all.",
     ),
-    click.option(
-        "--log-format",
-        type=click.Choice(["text", "json"]),
-        default="text",
-        show_default=True,
-        help="Write logs as text or as JSON lines.",
-    ),
+    option_with_default("--log-format", "text", click.Choice(["text", "json"]), "Write logs as text or as JSON lines."),
     click.option(
         "--patience",
         type=click.FloatRange(0),
@@ -152,27 +142,24 @@ _options = combine(
 
 
 _offer_options = combine(
-    click.option(
+    option_with_default(
         "--price",
-        default=1,
-        show_default=True,
-        type=click.IntRange(1),
-        help="Ask this price, in units (10^-9 SOLV) per gas. One gas is a thousand scalar operations.",
+        1,
+        click.IntRange(1),
+        "Ask this price, in units (10^-9 SOLV) per gas. One gas is a thousand scalar operations.",
     ),
-    click.option(
+    option_with_default(
         "--bond",
-        default="1000",
-        show_default=True,
-        type=AMOUNT,
-        help="Bond this many SOLV. The bond weights the draws, covers the stakes of open jobs, and is slashed for "
+        "1000",
+        AMOUNT,
+        "Bond this many SOLV. The bond weights the draws, covers the stakes of open jobs, and is slashed for "
         "wrong or missing work.",
     ),
-    click.option(
+    option_with_default(
         "--capacity",
-        default=4,
-        show_default=True,
-        type=click.IntRange(0, 64),
-        help="Hold at most this many tasks at once, from draw to settlement. 0 finishes the open ones and exits.",
+        4,
+        click.IntRange(0, 64),
+        "Hold at most this many tasks at once, from draw to settlement. 0 finishes the open ones and exits.",
     ),
     click.option(
         "--max-stake",
@@ -321,19 +308,12 @@ def verifier(friend: bytes | None, **options: Any) -> None:
 @command.command(cls=WorkerCommand)
 @_options
 @_strategy_options("whistleblower")
-@click.option(
-    "--extra-segments",
-    default=1,
-    show_default=True,
-    type=click.IntRange(0),
-    help="Also replay this many unaudited segments per proof.",
-)
-@click.option(
+@option_with_default("--extra-segments", 1, click.IntRange(0), "Also replay this many unaudited segments per proof.")
+@option_with_default(
     "--price",
-    default=1,
-    show_default=True,
-    type=click.IntRange(0),
-    help="Assume this compute cost, in units (10^-9 SOLV) per gas, and skip proofs whose expected reward is lower, "
+    1,
+    click.IntRange(0),
+    "Assume this compute cost, in units (10^-9 SOLV) per gas, and skip proofs whose expected reward is lower, "
     "given the chain's rate of refuted proofs. 0 checks every proof.",
 )
 @click.option(
@@ -357,7 +337,7 @@ def whistleblower(extra_segments: int, price: int, private_tasks: bool, **option
 @command.command()
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def earnings(account: bytes, url: str, as_json: bool) -> None:
     """Show ACCOUNT's earnings by task and role, with fees and penalties.
 
@@ -383,7 +363,7 @@ def earnings(account: bytes, url: str, as_json: bool) -> None:
     type=UserPath(file_okay=False),
     help="Read what hinders the worker from this folder, which it runs with. Default: ~/.local/share/solvent/workers.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@JSON
 def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None) -> None:
     """Show whether ACCOUNT can be drawn for work, and why not.
 
@@ -468,10 +448,20 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             client = CachingClient(Client(options["url"]))
             reach = take_reach(options)
             session = Session(
-                client, seed, folder, journal, jobs, threads, options["device"], stopped, limits,
-                reach=None if options["no_urls"] else reach, waking=waking, news=Notifications(client, jobs.ring),
+                client,
+                seed,
+                folder,
+                journal,
+                jobs,
+                threads,
+                options["device"],
+                stopped,
+                limits,
+                reach=None if options["no_urls"] else reach,
+                waking=waking,
+                news=Notifications(client, jobs.ring),
                 cluster=cluster,
-            )  # fmt: skip
+            )
             journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
             if limits.disk < options["max_disk"]:
                 journal.event("disk_limited", bytes=limits.disk, reason="the disk has less free space than --max-disk")

@@ -99,9 +99,13 @@ def open_bucket(url: str, endpoint: str = "") -> Bucket:
         import fsspec
 
         files = fsspec.filesystem(
-            "s3", endpoint_url=endpoint or None, config_kwargs=limits, max_concurrency=1,
-            skip_instance_cache=True, use_listings_cache=False,
-        )  # fmt: skip
+            "s3",
+            endpoint_url=endpoint or None,
+            config_kwargs=limits,
+            max_concurrency=1,
+            skip_instance_cache=True,
+            use_listings_cache=False,
+        )
     except ImportError:
         raise BucketInvalid(f"{url} needs the s3fs package: run `pip install '.[s3]'` in a clone") from None
     files.retries = 2  # the node retries by itself, and logs why

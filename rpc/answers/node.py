@@ -8,9 +8,24 @@ from solvent.rpc.answers.basic_types import AccountJson, AmountJson, BytesJson, 
 from solvent.rpc.answers.chain import EmittedJson, ErrorJson
 
 TypeName = Literal[
-    "AccountId", "Bool", "Bytes", "Either", "Hash", "I64", "List", "None", "Record", "Signature", "Text", "Tuple", "U8",
-    "U32", "U63", "U64", "Word",
-]  # fmt: skip
+    "AccountId",
+    "Bool",
+    "Bytes",
+    "Either",
+    "Hash",
+    "I64",
+    "List",
+    "None",
+    "Record",
+    "Signature",
+    "Text",
+    "Tuple",
+    "U8",
+    "U32",
+    "U63",
+    "U64",
+    "Word",
+]
 """The chain's own types."""
 
 

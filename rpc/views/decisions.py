@@ -105,8 +105,8 @@ def _problem(state: State, decision: Decision) -> str | None:
 
 
 def _changes(state: State, decision: SetParameters, is_open: bool) -> Iterator[ChangeJson]:
-    bounds = {bound.name: bound for bound in governance.bounds_for(system.parameters(state).preset)
-              if bound.group == decision.group}  # fmt: skip
+    all_bounds = governance.bounds_for(system.parameters(state).preset)
+    bounds = {bound.name: bound for bound in all_bounds if bound.group == decision.group}
     for change in decision.changes:
         bound = bounds.get(change.name)
         if bound is not None:

@@ -353,11 +353,16 @@ async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
         from botocore.exceptions import BotoCoreError
     except ImportError:
         raise FetchFailed(f"s3://{target.url} needs the s3fs package: run `pip install s3fs`") from None
-    url, limits = f"s3://{target.url}", {"connect_timeout": CONNECT_SECONDS, "read_timeout": SILENCE_SECONDS}
+    url = f"s3://{target.url}"
+    limits = {"connect_timeout": CONNECT_SECONDS, "read_timeout": SILENCE_SECONDS, "retries": {"max_attempts": 3}}
     files = fsspec.filesystem(
-        "s3", asynchronous=True, skip_instance_cache=True, anon=not target.is_trusted,
-        endpoint_url=reach.s3_endpoint or None, config_kwargs={**limits, "retries": {"max_attempts": 3}},
-    )  # fmt: skip
+        "s3",
+        asynchronous=True,
+        skip_instance_cache=True,
+        anon=not target.is_trusted,
+        endpoint_url=reach.s3_endpoint or None,
+        config_kwargs=limits,
+    )
     try:
         session = await files.set_session()
         try:

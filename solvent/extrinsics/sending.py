@@ -25,9 +25,15 @@ class Line(Protocol):
 
 
 def send(
-    line: Line, seed: bytes, pallet: str, args: Record, *, tip: int = 0, anchor: Header | None = None,
+    line: Line,
+    seed: bytes,
+    pallet: str,
+    args: Record,
+    *,
+    tip: int = 0,
+    anchor: Header | None = None,
     is_routine: bool = False,
-) -> Any:  # fmt: skip
+) -> Any:
     """Dry-run a call, submit it, and return the handle for `Line.wait`.
 
     Raises `WouldFail`, and submits nothing, if the dry run fails. ``is_routine`` skips the dry run.
