@@ -22,7 +22,7 @@ from solvent.chain.effects import Commit, Effect, Judge, NewBest, NewFinalized, 
 from solvent.chain.grandpa.effects import NeedBlock, ReportEquivocation, RequestCatchUp
 from solvent.chain.importer import Equivocation, Imported, Importer, ImportLimits, Missing
 from solvent.chain.ledger import Ledger
-from solvent.chain.network.clock_drift import STEADY_SLOTS, ClockWatch
+from solvent.chain.network.clock_drift import STEADY_SLOTS, ClockDriftDetector
 from solvent.chain.network.finality_requests import FinalityRequests
 from solvent.chain.network.gossip import judge_announcement, take_extrinsics
 from solvent.chain.network.messages import (
@@ -39,7 +39,7 @@ from solvent.chain.network.messages import (
     decode_message,
     encode_message,
 )
-from solvent.chain.network.peer_status import BAN_POINTS, Statuses
+from solvent.chain.network.peer_status import BAN_POINTS, StatusPoller
 from solvent.chain.network.propagation import Propagation
 from solvent.chain.network.requests import Requests
 from solvent.chain.network.serve import answer, build_status
@@ -85,12 +85,12 @@ class ChainNode:
         """
         self.ledger, self.pool = ledger, pool
         self.clock = SlotClock(system.parameters(ledger.state()).block.slot_milliseconds)
-        self.clock_watch = ClockWatch(self.clock, STEADY_SLOTS)
+        self.clock_watch = ClockDriftDetector(self.clock, STEADY_SLOTS)
         self.importer = Importer(ledger, self.clock, ledger.is_verified, limits)
         self.requests: Requests[NodeEffect] = Requests()
         self.propagation = Propagation(ledger, pool, self.requests)
         self.sync = Sync(ledger, self.importer, self.requests, self.clock)
-        self._statuses = Statuses(ledger, self.requests, self.sync)
+        self._statuses = StatusPoller(ledger, self.requests, self.sync)
         self.warp = Warp(ledger, self.clock, self.requests, self.sync.peers, warp) if warp else None
         self.trusted: TrustedChain | None = None
         self.history = History(ledger, self.requests, self.sync.peers)

@@ -44,21 +44,21 @@ def refused(name: str, error: SolventError, otherwise: str = "") -> Check:
 
 def find_disk(folder: Path) -> Path:
     """Return the folder, or its nearest ancestor that exists."""
-    return next(one for one in (folder, *folder.absolute().parents) if one.exists())
+    return next(path for path in (folder, *folder.absolute().parents) if path.exists())
 
 
 def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
     """Print checks as they complete, then suggest ``command`` if all passed. Exits with 1 if any failed."""
     found = []
-    for one in checks:
-        found.append(one)
+    for check in checks:
+        found.append(check)
         if not as_json:
-            colour = {"ok": "green", "wrong": "red"}.get(one.verdict, "dim")
-            text = f"{one.found}: {one.advice}" if one.advice else one.found
-            say((Styled(f"{one.verdict:<6}", colour), f"{one.name:<9}{text}"))
-    is_good = all(one.is_good for one in found)
+            colour = {"ok": "green", "wrong": "red"}.get(check.verdict, "dim")
+            text = f"{check.found}: {check.advice}" if check.advice else check.found
+            say((Styled(f"{check.verdict:<6}", colour), f"{check.name:<9}{text}"))
+    is_good = all(check.is_good for check in found)
     if as_json:
-        print_json({"ok": is_good, "checks": [one.document() for one in found]})
+        print_json({"ok": is_good, "checks": [check.document() for check in found]})
     elif is_good:
         say(f"No problems found. Start `{command}` with the same options.")
     if not is_good:

@@ -71,12 +71,12 @@ def read_disputes(client: Client, task: bytes) -> list[DisputeRecord]:
 def payment_documents(payments: Sequence[Payment], names: Names) -> list[dict[str, str]]:
     return [
         {
-            "name": names.get(one.account, ""),
-            "account": to_ss58(one.account),
-            "role": one.role,
-            "amount": str(one.amount),
+            "name": names.get(payment.account, ""),
+            "account": to_ss58(payment.account),
+            "role": payment.role,
+            "amount": str(payment.amount),
         }
-        for one in payments
+        for payment in payments
     ]
 
 
@@ -96,7 +96,7 @@ def dispute_document(record: DisputeRecord, slashes: Sequence[Payment], names: N
         "reason": None if verdict is None else str(verdict.reason),
         "moves": [move_document(number, move) for number, move in enumerate(record.moves)],
         "rounds": record.rounds,
-        "level_sizes": [{"level": str(one.level), "width": one.width, "leaf": one.leaf} for one in trail],
+        "level_sizes": [{"level": str(step.level), "width": step.width, "leaf": step.leaf} for step in trail],
         "leaf": leaf_document(verdict.evidence) if verdict else None,
         "challenger": name_of(dispute.challenger),
         "defender": name_of(dispute.defender),

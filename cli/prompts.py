@@ -15,7 +15,7 @@ from solvent.terminal import printable
 NAME_PASSWORD_FILE = "put the password in a file and pass it with --password-file"
 
 
-class Unanswered(SolventError):
+class CannotPrompt(SolventError):
     """Standard input ended at a prompt. The message says how to avoid the prompt."""
 
 
@@ -27,16 +27,21 @@ def _answered_or(instead: str) -> Iterator[None]:
         if sys.stdin.isatty():  # a person has broken off
             raise
         say(err=True)
-        raise Unanswered(f"cannot prompt without a terminal: {instead}") from None
+        raise CannotPrompt(f"cannot prompt without a terminal: {instead}") from None
 
 
-def ask_unseen(what: str, instead: str, is_new: bool = False) -> str:
-    """Prompt for a hidden line, twice if ``is_new``. Raises `Unanswered` with the advice ``instead``."""
+def prompt_hidden(what: str, instead: str, is_new: bool = False) -> str:
+    """Prompt for a hidden line, twice if ``is_new``. Raises `CannotPrompt` with the advice ``instead``."""
     with _answered_or(instead):
         return str(click.prompt(printable(what), hide_input=True, confirmation_prompt=is_new))
 
 
 def confirm(question: str, instead: str) -> bool:
-    """Ask a yes/no question. Raises `Unanswered` with the advice ``instead``."""
+    """Ask a yes/no question. Raises `CannotPrompt` with the advice ``instead``."""
     with _answered_or(instead):
         return click.confirm(printable(question))
+
+
+# The names in releases up to 0.4.0.
+Unanswered = CannotPrompt
+ask_unseen = prompt_hidden

@@ -69,12 +69,14 @@ def module_of(family: str) -> str:
 
 def summarize_subcommands(command: click.Command) -> None:
     """List subcommands by the whole first sentence of their help, which click would cut off at the line's end."""
-    for child in command.commands.values() if isinstance(command, click.Group) else ():
+    if not isinstance(command, click.Group):
+        return
+    for child in command.commands.values():
         child.short_help = child.short_help or child.get_short_help_str(limit=sys.maxsize)
         summarize_subcommands(child)
 
 
-class Families(click.Group):
+class LazyGroup(click.Group):
     """Subcommands by family, imported on first use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -119,7 +121,7 @@ class Families(click.Group):
             formatter.write_dl([(name, FAMILIES[name][1]) for name in self.list_commands(ctx)])
 
 
-@click.group(cls=Families, epilog=COMPLETION)
+@click.group(cls=LazyGroup, epilog=COMPLETION)
 @click.version_option(VERSION, prog_name="solvent")
 @click.option(
     "--keystore",
@@ -173,3 +175,7 @@ def run() -> None:
         if advice is None:
             raise
         sys.exit(f"Error: this command {advice} (Missing module: {error.name}.)")
+
+
+Families = LazyGroup
+"""The name in releases up to 0.4.0."""

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 from solvent.cli.paths import default_keystore
-from solvent.cli.prompts import ask_unseen
+from solvent.cli.prompts import prompt_hidden
 from solvent.machine.directories import expand_home
 from solvent.node.keystore import PASSWORD_VARIABLE, open_key
 from solvent.runtime.crypto import KeyFormatError, derive_seed
@@ -74,9 +74,9 @@ def _read_secret_file(path: Path) -> str:
 
 
 def _ask_password() -> str:
-    return ask_unseen("Password of the key", f"put the password in a file and set {PASSWORD_VARIABLE} to its path")
+    return prompt_hidden("Password of the key", f"put the password in a file and set {PASSWORD_VARIABLE} to its path")
 
 
 def ask_secret(suri: str | None, what: str = "Secret (mnemonic, 0x<seed> or //name)") -> bytes:
     """Call `read_secret`, with a hidden prompt if ``suri`` is missing. That keeps it out of the shell history."""
-    return read_secret(suri or ask_unseen(what, "put the secret in a file and pass @FILE"))
+    return read_secret(suri or prompt_hidden(what, "put the secret in a file and pass @FILE"))

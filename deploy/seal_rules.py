@@ -53,7 +53,7 @@ def redirect(text: str, version: int) -> str:
     """Point imports of sealed modules into the archive. 0.1.0 said ``runtime``, later releases `solvent.runtime`."""
     lines = text.split("\n")
     nodes = [node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Import | ast.ImportFrom)]
-    for node in sorted(nodes, key=lambda one: -one.lineno):
+    for node in sorted(nodes, key=lambda candidate: -candidate.lineno):
         if isinstance(node, ast.Import):
             if any(name.name.partition(".")[0] == "solvent" for name in node.names):
                 raise CannotSeal(f"`{ast.unparse(node)}` would always import the draft: write `from ... import ...`")
@@ -81,7 +81,7 @@ def check_draft() -> dict[str, str]:
             f"runtime/ is not sealed version {newest_sealed()}, so it is a draft of version {following}: "
             f"set RULES_VERSION = {following} in runtime/pallets/system.py"
         )
-    for migration in (one for pallet in registry.PALLETS for one in pallet.upgraders):
+    for migration in (upgrader for pallet in registry.PALLETS for upgrader in pallet.upgraders):
         name = f"{migration.apply.__module__}.{migration.apply.__name__}"
         path = f"v{migration.version}/{migration.apply.__module__.split('.', 2)[2].replace('.', '/')}.py"
         sealed = read_archive(migration.version).get(path, "") if migration.version in DIGESTS else ""

@@ -33,7 +33,7 @@ from solvent.node.signals import get_stop_signals
 from solvent.node.upgrades import warn_of_late_dates, warn_of_upgrades
 from solvent.rpc.index.follower import Indexes, follow
 from solvent.rpc.node_view import FoundBlob, PeerView
-from solvent.rpc.notifier import Bell
+from solvent.rpc.notifier import Notifier
 from solvent.rpc.transport.server import PortUnavailable, Server, bind_socket, serve_metrics, serve_rpc
 from solvent.runtime.block import Block, extrinsic_hash
 from solvent.runtime.errors import SolventError
@@ -101,7 +101,7 @@ class BaseNode:
             lambda owners: find_pinned(self.ledger.state(), owners, holder),
             lambda owner: owes_states(self.ledger.state(), owner),
         )
-        self.bell = Bell()
+        self.bell = Notifier()
         self.started_at = time.time()
         self._wake = trio.Event()
         self._stop = trio.Event()

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import trio
 
 from solvent.chain.consensus.slots import SlotClock
-from solvent.chain.network.clock_drift import ClockWatch
+from solvent.chain.network.clock_drift import ClockDriftDetector
 from solvent.chain.network.messages import BLOCKS, Announce, decode_message
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.dial_back import ask_whether_reached
@@ -23,7 +23,7 @@ PATIENCE_SLOTS = 6
 
 
 @dataclass
-class Heard:
+class ProbeResult:
     """The results of a network probe. Mutable while the probe runs."""
 
     peers: int = 0
@@ -40,16 +40,17 @@ class Heard:
     """Boot nodes at whose address another peer answered, and that peer."""
 
 
-def visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int = 0) -> Heard:
+def probe_network(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int = 0) -> ProbeResult:
     """Join the network of a genesis for some slots, with a temporary identity. Raises `AddressInvalid`.
 
     Peers are asked to dial ``public_port``, by default the one that is listened on.
     """
-    return trio.run(_visit, genesis, listen, contacts, slots, public_port)
+    return trio.run(_probe, genesis, listen, contacts, slots, public_port)
 
 
-async def _visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int) -> Heard:
-    heard, place = Heard(), parse_address(listen)
+async def _probe(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int) -> ProbeResult:
+    heard = ProbeResult()
+    place = parse_address(listen)
     async with trio.open_nursery() as nursery:
         host = SocketHost(os.urandom(32), genesis, (BLOCKS,), listen, contacts=contacts)
         try:
@@ -62,13 +63,14 @@ async def _visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock
         port = public_port or place.port or parse_address(host.addresses()[0]).port
         slots_to_wait = PATIENCE_SLOTS if host.book.candidates(1, (), 0) else 0
         with trio.move_on_after(slots_to_wait * slots.slot_milliseconds / 1000):
-            await _listen(host, heard, ClockWatch(slots), port)
-        heard.foreign, heard.mistaken = host.foreign_bootnodes, host.mistaken_bootnodes
+            await _listen(host, heard, ClockDriftDetector(slots), port)
+        heard.foreign = host.foreign_bootnodes
+        heard.mistaken = host.mistaken_bootnodes
         nursery.cancel_scope.cancel()
     return heard
 
 
-async def _listen(host: SocketHost, heard: Heard, watch: ClockWatch, port: int) -> None:
+async def _listen(host: SocketHost, heard: ProbeResult, watch: ClockDriftDetector, port: int) -> None:
     """Listen until a peer has reported whether it can reach this machine, and each peer has announced a block."""
     async with trio.open_nursery() as nursery:
 
@@ -84,6 +86,12 @@ async def _listen(host: SocketHost, heard: Heard, watch: ClockWatch, port: int) 
             elif isinstance(event, Incoming):
                 with suppress(SolventError):
                     watch.note(event.source, decode_message(Announce, event.data).header, time.time())
-                    heard.blocks, heard.clock = heard.blocks + 1, watch.describe()
+                    heard.blocks = heard.blocks + 1
+                    heard.clock = watch.describe()
                 host.answer(event, Verdict.IGNORE)
         nursery.cancel_scope.cancel()
+
+
+# The names in releases up to 0.4.0.
+Heard = ProbeResult
+visit = probe_network

@@ -194,7 +194,9 @@ class NetworkNode(BaseNode):
         Nodes behind one public address meet at private ones, so peer discovery may never pass the public ones on.
         """
         own = [parse_address(text) for text in self.host.addresses()[:1]]
-        beside = [one for one in self.host.announced.values() if one.host in {mine.host for mine in own}]
+        beside = [
+            announced for announced in self.host.announced.values() if announced.host in {mine.host for mine in own}
+        ]
         chosen: dict[str, str] = {}
         for address in (*own, *(beside if self._is_public else ()), *read_bootnodes(self.genesis)):
             chosen.setdefault(address.peer, str(address))

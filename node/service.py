@@ -21,7 +21,7 @@ from solvent.chain.storage.views import Layer
 from solvent.node.base import BaseNode, log_defect, run_node, slice_is_over
 from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.config import NodeConfig
-from solvent.node.fast_forward import can_hurry
+from solvent.node.fast_forward import can_fast_forward
 from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles.storage import REPORTED
@@ -105,7 +105,7 @@ class Node(BaseNode):
         All deadlines count blocks. With one block per extrinsic, a stream of remarks would make everybody's time run
         out.
         """
-        if self._is_finished and can_hurry(self.ledger.state(), self._is_finished):
+        if self._is_finished and can_fast_forward(self.ledger.state(), self._is_finished):
             await trio.sleep(HURRIED_SECONDS)
             return
         longest = self.config.seal_seconds

@@ -40,7 +40,9 @@ def describe_rules(ledger: Ledger, heard: Heard = None) -> str:
     version = system.RUNTIME_VERSION.get(state)
     upgrades = upgrades_to_come(state, ledger.head_number, ledger.upgrades)
     parts = [describe_version(version), *(describe_upgrade(ledger, upgrade, heard) for upgrade in upgrades)]
-    if is_draft_requested() and not any(map(system.is_draft, (version, *(one.version for one in upgrades)))):
+    if is_draft_requested() and not any(
+        map(system.is_draft, (version, *(scheduled.version for scheduled in upgrades)))
+    ):
         parts.append("the draft runs only on new chains, and on copies made by solvent upgrade --try --keep")
     return "; ".join(parts)
 

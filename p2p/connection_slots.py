@@ -1,6 +1,6 @@
 """Inbound connection slots: limits on the number of connections, in total and by source address.
 
-Each inbound connection holds a slot (a *place*) from its first byte to its last. A slot is *pending* during the
+Each inbound connection holds a slot from its first byte to its last. A slot is *pending* during the
 handshake. If all slots are pending, the oldest is evicted, so that idle sockets cannot lock out new peers. A slot whose
 handshake has finished is never evicted.
 """
@@ -16,7 +16,7 @@ from solvent.p2p.interface import Limits
 
 
 @dataclass(eq=False, slots=True)
-class Place:
+class ConnectionSlot:
     """One inbound connection. ``scope`` ends its handshake."""
 
     host: str
@@ -25,12 +25,12 @@ class Place:
     pending: bool = True
 
 
-class Places:
+class ConnectionSlots:
     """The inbound connections of one node, oldest first. Mutable."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
-        self._places: list[Place] = []
+        self._places: list[ConnectionSlot] = []
 
     def __len__(self) -> int:
         return len(self._places)
@@ -39,7 +39,7 @@ class Places:
     def pending(self) -> int:
         return sum(place.pending for place in self._places)
 
-    def admit(self, host: str) -> Place | None:
+    def admit(self, host: str) -> ConnectionSlot | None:
         """Give a slot to a connection from ``host``, or return None if none is available."""
         limits = self._limits
         subnet = subnet_of(host)
@@ -55,22 +55,27 @@ class Places:
             self._evict(waiting[0])
         elif self.pending >= limits.pending_handshakes:
             self._evict(next(place for place in self._places if place.pending))
-        place = Place(host, subnet)
+        place = ConnectionSlot(host, subnet)
         self._places.append(place)
         return place
 
-    def on_connected(self, place: Place) -> bool:
+    def on_connected(self, place: ConnectionSlot) -> bool:
         """Mark a handshake as finished. Return False if there is no slot for another connection after all."""
         if place not in self._places or len(self._places) - self.pending >= self._limits.inbound_connections:
             return False
         place.pending = False
         return True
 
-    def release(self, place: Place) -> None:
+    def release(self, place: ConnectionSlot) -> None:
         """Release a connection's slot. This does nothing if it was evicted."""
         if place in self._places:
             self._places.remove(place)
 
-    def _evict(self, place: Place) -> None:
+    def _evict(self, place: ConnectionSlot) -> None:
         self._places.remove(place)
         place.scope.cancel()
+
+
+# The names in releases up to 0.4.0.
+Place = ConnectionSlot
+Places = ConnectionSlots

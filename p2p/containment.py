@@ -63,7 +63,7 @@ from libp2p.transport.upgrader import TransportUpgrader
 from multiaddr import Multiaddr
 
 from solvent.p2p.addresses import unmapped
-from solvent.p2p.connection_slots import Places
+from solvent.p2p.connection_slots import ConnectionSlots
 from solvent.p2p.failures import FailureLog
 from solvent.p2p.interface import Limits, PeerId
 from solvent.p2p.wire import QuickLock, Wire
@@ -99,7 +99,7 @@ class Guard:
     ) -> None:
         self.limits, self.is_welcome, self.on_violation = limits, is_welcome, on_violation
         self.on_mismatch = on_mismatch
-        self.places = Places(limits)
+        self.places = ConnectionSlots(limits)
         self.failures = FailureLog()
 
 

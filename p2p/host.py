@@ -117,7 +117,11 @@ class SocketHost(BaseHost):
         self.serve(PACED, _answer_nothing)
 
     def addresses(self) -> tuple[str, ...]:
-        return () if self._engine is None else tuple(f"{one}/p2p/{self._id}" for one in (*self._public, self._listen))
+        return (
+            ()
+            if self._engine is None
+            else tuple(f"{address}/p2p/{self._id}" for address in (*self._public, self._listen))
+        )
 
     # Running.
 

@@ -65,8 +65,8 @@ async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
             addresses.append(Address("ip6" if ":" in seen_at else "ip4", seen_at, address.port, peer))
         elif not addresses and public is None:
             public = Address(address.kind, address.host, address.port, peer)
-    networks = {found[0] for one in record.protocols if (found := _NETWORK.match(str(one)))}
-    return Identity(addresses, networks, public, any(str(one).endswith(PACED) for one in record.protocols))
+    networks = {found[0] for protocol in record.protocols if (found := _NETWORK.match(str(protocol)))}
+    return Identity(addresses, networks, public, any(str(protocol).endswith(PACED) for protocol in record.protocols))
 
 
 async def confirm(public: Address, seen_at: str) -> Address | None:
@@ -75,7 +75,7 @@ async def confirm(public: Address, seen_at: str) -> Address | None:
     It costs the address one connection for each of the peer's own. An address of a smaller scope than the peer's, such
     as one on this machine, is never dialled.
     """
-    place = next((one for one in await resolve(public) if reach_of(one.host) >= reach_of(seen_at)), None)
+    place = next((resolved for resolved in await resolve(public) if reach_of(resolved.host) >= reach_of(seen_at)), None)
     return place if place is not None and await greets(place.host, place.port) else None
 
 

@@ -27,6 +27,6 @@ def find_cause(body: Sequence[bytes], events: Sequence[EventRecord], position: i
     _, call = unwrap(decode_extrinsic(body[index]).call)
     if (call.pallet, call.name) != utility.BATCH:
         return call
-    done = sum(one.extrinsic == index and one.pallet == utility.PALLET.name for one in events[:position])
+    done = sum(earlier.extrinsic == index and earlier.pallet == utility.PALLET.name for earlier in events[:position])
     batch: utility.BatchAll = decode(call.arguments, utility.BatchAll)
     return batch.calls[done] if done < len(batch.calls) else call

@@ -11,7 +11,7 @@ from solvent.chain.pool import Pool
 from solvent.chain.sync.block_sync import SyncState
 from solvent.rpc.answers.node import RoundStateJson
 from solvent.rpc.index.follower import Indexes
-from solvent.rpc.notifier import Bell
+from solvent.rpc.notifier import Notifier
 
 
 class UploadView(Protocol):
@@ -92,7 +92,7 @@ class NodeView(Protocol):
     is_development: bool
     started_at: float
     """Unix seconds."""
-    bell: Bell
+    bell: Notifier
     """Rings when the best or the finalized block changed, or an extrinsic came."""
 
     faucet_url: str

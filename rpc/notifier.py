@@ -7,17 +7,17 @@ from collections.abc import Callable
 import trio
 
 
-class Bell:
+class Notifier:
     """A change notification with a counter, so that a busy task can detect what it missed. Mutable."""
 
     def __init__(self) -> None:
         self.count = 0
         self.listeners: set[Callable[[], None]] = set()
-        """Called at every ring; they may only note it. Cheaper than a waiting task where there are many."""
+        """Called at every notification; they may only note it. Cheaper than a waiting task where there are many."""
         self._event = trio.Event()
 
     def ring(self) -> None:
-        """Wake everybody."""
+        """Wake all waiting tasks, and call the listeners."""
         self.count += 1
         self._event.set()
         self._event = trio.Event()
@@ -25,7 +25,11 @@ class Bell:
             listener()
 
     async def wait(self, heard: int) -> int:
-        """Wait until it has rung more than ``heard`` times, and return the current count."""
+        """Wait until there have been more than ``heard`` notifications, and return the current count."""
         while self.count == heard:
             await self._event.wait()
         return self.count
+
+
+Bell = Notifier
+"""The name in releases up to 0.4.0."""

@@ -6,7 +6,7 @@ import inspect
 import textwrap
 from typing import Any, get_args, get_origin, is_typeddict
 
-from solvent.rpc.param_types import Kind
+from solvent.rpc.param_types import ParamType
 from solvent.rpc.schemas import Components, describe_type, fields_of, is_required
 from solvent.rpc.table import Method, MethodTable
 
@@ -91,7 +91,7 @@ def _describe(method: Method, components: Components) -> dict[str, Any]:
     return described
 
 
-def _parameter(name: str, kind: Kind) -> dict[str, Any]:
+def _parameter(name: str, kind: ParamType) -> dict[str, Any]:
     return {"name": name, "required": not kind.optional, "schema": kind.schema, "description": kind.name}
 
 

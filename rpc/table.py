@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar, get_args, get_type_hints
 
 from solvent.rpc.errors import METHOD_NOT_FOUND, UNAVAILABLE, InvalidParameter, InvalidRequest, MethodNotFound, RpcError
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.param_types import SUBSCRIPTION, Kind, WrongKind
+from solvent.rpc.param_types import SUBSCRIPTION, ParamType, WrongParamType
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -24,7 +24,7 @@ class Method:
     """
 
     name: str
-    parameters: dict[str, Kind]
+    parameters: dict[str, ParamType]
     documentation: str
     handler: Callable[..., Any]
     returns: Any
@@ -64,7 +64,7 @@ class MethodTable:
         unsafe: bool = False,
         rationed: bool = False,
         sees_caller: bool = False,
-        **parameters: Kind,
+        **parameters: ParamType,
     ) -> Callable[[F], F]:
         """Declare ``f(node, *parameters)`` as a method; its docstring is its documentation."""
 
@@ -77,7 +77,9 @@ class MethodTable:
 
         return register
 
-    def subscription(self, name: str, unsubscribe: str, notification: str, /, **parameters: Kind) -> Callable[[F], F]:
+    def subscription(
+        self, name: str, unsubscribe: str, notification: str, /, **parameters: ParamType
+    ) -> Callable[[F], F]:
         """Declare ``f(node, *parameters)``, which makes a subscription, and the method that ends one."""
 
         def register(handler: F) -> F:
@@ -130,8 +132,10 @@ class MethodTable:
         return session.subscribe(method, method.handler(node, *arguments))
 
 
-def _document(name: str, handler: Callable[..., Any], parameters: dict[str, Kind]) -> str:
-    declared = [one.name for one in inspect.signature(handler).parameters.values() if one.kind != one.KEYWORD_ONLY][1:]
+def _document(name: str, handler: Callable[..., Any], parameters: dict[str, ParamType]) -> str:
+    declared = [
+        param.name for param in inspect.signature(handler).parameters.values() if param.kind != param.KEYWORD_ONLY
+    ][1:]
     if declared != list(parameters):
         raise TypeError(f"{name} takes {declared} but declares {list(parameters)}")
     documentation = inspect.cleandoc(handler.__doc__ or "")
@@ -170,12 +174,12 @@ def _bind(method: Method, params: Any) -> list[Any]:
     return [_parse(name, kind, given.get(name)) for name, kind in method.parameters.items()]
 
 
-def _parse(name: str, kind: Kind, value: Any) -> Any:
+def _parse(name: str, kind: ParamType, value: Any) -> Any:
     if value is None:
         if kind.optional:
             return None
         raise InvalidParameter(name, f"missing; expected {kind.name}")
     try:
         return kind.parse(value)
-    except WrongKind as error:
+    except WrongParamType as error:
         raise InvalidParameter(name, str(error)) from None

@@ -368,7 +368,7 @@ class Client:
         while self._restored.setdefault(signer, self._transport.disruptions) != self._transport.disruptions:
             self._restore(signer)  # or else the nonce could be that of an extrinsic which only another node has
             sent = _Sent(self._sign(seed, pallet, args, tip, anchor))
-        for earlier in [one for one in list(self._sent.values()) if one.is_doubtful]:
+        for earlier in [pending for pending in list(self._sent.values()) if pending.is_doubtful]:
             is_same = (earlier.extrinsic.signer, earlier.extrinsic.call) == (signer, sent.extrinsic.call)
             is_recent = sent.submitted.block_number < earlier.submitted.death
             if is_same and is_recent and (anchor is None or earlier.submitted.anchor == sent.submitted.anchor):
@@ -392,7 +392,11 @@ class Client:
         """Give the node those of a signer's extrinsics that it lacks, in order. They keep their bytes and nonces, so
         each takes effect at most once."""
         disruptions = self._transport.disruptions
-        mine = {one.submitted.nonce: one for one in list(self._sent.values()) if one.extrinsic.signer == signer}
+        mine = {
+            pending.submitted.nonce: pending
+            for pending in list(self._sent.values())
+            if pending.extrinsic.signer == signer
+        }
         nonce = self.call("system_accountNextIndex", to_ss58(signer)) if mine else 0
         with suppress(SubmissionRefused):  # the later ones would only wait behind a gap
             while nonce in mine:

@@ -49,7 +49,7 @@ def find_proxy(chain: Reader, seed: bytes) -> caps.Proxy | None:
     if not isinstance(seed, ProxySeed):
         return None
     key = public_key(seed)
-    found: caps.Proxy | None = next((one for one in list_proxies(chain, seed.account) if one.key == key), None)
+    found: caps.Proxy | None = next((listed for listed in list_proxies(chain, seed.account) if listed.key == key), None)
     if found is None:
         require_proxies(chain)
         raise BadArgument(
@@ -66,4 +66,4 @@ def list_proxies(chain: Reader, account: bytes) -> tuple[caps.Proxy, ...]:
 
 def find_worker_key(chain: Reader, account: bytes) -> bytes | None:
     """Return the key of an account's worker proxy, or None."""
-    return next((one.key for one in list_proxies(chain, account) if one.kind == caps.WORKER), None)
+    return next((listed.key for listed in list_proxies(chain, account) if listed.kind == caps.WORKER), None)

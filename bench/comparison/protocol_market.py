@@ -12,7 +12,7 @@ from typing import cast
 from solvent.bench.process_usage import session_seconds
 from solvent.bench.report import Progress
 from solvent.cli.demo.default_scenario import cheated_act, findings, make_terms, submit
-from solvent.cli.demo.environment import SOLVER, VERIFIER, WHISTLEBLOWER, Stage, StoryFailed
+from solvent.cli.demo.environment import SOLVER, VERIFIER, WHISTLEBLOWER, ScenarioFailed, Stage
 from solvent.cli.output import Printer
 from solvent.cli.processes import NODE, Family
 from solvent.client import Client
@@ -64,7 +64,7 @@ def spent(stage: Stage) -> dict[str, float]:
 def run_market(
     folder: Path, steps: int, segments: int, idle_seconds: float, progress: Progress
 ) -> tuple[MarketRun, dict[str, MarketRun], DisputeRun]:
-    """Train one task of so many steps, a short one in each of `MODES`, then catch a cheat. Raises `StoryFailed`."""
+    """Train one task of so many steps, a short one in each of `MODES`, then catch a cheat. Raises `ScenarioFailed`."""
     with Family(folder / "logs") as family:
         stage = Stage(folder, folder, Printer(quiet=True), family)
         progress("capturing the model, starting a chain and three workers")
@@ -110,7 +110,7 @@ def _measure_task(
     wait_long(stage, is_done)
     status = _read_status(client, name)
     if status != "settled":
-        raise StoryFailed(f"the task is {status}", stage.family.children["solver"])
+        raise ScenarioFailed(f"the task is {status}", stage.family.children["solver"])
     after, wall = spent(stage), time.monotonic() - began
     cpu = {role: after[role] - before[role] for role in ROLES}
     return MarketRun(spec, estimate, cpu, idle, wall, _phases(stage), _count_replayed(stage, name), profiling)
@@ -129,7 +129,7 @@ def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
     while not happened():
         stage.require_alive()
         if time.monotonic() > deadline:
-            raise StoryFailed(f"the task did not finish within {LONGEST_SECONDS:.0f} seconds")
+            raise ScenarioFailed(f"the task did not finish within {LONGEST_SECONDS:.0f} seconds")
         time.sleep(0.5)
 
 

@@ -41,15 +41,17 @@ class LedgerTree:
         """Return the first block after ``ancestor``, up to ``hash``, whose finality ends the authority set."""
         if not self.is_descendant(ancestor, hash):
             return None
-        found, ledger = None, self._ledger
+        earliest = None
+        ledger = self._ledger
         while hash != ancestor:
             header = ledger.header(hash)
             assert header is not None
             if header.number <= ledger.finalized_number:
-                return self._first_final_change(ancestor, header.number) or found
-            found = hash if changes_authorities(header) else found
+                return self._first_final_change(ancestor, header.number) or earliest
+            if changes_authorities(header):
+                earliest = hash
             hash = header.parent
-        return found
+        return earliest
 
     def _first_final_change(self, ancestor: bytes, last: int) -> bytes | None:
         start = self.number_of(ancestor)

@@ -27,7 +27,7 @@ class _Streak(NamedTuple):
     age: float
 
 
-class ClockWatch:
+class ClockDriftDetector:
     """Estimates clock drift from the age of each peer's latest header on arrival. Mutable."""
 
     def __init__(self, clock: SlotClock, steady_slots: int = 0) -> None:
@@ -61,7 +61,8 @@ class ClockWatch:
 
     def offset(self) -> float:
         """Return how many seconds this machine is ahead of its peers (negative: behind), beyond one slot."""
-        age, slot = median(self._ages.values()) if self._ages else 0.0, self._clock.slot_milliseconds / 1000
+        age = median(self._ages.values()) if self._ages else 0.0
+        slot = self._clock.slot_milliseconds / 1000
         return age if age < 0 else max(age - slot, 0.0)
 
     def is_behind(self) -> bool:
@@ -75,3 +76,7 @@ class ClockWatch:
             return ""
         where = "ahead of" if offset > 0 else "behind"
         return f"this machine's clock is {abs(offset):.0f} seconds {where} its peers' clocks; synchronize it with NTP"
+
+
+ClockWatch = ClockDriftDetector
+"""The name in releases up to 0.4.0."""

@@ -26,11 +26,13 @@ MOST_SILENCES = 3
 """Questions for its status that a new peer may leave without an answer. A node of another chain does not know them."""
 
 
-class Statuses:
+class StatusPoller:
     """Polls the connected peers for their chain status. Mutable."""
 
     def __init__(self, ledger: Ledger, requests: Requests[Any], sync: Sync) -> None:
-        self._ledger, self._requests, self._sync = ledger, requests, sync
+        self._ledger = ledger
+        self._requests = requests
+        self._sync = sync
         self._due: dict[str, float] = {}
         """Peer -> when to ask for its status again."""
         self._silences: dict[str, int] = {}
@@ -43,7 +45,8 @@ class Statuses:
 
     def on_peer_connected(self, peer: str, now: float) -> None:
         """Schedule a new peer for the next `on_time`."""
-        self._due[peer], self._silences[peer] = now, 0
+        self._due[peer] = now
+        self._silences[peer] = 0
 
     def on_gone(self, peer: str) -> None:
         """Forget a peer."""
@@ -86,3 +89,7 @@ class Statuses:
         if peer in self._due:
             self._sync.on_status(peer, status, now)
         return []
+
+
+Statuses = StatusPoller
+"""The name in releases up to 0.4.0."""

@@ -88,7 +88,9 @@ class ReadinessExchange:
         state, ledger = self._ledger.state(), self._ledger
         if system.RUNTIME_VERSION.get(state) >= SINCE:
             return None
-        return min((one.height for one in upgrades_to_come(state, ledger.head_number, ledger.upgrades)), default=None)
+        return min(
+            (upgrade.height for upgrade in upgrades_to_come(state, ledger.head_number, ledger.upgrades)), default=None
+        )
 
     def _age(self, said: RulesStatement, now: float) -> float:
         return now - self._clock.start_of(said.slot)

@@ -28,7 +28,8 @@ class Readiness(NamedTuple):
 
 def upgrades_to_come(state: State, number: int, upgrades: Upgrades) -> list[Upgrade]:
     """Return the upgrades scheduled above block ``number``, given that block's state."""
-    version, decided = system.RUNTIME_VERSION.get(state), system.UPGRADE.get(state)
+    version = system.RUNTIME_VERSION.get(state)
+    decided = system.UPGRADE.get(state)
     planned = {later: height for later, height in resolve_plan(state, upgrades).items() if height > number}
     if decided.version > version or decided.version == system.REHEARSAL < version:
         planned.setdefault(resolve(state, decided.version), decided.height)

@@ -22,7 +22,7 @@ from solvent.runtime.releases.versions import describe_version, is_draft_request
 from solvent.runtime.state import State, Value
 
 
-class NoNewerRules(SolventError):
+class NoNewerRuntime(SolventError):
     """This release has no newer runtime version to dry-run."""
 
 
@@ -38,7 +38,7 @@ class Difference:
 
 
 @dataclass(frozen=True, slots=True)
-class BlockTrial:
+class BlockDryRun:
     """The result of a block under the next runtime version. Fees are sums in units. ``entries`` counts the state
     entries that would differ, by storage item, apart from those that the migration changes."""
 
@@ -50,13 +50,13 @@ class BlockTrial:
 
 
 def next_version(ledger: Ledger) -> int:
-    """Return the runtime version that the chain could upgrade to next. Raises `NoNewerRules`."""
+    """Return the runtime version that the chain could upgrade to next. Raises `NoNewerRuntime`."""
     version = system.RUNTIME_VERSION.get(ledger.state())
-    later = [one for one in (*DIGESTS, newest_version()) if one > version]
+    later = [known for known in (*DIGESTS, newest_version()) if known > version]
     if not later or system.is_draft(version):
         has_draft = is_draft_requested() or system.is_draft(version)
         hint = "" if has_draft else "; solvent --draft-runtime upgrade --try tries this build's draft"
-        raise NoNewerRules(
+        raise NoNewerRuntime(
             f"the chain runs runtime {describe_version(version)}, and this release has no newer runtime version to "
             f"try{hint}"
         )
@@ -80,17 +80,19 @@ def recent_blocks(ledger: Ledger, count: int) -> Sequence[bytes]:
     version = system.RUNTIME_VERSION.get(ledger.state())
     hashes: list[bytes] = []
     for number in range(ledger.head_number, max(ledger.head_number - count, ledger.oldest_state()), -1):
-        hash_, parent = ledger.hash_at(number), ledger.hash_at(number - 1)
+        hash_ = ledger.hash_at(number)
+        parent = ledger.hash_at(number - 1)
         if hash_ is None or parent is None or system.RUNTIME_VERSION.get(State(ledger.state_at(parent))) != version:
             break
         hashes.append(hash_)
     return hashes[::-1]
 
 
-def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockTrial:
+def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockDryRun:
     """Execute a stored block as it was, and under runtime ``version``. Raises the same errors as `check_block`."""
     layer = check_block(ledger, hash_)
-    block, before = layer.block, layer.outcome.receipts
+    block = layer.block
+    before = layer.outcome.receipts
     parent = ledger.header(block.header.parent)
     assert parent is not None
     state = State(ledger.state_at(block.header.parent))
@@ -99,9 +101,11 @@ def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockTrial:
     after = list(_apply(rules, state, parent, block))
     extrinsics = [position for position, raw in enumerate(block.body) if isinstance(decode_extrinsic(raw), Extrinsic)]
     differences = [
-        Difference(block.header.number, position, _call_of(block.body[position]), name_of_end(before[position]), end)
+        Difference(
+            block.header.number, position, _call_of(block.body[position]), describe_result(before[position]), end
+        )
         for position in extrinsics
-        if (end := name_of_end(after[position])) != name_of_end(before[position])
+        if (end := describe_result(after[position])) != describe_result(before[position])
     ]
     changes = state.changes()
     entries = Counter(
@@ -109,7 +113,7 @@ def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockTrial:
         for key in (changes.keys() | layer.state.keys()) - migrated
         if changes.get(key, b"-") != layer.state.get(key, b"-")
     )
-    return BlockTrial(len(extrinsics), tuple(differences), sum(map(_fee, before)), sum(map(_fee, after)), entries)
+    return BlockDryRun(len(extrinsics), tuple(differences), sum(map(_fee, before)), sum(map(_fee, after)), entries)
 
 
 def _apply(rules: Executive, state: State, parent: Header, block: Block) -> Iterator[Receipt | str]:
@@ -127,7 +131,7 @@ def _fee(end: Receipt | str) -> int:
     return 0 if isinstance(end, str) else end.fee
 
 
-def name_of_end(end: Receipt | str) -> str:
+def describe_result(end: Receipt | str) -> str:
     """Describe an extrinsic's result in one word."""
     if isinstance(end, str):
         return end
@@ -146,3 +150,9 @@ def name_of_entry(key: bytes) -> str:
 def _call_of(raw: bytes) -> str:
     call = decode_extrinsic(raw).call
     return f"{call.pallet}.{call.name}"
+
+
+# The names in releases up to 0.4.0.
+BlockTrial = BlockDryRun
+NoNewerRules = NoNewerRuntime
+name_of_end = describe_result

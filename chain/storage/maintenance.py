@@ -17,7 +17,7 @@ class CheckFailed(SolventError):
     """Re-executing a stored block gave a result that differs from the stored one."""
 
 
-class IsFinal(SolventError):
+class AlreadyFinalized(SolventError):
     """The block is final and cannot be reverted."""
 
 
@@ -75,14 +75,18 @@ def revert(ledger: Ledger, count: int) -> tuple[int, Batch]:
     """Revert the ``count`` highest blocks. Return the remaining height and the batch to write.
 
     Blocks of other forks above that height are removed too. The signing history is kept, so that a validator does not
-    equivocate. Raises `IsFinal`.
+    equivocate. Raises `AlreadyFinalized`.
     """
     target = ledger.head_number - count
     if target < ledger.finalized_number:
         waiting = ledger.head_number - ledger.finalized_number
-        raise IsFinal(
+        raise AlreadyFinalized(
             f"block {ledger.finalized_number} is final and cannot be reverted: only {waiting} of the "
             f"{ledger.head_number} blocks can. To start over, run solvent purge-chain"
         )
     above = [hash_ for hash_, entry in ledger.store.journal() if entry.block.header.number > target]
     return target, {JOURNAL + hash_: None for hash_ in above}
+
+
+IsFinal = AlreadyFinalized
+"""The name in releases up to 0.4.0."""

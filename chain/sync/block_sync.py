@@ -94,7 +94,7 @@ class Range:
 
 
 @dataclass(slots=True, eq=False)
-class Wanted:
+class MissingBlock:
     """A block to fetch by its hash, with the ancestors that are missing too."""
 
     number: int
@@ -110,7 +110,10 @@ class Sync:
     ones."""
 
     def __init__(self, ledger: Ledger, importer: Importer, requests: Requests[Any], clock: SlotClock) -> None:
-        self._ledger, self._importer, self._requests, self._clock = ledger, importer, requests, clock
+        self._ledger = ledger
+        self._importer = importer
+        self._requests = requests
+        self._clock = clock
         self._ceiling = 2**63
         """No chain that goes through the finalized block can be higher: it has at most a block in every slot."""
         self.peers: dict[str, PeerState] = {}
@@ -119,7 +122,7 @@ class Sync:
         self._next: int | None = None
         """The height after the last range; None while following."""
         self._step_back = 1
-        self._wanted: dict[bytes, Wanted] = {}
+        self._wanted: dict[bytes, MissingBlock] = {}
 
     # --- reading
 
@@ -166,7 +169,8 @@ class Sync:
             self.peers[peer] = PeerState(status.best_number, status.best_hash, *numbers)
         elif known.paused_until <= now:
             known.oldest_block = status.oldest_block
-            known.best_number, known.best_hash = status.best_number, status.best_hash
+            known.best_number = status.best_number
+            known.best_hash = status.best_hash
             known.finalized_number = max(known.finalized_number, status.finalized_number)
         if status.best_number > self._ledger.finalized_number:
             self.want(status.best_hash, status.best_number, peer)
@@ -175,7 +179,8 @@ class Sync:
         """Handle a peer's announcement of a block that it has."""
         known = self.peers.get(peer)
         if known is not None and number >= known.best_number:
-            known.best_number, known.best_hash = number, hash_
+            known.best_number = number
+            known.best_hash = hash_
         self.want(hash_, number, peer)
 
     def on_gone(self, peer: str) -> None:
@@ -184,7 +189,8 @@ class Sync:
         self.peers.pop(peer, None)
         for range_ in self._ranges:
             if range_.peer == peer:
-                range_.peer, range_.blocks = "", ()
+                range_.peer = ""
+                range_.blocks = ()
 
     def want(self, hash_: bytes, number: int, peer: str = "") -> None:
         """Fetch a block, from that peer if possible, unless downloading history will bring it anyway."""
@@ -197,7 +203,7 @@ class Sync:
             if len(self._wanted) >= MAX_WANTED:
                 del self._wanted[next(iter(self._wanted))]
             count = min(max(distance, 1), MAX_RANGE)
-            wanted = self._wanted[hash_] = Wanted(number, count, [])
+            wanted = self._wanted[hash_] = MissingBlock(number, count, [])
         if peer and peer not in wanted.peers and len(wanted.peers) < MAX_ATTEMPTS:
             wanted.peers.append(peer)
 
@@ -246,8 +252,10 @@ class Sync:
             self._restart()  # what came before it was refused
             return
         range_.refused.add(range_.peer)
-        culprit, range_.blocks, range_.peer = range_.peer, (), ""
-        if self._able(range_.start, range_.refused, now):
+        culprit = range_.peer
+        range_.blocks = ()
+        range_.peer = ""
+        if self._peers_with_block(range_.start, range_.refused, now):
             return
         lowest = self._ledger.finalized_number + 1
         self._restart()
@@ -262,18 +270,20 @@ class Sync:
 
     def _restart(self) -> None:
         """Forget what was downloaded and not imported."""
-        self._ranges, self._next = [], None
+        self._ranges = []
+        self._next = None
         for peer in self.peers.values():
             peer.ranges = 0
 
     def _ask_ranges(self, now: float) -> list[ImportEffect]:
         effects: list[ImportEffect] = []
         for place, range_ in enumerate(self._ranges):
-            if not range_.peer and not self._able(range_.start, range_.refused, now):
+            if not range_.peer and not self._peers_with_block(range_.start, range_.refused, now):
                 self._next = range_.start  # nobody has it, or what follows
                 del self._ranges[place:]
                 break
-            effects += [] if range_.peer else self._ask_range(range_, now)
+            if not range_.peer:
+                effects += self._ask_range(range_, now)
         while len(self._ranges) < MAX_RANGES and self._wants_range():
             start = self._ledger.head_number + 1 if self._next is None else self._next
             range_ = Range(start, min(MAX_RANGE, self.target - start + 1))
@@ -296,10 +306,11 @@ class Sync:
             return []
         range_.peer = peer
         self.peers[peer].ranges += 1
-        request, take = BlockRequest(FromNumber(range_.start), range_.count), partial(self._on_range, range_, peer)
+        request = BlockRequest(FromNumber(range_.start), range_.count)
+        take = partial(self._on_range, range_, peer)
         return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, take)]
 
-    def _able(self, number: int, refused: set[str], now: float) -> list[str]:
+    def _peers_with_block(self, number: int, refused: set[str], now: float) -> list[str]:
         """Return the peers that report having the block at that height, and have not failed to serve it."""
         return [
             peer
@@ -311,7 +322,7 @@ class Sync:
         """Choose the least busy peer that may be asked now."""
         free = [
             (self.peers[peer].ranges, peer)
-            for peer in self._able(number, refused, now)
+            for peer in self._peers_with_block(number, refused, now)
             if self.peers[peer].ranges < RANGES_PER_PEER and self._requests.has_room(peer)
         ]
         return min(free)[1] if free else None
@@ -349,23 +360,27 @@ class Sync:
                 effects += self._ask_block(hash_, wanted, now)
         return effects
 
-    def _ask_block(self, hash_: bytes, wanted: Wanted, now: float) -> list[Ask]:
+    def _ask_block(self, hash_: bytes, wanted: MissingBlock, now: float) -> list[Ask]:
         candidates = [peer for peer in wanted.peers if peer in self.peers and self._requests.has_room(peer)]
         if not candidates and not wanted.peers:
             ranked = sorted((-state.best_number, peer) for peer, state in self.peers.items())
             able = [peer for _, peer in ranked if self._requests.has_room(peer)]
             candidates = able[wanted.attempts % len(able) :] if able else []
         if not candidates:
-            wanted.attempts += not any(peer in self.peers for peer in wanted.peers)
+            if not any(peer in self.peers for peer in wanted.peers):
+                wanted.attempts += 1
             wanted.peers = [peer for peer in wanted.peers if peer in self.peers]
             return []
         peer = candidates[0]
         wanted.is_asked = True
         wanted.attempts += 1
-        request, take = BlockRequest(FromHash(hash_), wanted.count), partial(self._on_wanted, hash_, wanted, peer)
+        request = BlockRequest(FromHash(hash_), wanted.count)
+        take = partial(self._on_wanted, hash_, wanted, peer)
         return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, take)]
 
-    def _on_wanted(self, hash_: bytes, wanted: Wanted, peer: str, data: bytes | None, now: float) -> list[ImportEffect]:
+    def _on_wanted(
+        self, hash_: bytes, wanted: MissingBlock, peer: str, data: bytes | None, now: float
+    ) -> list[ImportEffect]:
         wanted.is_asked = False
         blocks, fault = read_blocks(peer, data, lambda blocks: header_hash(blocks[-1].block.header) == hash_)
         if fault is not None:
@@ -398,3 +413,7 @@ def read_blocks(
     if not linked or not is_what_was_asked(blocks):
         return (), Punish(peer, UNLINKED_POINTS, "blocks that were not requested, or are not consecutive")
     return blocks, None
+
+
+Wanted = MissingBlock
+"""The name in releases up to 0.4.0."""

@@ -34,7 +34,9 @@ class TrustedChain:
     """The hashes of a checkpoint's ancestors. Mutable; call `advance` until `is_traced`."""
 
     def __init__(self, ledger: Ledger, requests: Requests[Any], peers: dict[str, PeerState], checkpoint: bytes) -> None:
-        self._ledger, self._requests, self._peers = ledger, requests, peers
+        self._ledger = ledger
+        self._requests = requests
+        self._peers = peers
         self.checkpoint = self._wanted = checkpoint
         self.number: int | None = None
         """The checkpoint's height, once a peer has served it."""
@@ -45,7 +47,8 @@ class TrustedChain:
         self.is_traced = False
         known = ledger.header(checkpoint)
         if known is not None and known.number <= ledger.finalized_number:
-            self.number, self.is_traced = known.number, True
+            self.number = known.number
+            self.is_traced = True
 
     @property
     def is_reached(self) -> bool:
@@ -65,13 +68,14 @@ class TrustedChain:
         free = [peer for peer in self._peers if self._paused.get(peer, 0) <= now and self._requests.has_room(peer)]
         if self._is_asking or not free:
             return []
-        self._is_asking, peer = True, min(free, key=lambda one: (self._paused.get(one, 0), one))
+        self._is_asking = True
+        peer = min(free, key=lambda candidate: (self._paused.get(candidate, 0), candidate))
         request = BlockRequest(FromHash(self._wanted), MAX_RANGE)
         return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, partial(self._take, peer))]
 
     def _take(self, peer: str, data: bytes | None, now: float) -> list[Effect | CheckpointConflict]:
         self._is_asking = False
-        blocks, fault = read_blocks(peer, data, lambda found: header_hash(found[-1].block.header) == self._wanted)
+        blocks, fault = read_blocks(peer, data, lambda received: header_hash(received[-1].block.header) == self._wanted)
         # Peers take turns, so that one that serves a single block at a time cannot set the pace.
         self._paused[peer] = now if fault is None else now + PAUSE_SECONDS
         if fault is not None:

@@ -13,7 +13,7 @@ import click
 from solvent.chain.consensus.slots import is_primary
 from solvent.chain.ledger import Ledger
 from solvent.chain.runtime_upgrades.upgrade_dry_run import (
-    BlockTrial,
+    BlockDryRun,
     next_version,
     recent_blocks,
     try_block,
@@ -118,7 +118,7 @@ def try_rules(folder: Path, copy: Path, count: int, is_kept: bool) -> dict[str, 
         return describe(ledger.head_number, version, migrated, trials)
 
 
-def describe(head: int, version: int, migrated: Counter[str], trials: list[BlockTrial]) -> dict[str, Any]:
+def describe(head: int, version: int, migrated: Counter[str], trials: list[BlockDryRun]) -> dict[str, Any]:
     """Render a dry run's result as JSON."""
     entries = sum((trial.entries for trial in trials), Counter[str]())
     return {
@@ -130,14 +130,14 @@ def describe(head: int, version: int, migrated: Counter[str], trials: list[Block
         "extrinsics": sum(trial.extrinsics for trial in trials),
         "differences": [
             {
-                "block": one.block,
-                "position": one.position,
-                "call": one.call,
-                "before": one.before,
-                "after": one.after,
+                "block": difference.block,
+                "position": difference.position,
+                "call": difference.call,
+                "before": difference.before,
+                "after": difference.after,
             }
             for trial in trials
-            for one in trial.differences
+            for difference in trial.differences
         ],
         "feesBefore": str(sum(trial.fee_before for trial in trials)),
         "feesAfter": str(sum(trial.fee_after for trial in trials)),
@@ -160,8 +160,9 @@ def show_trial(trial: dict[str, Any], as_json: bool) -> None:
         f"Blocks {trial['firstBlock']} to {trial['lastBlock']}: {trial['extrinsics']} extrinsics, "
         + (f"{len(differences)} would have a different result" if differences else "all would have the same result")
     )
-    for one in differences[:SHOWN]:
-        say(f"  block {one['block']}, {one['call']}: {one['before']} would be {one['after']}")
+    for difference in differences[:SHOWN]:
+        change = f"{difference['before']} would be {difference['after']}"
+        say(f"  block {difference['block']}, {difference['call']}: {change}")
     if len(differences) > SHOWN:
         say(f"  and {len(differences) - SHOWN} more: --json lists them all")
     before, after = int(trial["feesBefore"]), int(trial["feesAfter"])

@@ -21,7 +21,7 @@ WAIT_SECONDS = 120.0
 POLL_SECONDS = 0.5
 
 
-class NoTokens(SolventError):
+class FaucetFailed(SolventError):
     """The network has no faucet, or the faucet's transfer failed."""
 
 
@@ -67,7 +67,7 @@ def request_tokens(client: Client, account: bytes) -> dict[str, Any]:
         if not status["url"]:
             break
         url = status["url"]
-    raise NoTokens(
+    raise FaucetFailed(
         f"the node at {url} has no faucet for this network; ask a holder of SOLV to send some to {to_ss58(account)}"
     )
 
@@ -88,13 +88,17 @@ def _wait_for(client: Client, hash_: str, number: int) -> int:
         for height in range(number, client.finalized_number() + 1):
             block = client.call("chain_getBlockHash", height)
             answer, number = client.call("chain_getBlockEvents", block), height + 1
-            for receipt in (one for one in answer["receipts"] if one["hash"] == hash_):
+            for receipt in (candidate for candidate in answer["receipts"] if candidate["hash"] == hash_):
                 outcome = read_outcome(height, bytes_of_hex(block), receipt, answer["events"])
                 if not outcome.ok:
-                    raise NoTokens(f"the faucet's transfer failed: {describe_failure(outcome.error)}")
+                    raise FaucetFailed(f"the faucet's transfer failed: {describe_failure(outcome.error)}")
                 return height
         time.sleep(POLL_SECONDS)
     raise WaitTimedOut(
         f"the faucet's transfer {hash_} was not finalized within {WAIT_SECONDS:.0f} seconds; check that the node at "
         f"{client.url} is in sync"
     )
+
+
+NoTokens = FaucetFailed
+"""The name in releases up to 0.4.0."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from solvent.cli.client.gov_council import COMMANDS as OF_COUNCIL
-from solvent.cli.client.gov_output import Clock, tell_after, tell_proposal, tell_referendum, tell_voter
+from solvent.cli.client.gov_output import Clock, print_after_call, print_proposal, print_referendum, print_voter
 from solvent.cli.client.gov_propose import propose, show_bound
 from solvent.cli.client.gov_treasury import COMMANDS as OF_TREASURY
 from solvent.cli.client.tx import Sending, sending_options
@@ -37,8 +37,8 @@ def command() -> None:
     """
 
 
-for one in (propose, *OF_COUNCIL, *OF_TREASURY):
-    command.add_command(one)
+for subcommand in (propose, *OF_COUNCIL, *OF_TREASURY):
+    command.add_command(subcommand)
 
 
 # --- reading
@@ -58,12 +58,12 @@ def status(url: str, as_json: bool) -> None:
         print_json({**clock.status, "referenda": running, "waiting": waiting, "council": council})
         return
     for vote in running:
-        tell_referendum(clock, vote)
+        print_referendum(clock, vote)
     if not running:
         say("No referendum is open")
     for place, proposal in enumerate(waiting):
-        tell_proposal(clock, proposal, place)
-    members = sum(one["isMember"] for one in council["accounts"])
+        print_proposal(clock, proposal, place)
+    members = sum(candidate["isMember"] for candidate in council["accounts"])
     say(f"Council: {members} of {council['seats']} seats taken, next election {clock.until(council['termEnd'])}")
     if council["motions"]:
         say(f"  Open motions: {len(council['motions'])}; see solvent gov council")
@@ -82,7 +82,7 @@ def show(url: str, as_json: bool, number: int) -> None:
     if as_json:
         print_json(vote)
     else:
-        tell_referendum(clock, vote)
+        print_referendum(clock, vote)
 
 
 @command.command()
@@ -97,13 +97,13 @@ def parameters(url: str, as_json: bool) -> None:
         return
     rows = [
         (
-            f"{one['group']}.{one['name']}",
-            one["shown"],
-            show_bound(one, "lowest"),
-            show_bound(one, "highest"),
-            one["words"],
+            f"{parameter['group']}.{parameter['name']}",
+            parameter["shown"],
+            show_bound(parameter, "lowest"),
+            show_bound(parameter, "highest"),
+            parameter["words"],
         )
-        for one in known
+        for parameter in known
     ]
     print_table("", ("parameter", ">value", ">minimum", ">maximum", "description"), rows)
 
@@ -119,7 +119,7 @@ def account(url: str, as_json: bool, account: bytes) -> None:
         if as_json:
             print_json(voter)
         else:
-            tell_voter(client, voter)
+            print_voter(client, voter)
 
 
 # --- voting
@@ -134,8 +134,8 @@ def back(sending: Sending, number: int) -> None:
         with Client(sending.url, patience=2.0) as client:
             for place, proposal in enumerate(client.call("governance_proposals")):
                 if proposal["number"] == number:
-                    tell_proposal(Clock(client), proposal, place)
-        tell_after(sending)
+                    print_proposal(Clock(client), proposal, place)
+        print_after_call(sending)
 
 
 command.add_command(back, "second")  # as Polkadot's users know it
@@ -156,7 +156,7 @@ def vote(sending: Sending, conviction: int, number: int, answer: str, amount: in
         fail(f"referendum {number} has not started; the next one starts {launch}: see solvent gov status")
     args = democracy.Vote(number, answer == "yes", conviction, amount)
     sending.send("democracy", args, f"a {answer} vote of {format_amount(amount)} in referendum {number}")
-    tell_after(sending, number)
+    print_after_call(sending, number)
 
 
 @command.command(name="take-back")
@@ -165,7 +165,7 @@ def vote(sending: Sending, conviction: int, number: int, answer: str, amount: in
 def take_back(sending: Sending, number: int) -> None:
     """Remove your vote from referendum NUMBER while it is open."""
     sending.send("democracy", democracy.TakeBack(number), f"the removal of the vote in referendum {number}")
-    tell_after(sending, number)
+    print_after_call(sending, number)
 
 
 @command.command()
@@ -177,7 +177,7 @@ def delegate(sending: Sending, conviction: int, to: bytes, amount: int) -> None:
     """Delegate the voting power of AMOUNT SOLV to another account."""
     args = democracy.Delegate(to, conviction, amount)
     sending.send("democracy", args, f"a delegation of {format_amount(amount)} to {to_ss58(to)}")
-    tell_after(sending)
+    print_after_call(sending)
 
 
 @command.command()
@@ -185,7 +185,7 @@ def delegate(sending: Sending, conviction: int, to: bytes, amount: int) -> None:
 def undelegate(sending: Sending) -> None:
     """End your delegation."""
     sending.send("democracy", democracy.EndDelegation(), "the end of the delegation")
-    tell_after(sending)
+    print_after_call(sending)
 
 
 @command.command()
@@ -193,4 +193,4 @@ def undelegate(sending: Sending) -> None:
 def unlock(sending: Sending) -> None:
     """Release expired voting locks."""
     sending.send("democracy", democracy.Unlock(), "the request to release expired locks")
-    tell_after(sending)
+    print_after_call(sending)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from solvent.cli.client.gov_output import Clock, decide, tell_after, tell_motion
+from solvent.cli.client.gov_output import Clock, decide, print_after_call, print_motion
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount
@@ -18,28 +18,29 @@ from solvent.runtime.pallets import council as pallet
 def council(url: str, as_json: bool) -> None:
     """Show the council's members, candidates and open motions."""
     with Client(url, patience=2.0) as client:
-        clock, found = Clock(client), client.call("governance_council")
+        clock = Clock(client)
+        document = client.call("governance_council")
     if as_json:
-        print_json(found)
+        print_json(document)
         return
-    places = {account: f"runner-up {place}" for place, account in enumerate(found.get("runnersUp", ()), 1)}
+    places = {account: f"runner-up {place}" for place, account in enumerate(document.get("runnersUp", ()), 1)}
     rows = [
         (
-            one["account"],
-            show_amount(int(one["support"])),
-            "member" if one["isMember"] else places.get(one["account"], ""),
-            "candidate" if one["isCandidate"] else "",
+            entry["account"],
+            show_amount(int(entry["support"])),
+            "member" if entry["isMember"] else places.get(entry["account"], ""),
+            "candidate" if entry["isCandidate"] else "",
         )
-        for one in found["accounts"]
+        for entry in document["accounts"]
     ]
-    say(f"The council has {found['seats']} seats; next election {clock.until(found['termEnd'])}")
+    say(f"The council has {document['seats']} seats; next election {clock.until(document['termEnd'])}")
     if rows:
         print_table("", ("account", ">support", "", ""), rows)
     else:
         say("No members or candidates yet; become a candidate with solvent gov stand")
     with Client(url, patience=2.0) as client:
-        for motion in found["motions"]:
-            tell_motion(client, motion)
+        for motion in document["motions"]:
+            print_motion(client, motion)
 
 
 @click.command()
@@ -47,7 +48,7 @@ def council(url: str, as_json: bool) -> None:
 def stand(sending: Sending) -> None:
     """Become a candidate in every council election until you retire."""
     sending.send("council", pallet.Stand(), "the candidacy")
-    tell_after(sending)
+    print_after_call(sending)
 
 
 @click.command()
@@ -55,7 +56,7 @@ def stand(sending: Sending) -> None:
 def retire(sending: Sending) -> None:
     """Withdraw your candidacy and leave the council."""
     sending.send("council", pallet.Retire(), "the retirement")
-    tell_after(sending)
+    print_after_call(sending)
 
 
 @click.command()
@@ -72,7 +73,7 @@ def elect(sending: Sending, amount: int, names: tuple[bytes, ...]) -> None:
         fail("a ballot needs both candidates and --amount, as in solvent gov elect --amount 100 //Alice //Bob")
     what = f"a ballot for {len(names)} candidate(s)" if names else "the withdrawal of the ballot"
     sending.send("council", pallet.Elect(names, amount), what)
-    tell_after(sending)
+    print_after_call(sending)
 
 
 @click.command()

@@ -34,12 +34,13 @@ class Clock:
             fail("this chain has no block yet, so governance has not started: try again in a few seconds")
         if not self.status["isPossible"]:
             fail("this chain runs runtime version 1, which has no governance; solvent upgrade shows scheduled upgrades")
-        self.now, self.milliseconds = int(self.status["clock"]), self.status["blockMilliseconds"]
+        self.now = int(self.status["clock"])
+        self.milliseconds = self.status["blockMilliseconds"]
 
     def span(self, blocks: int) -> str:
         """Format the approximate duration of a number of blocks."""
         seconds = blocks * self.milliseconds // 1_000
-        size, name = next((one for one in SPANS if seconds >= 2 * one[0]), SPANS[-1])
+        size, name = next((unit for unit in SPANS if seconds >= 2 * unit[0]), SPANS[-1])
         count = (seconds + size // 2) // size
         return f"{count} {name}{'' if count == 1 else 's'}"
 
@@ -63,7 +64,7 @@ def events_of(outcome: Outcome | None, kind: type[E]) -> Iterator[E]:
     return (event for _, _, event in (outcome.events if outcome else ()) if isinstance(event, kind))
 
 
-def tell_referendum(clock: Clock, vote: dict[str, Any]) -> None:
+def print_referendum(clock: Clock, vote: dict[str, Any]) -> None:
     """Print a referendum's proposal, tally and deadlines."""
     say(f"Referendum {vote['number']}: {summary(vote)}")
     if vote["status"] == "voting":
@@ -87,22 +88,22 @@ def tell_referendum(clock: Clock, vote: dict[str, Any]) -> None:
             say(f"  It would have no effect now: {vote['decision']['problem']}")
 
 
-def tell_proposal(clock: Clock, proposal: dict[str, Any], place: int) -> None:
+def print_proposal(clock: Clock, proposal: dict[str, Any], place: int) -> None:
     """Print a proposal that has ``place`` others ahead of it in the queue."""
     order = f"queued behind {place}" if place else f"becomes a referendum {clock.until(clock.status['nextLaunch'])}"
     behind = show_amount(int(proposal["total"]))
     say(f"Proposal {proposal['number']}, {order}, backed with {behind}: {summary(proposal)}")
 
 
-def tell_motion(client: Client, motion: dict[str, Any]) -> None:
+def print_motion(client: Client, motion: dict[str, Any]) -> None:
     """Print a council motion and its tally."""
     if motion["decision"]:
         what = f"{'an urgent' if motion['urgent'] else 'a'} referendum on {summary(motion)}"
     else:
         what = f"to {'approve' if motion['action'] == 'ApprovePayment' else 'reject'} payment {motion['request']}"
-        for one in client.call("governance_treasury")["payments"]:
-            if one["number"] == motion["request"]:
-                pay = one["pay"]
+        for payment in client.call("governance_treasury")["payments"]:
+            if payment["number"] == motion["request"]:
+                pay = payment["pay"]
                 what += f", {format_amount(int(pay['amount']))} to {pay['to']} for: {pay['purpose']}"
     say(f"Motion {motion['number']}, ends {Clock(client).until(motion['end'])}: {what}")
     how = f"{len(motion['ayes'])} for, {len(motion['nays'])} against, {motion['needed']} needed"
@@ -122,23 +123,23 @@ def decide(sending: Sending, args: Move | Speak, what: str) -> None:
     number = args.motion if isinstance(args, Speak) else next(events_of(outcome, Moved)).motion
     with Client(sending.url, patience=2.0) as client:
         for begun in events_of(outcome, ReferendumBegan):
-            tell_referendum(Clock(client), client.call("governance_referendum", begun.referendum))
+            print_referendum(Clock(client), client.call("governance_referendum", begun.referendum))
         for motion in client.call("governance_council")["motions"]:
             if motion["number"] == number:
-                tell_motion(client, motion)
+                print_motion(client, motion)
 
 
-def tell_after(sending: Sending, referendum: int | None = None) -> None:
+def print_after_call(sending: Sending, referendum: int | None = None) -> None:
     """Print the sender's votes and locks after a call, and the ``referendum`` that it voted in."""
     if sending.as_json or not sending.wait:
         return
     with Client(sending.url, patience=2.0) as client:
         if referendum is not None:
-            tell_referendum(Clock(client), client.call("governance_referendum", referendum))
-        tell_voter(client, client.call("governance_voter", to_ss58(sending.account)))
+            print_referendum(Clock(client), client.call("governance_referendum", referendum))
+        print_voter(client, client.call("governance_voter", to_ss58(sending.account)))
 
 
-def tell_voter(client: Client, voter: dict[str, Any]) -> None:
+def print_voter(client: Client, voter: dict[str, Any]) -> None:
     """Print an account's votes and when its locks expire."""
     clock = Clock(client)
     say(f"Can vote with {format_amount(int(voter['usable']))}; locked {format_amount(int(voter['held']))}")
@@ -164,10 +165,12 @@ def tell_voter(client: Client, voter: dict[str, Any]) -> None:
         elif lock["purpose"] == CANDIDACY:
             say(f"  {format_amount(int(lock['amount']))} for the council candidacy: unlocks with solvent gov retire")
     if voter["ballot"]:
-        weight, names = format_amount(int(voter["ballotAmount"])), ", ".join(voter["ballot"])
+        weight = format_amount(int(voter["ballotAmount"]))
+        names = ", ".join(voter["ballot"])
         say(f"  {weight} for each of {names} in the council: withdraw with solvent gov elect, without names")
         if voter.get("ballotFree"):
-            total, free = format_amount(int(voter["ballotTotal"])), clock.until(voter["ballotFree"])
+            total = format_amount(int(voter["ballotTotal"]))
+            free = clock.until(voter["ballotFree"])
             say(f"  The ballot counted in the last election: its {total} unlock {free} at the earliest")
     if int(voter["held"]):
         say("  Locks overlap: the largest applies. solvent gov unlock releases expired ones")
@@ -175,3 +178,11 @@ def tell_voter(client: Client, voter: dict[str, Any]) -> None:
         if count := proposal["backers"].count(voter["account"]):
             deposit = format_amount(count * int(proposal["deposit"]))
             say(f"  {deposit} deposited for proposal {proposal['number']}: returned when its referendum starts")
+
+
+# The names in releases up to 0.4.0.
+tell_referendum = print_referendum
+tell_proposal = print_proposal
+tell_motion = print_motion
+tell_voter = print_voter
+tell_after = print_after_call

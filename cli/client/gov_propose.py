@@ -23,7 +23,7 @@ from solvent.runtime.releases.versions import REHEARSED, next_version
 
 
 @dataclass(frozen=True)
-class Way:
+class Route:
     """The route to a referendum: a public proposal with a deposit, or a council motion."""
 
     deposit: int | None
@@ -35,7 +35,7 @@ way_options = combine(
     sending_options,
     gather(
         "way",
-        Way,
+        Route,
         click.option(
             "--deposit", type=AMOUNT, help="Deposit this many SOLV until the referendum starts. Default: the minimum."
         ),
@@ -65,29 +65,29 @@ def propose() -> None:
     """
 
 
-def bring(sending: Sending, way: Way, decision: Decision) -> None:
+def submit_proposal(sending: Sending, way: Route, decision: Decision) -> None:
     """Print what a decision would change, and propose it."""
     with Client(sending.url, patience=2.0) as client:
         clock = Clock(client)
-        shown = client.call("governance_preview", "0x" + encode(decision).hex())
-        least = client.read(governance.FIGURES).proposal_deposit
-        has = int(client.call("governance_treasury")["balance"]) if isinstance(decision, Pay) else 0
-    if shown["problem"]:
-        fail(f"invalid proposal: {shown['problem']}")
+        preview = client.call("governance_preview", "0x" + encode(decision).hex())
+        minimum_deposit = client.read(governance.FIGURES).proposal_deposit
+        treasury_balance = int(client.call("governance_treasury")["balance"]) if isinstance(decision, Pay) else 0
+    if preview["problem"]:
+        fail(f"invalid proposal: {preview['problem']}")
     if not sending.as_json:
-        say(f"Proposes {shown['summary']}")
-        if isinstance(decision, Pay) and has < total(decision):
-            say(f"The treasury has only {format_amount(has)}; it pays each part when it has enough")
+        say(f"Proposes {preview['summary']}")
+        if isinstance(decision, Pay) and treasury_balance < total(decision):
+            say(f"The treasury has only {format_amount(treasury_balance)}; it pays each part when it has enough")
     if way.by_council:
         decide(sending, council.Move(council.PutToVote(decision, way.urgent)), "the motion")
         return
     if way.urgent:
         raise click.UsageError("--urgent requires --council")
-    deposit = way.deposit or least
-    if deposit < least:
+    deposit = way.deposit or minimum_deposit
+    if deposit < minimum_deposit:
         fail(
             f"a deposit of {format_amount(deposit)} is too small: the minimum for --deposit is "
-            f"{show_amount(least, 'up')}"
+            f"{show_amount(minimum_deposit, 'up')}"
         )
     outcome = sending.send(
         "democracy", democracy.Propose(decision, deposit), f"the proposal with a deposit of {format_amount(deposit)}"
@@ -101,11 +101,12 @@ def bring(sending: Sending, way: Way, decision: Decision) -> None:
 @propose.command(name="set")
 @way_options
 @click.argument("changes", nargs=-1, required=True, metavar="GROUP.NAME=VALUE...")
-def set_(sending: Sending, way: Way, changes: Sequence[str]) -> None:
+def set_(sending: Sending, way: Route, changes: Sequence[str]) -> None:
     """Propose to change parameters, in the units that `solvent gov parameters` shows."""
     with Client(sending.url, patience=2.0) as client:
-        known = {f"{one['group']}.{one['name']}": one for one in client.call("governance_parameters")}
-    parsed, groups = [], set[str]()
+        known = {f"{bound['group']}.{bound['name']}": bound for bound in client.call("governance_parameters")}
+    parsed = []
+    groups = set[str]()
     for text in changes:
         name, _, value = text.partition("=")
         if name not in known:
@@ -116,12 +117,13 @@ def set_(sending: Sending, way: Way, changes: Sequence[str]) -> None:
         parsed.append(Change(known[name]["name"], parse_value(known[name], value)))
     if len(groups) > 1:
         fail(f"a proposal can change only one group, not {' and '.join(sorted(groups))}: submit one for each")
-    bring(sending, way, democracy.SetParameters(groups.pop(), tuple(parsed)))
+    submit_proposal(sending, way, democracy.SetParameters(groups.pop(), tuple(parsed)))
 
 
 def parse_value(bound: dict[str, Any], text: str) -> int:
     """Parse a parameter's value (SOLV, a ratio or an integer) and check it against the allowed range."""
-    name, is_decimal = f"{bound['group']}.{bound['name']}", bound["unit"] in ("units", "parts")
+    name = f"{bound['group']}.{bound['name']}"
+    is_decimal = bound["unit"] in ("units", "parts")
     if not is_decimal and not (text.isascii() and text.isdecimal()):
         fail(f"{name} must be an integer, not {text!r}")
     value = AMOUNT.convert(text, None, None) if is_decimal else int(text)  # the decimal ones count in billionths
@@ -141,9 +143,9 @@ def show_bound(bound: dict[str, str], name: str) -> str:
 @click.option("--to", required=True, type=ACCOUNT, help="Pay this address, or a development account such as //Bob.")
 @payment_options
 @click.argument("amount", type=AMOUNT)
-def pay(sending: Sending, way: Way, to: bytes, purpose: str, parts: int, every: int, amount: int) -> None:
+def pay(sending: Sending, way: Route, to: bytes, purpose: str, parts: int, every: int, amount: int) -> None:
     """Propose a treasury payment of AMOUNT SOLV."""
-    bring(sending, way, payment_of(to, purpose, amount, parts, every))
+    submit_proposal(sending, way, payment_of(to, purpose, amount, parts, every))
 
 
 def payment_of(to: bytes, purpose: str, amount: int, parts: int, every: int) -> Pay:
@@ -163,7 +165,7 @@ def payment_of(to: bytes, purpose: str, amount: int, parts: int, every: int) -> 
     help="Upgrade no earlier than this block. Default: as soon as possible.",
 )
 @click.argument("version", type=click.IntRange(2))
-def rules(sending: Sending, way: Way, height: int, version: int) -> None:
+def rules(sending: Sending, way: Route, height: int, version: int) -> None:
     """Propose a runtime upgrade to VERSION.
 
     On development and test chains, version 3 rehearses an upgrade and changes nothing.
@@ -175,12 +177,17 @@ def rules(sending: Sending, way: Way, height: int, version: int) -> None:
                 f"runtime version {REHEARSED} allows a vote only for version {system.REHEARSAL}, which is a rehearsal "
                 f"on this network: propose rules {system.REHEARSAL} first, and rules {version} once that is enacted"
             )
-    bring(sending, way, democracy.ScheduleRules(system.REHEARSAL if is_skipping else version, height))
+    submit_proposal(sending, way, democracy.ScheduleRules(system.REHEARSAL if is_skipping else version, height))
 
 
 @propose.command()
 @way_options
 @click.argument("number", type=click.IntRange(0))
-def cancel(sending: Sending, way: Way, number: int) -> None:
+def cancel(sending: Sending, way: Route, number: int) -> None:
     """Propose to cancel referendum NUMBER."""
-    bring(sending, way, democracy.CancelReferendum(number))
+    submit_proposal(sending, way, democracy.CancelReferendum(number))
+
+
+# The names in releases up to 0.4.0.
+Way = Route
+bring = submit_proposal

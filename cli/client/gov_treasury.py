@@ -22,30 +22,32 @@ NUMBER = click.argument("number", type=click.IntRange(0))
 def treasury(url: str, as_json: bool) -> None:
     """Show the treasury's balance, obligations and payment requests."""
     with Client(url, patience=2.0) as client:
-        clock, found = Clock(client), client.call("governance_treasury")
+        clock = Clock(client)
+        document = client.call("governance_treasury")
     if as_json:
-        print_json(found)
+        print_json(document)
         return
-    balance, owed = format_amount(int(found["balance"])), format_amount(int(found["owed"]))
-    say(f"The treasury has {balance} and owes {owed}; next payout {clock.until(found['nextPayment'])}")
-    if int(found["owed"]) > int(found["balance"]):
+    balance = format_amount(int(document["balance"]))
+    owed = format_amount(int(document["owed"]))
+    say(f"The treasury has {balance} and owes {owed}; next payout {clock.until(document['nextPayment'])}")
+    if int(document["owed"]) > int(document["balance"]):
         say(f"Any shortfall is paid later; a part lapses after {payments.PATIENCE} missed payouts")
-    if found.get("councilBudget") is not None:
+    if document.get("councilBudget") is not None:
         say(
-            f"Until then the council may approve {show_amount(int(found['councilBudget']), 'down')}; more needs a "
+            f"Until then the council may approve {show_amount(int(document['councilBudget']), 'down')}; more needs a "
             "referendum"
         )
-    say(f"Its address is {found['account']}")
+    say(f"Its address is {document['account']}")
     rows = [
         (
-            str(one["number"]),
-            one["status"],
-            format_amount(int(one["pay"]["amount"])),
-            show_amount(int(one["paid"])),
-            one["pay"]["to"],
-            one["pay"]["purpose"],
+            str(payment["number"]),
+            payment["status"],
+            format_amount(int(payment["pay"]["amount"])),
+            show_amount(int(payment["paid"])),
+            payment["pay"]["to"],
+            payment["pay"]["purpose"],
         )
-        for one in found["payments"]
+        for payment in document["payments"]
     ]
     if rows:
         print_table("", (">number", "status", ">amount", ">paid", "to", "for"), rows)

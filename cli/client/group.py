@@ -122,29 +122,32 @@ def show(group: str | None, url: str, as_json: bool) -> None:
     """List all groups, or the members and join requests of GROUP."""
     with Client(url, patience=2.0) as client:
         found = dict(client.items(groups.GROUPS))
-        asking = [one for one, _ in client.items(groups.REQUESTS)]
+        asking = [request_key for request_key, _ in client.items(groups.REQUESTS)]
     if group is not None and group not in found:
         fail(f"there is no group {group!r}; solvent group show lists all")
     documents = [
         {
             "group": name,
-            "owner": to_ss58(one.owner),
-            "members": [to_ss58(who) for who in one.members],
+            "owner": to_ss58(record.owner),
+            "members": [to_ss58(who) for who in record.members],
             "asking": [to_ss58(request.account) for request in asking if request.group == name],
         }
-        for name, one in sorted(found.items())
+        for name, record in sorted(found.items())
         if group in (None, name)
     ]
     if as_json:
         print_json(documents)
     elif group is None:
-        rows = [(one["group"], one["owner"], str(len(one["members"])), str(len(one["asking"]))) for one in documents]
+        rows = [
+            (entry["group"], entry["owner"], str(len(entry["members"])), str(len(entry["asking"])))
+            for entry in documents
+        ]
         print_table("", ("group", "owner", ">members", ">requests"), rows)
     else:
-        (one,) = documents
-        say(f"{group}, owned by {one['owner']}")
+        (entry,) = documents
+        say(f"{group}, owned by {entry['owner']}")
         print_table(
             "",
             ("account", ""),
-            [*((who, "member") for who in one["members"]), *((who, "asks to join") for who in one["asking"])],
+            [*((who, "member") for who in entry["members"]), *((who, "asks to join") for who in entry["asking"])],
         )

@@ -9,7 +9,7 @@ import click
 from solvent.cli.options import JSON, option_with_default
 from solvent.cli.output import print_json, say
 from solvent.cli.paths import UserPath, default_keystore
-from solvent.cli.prompts import NAME_PASSWORD_FILE, ask_unseen
+from solvent.cli.prompts import NAME_PASSWORD_FILE, prompt_hidden
 from solvent.cli.suri import ask_secret
 from solvent.keys import DEFAULT_WORDS, WORD_COUNTS, generate_mnemonic, seed_from_mnemonic
 from solvent.node.keystore import Keystore, read_password
@@ -52,7 +52,7 @@ def read_new_password(password_file: Path | None) -> str:
     """Return the password for a key file: from a file, or typed in twice."""
     if password_file is not None:
         return read_password(password_file)
-    return ask_unseen("Password", NAME_PASSWORD_FILE, is_new=True)
+    return prompt_hidden("Password", NAME_PASSWORD_FILE, is_new=True)
 
 
 @command.command()

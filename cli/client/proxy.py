@@ -155,7 +155,10 @@ def list_proxies(account: bytes, url: str, as_json: bool) -> None:
     elif not found:
         say(f"{to_ss58(account)} has no proxies.")
     else:
-        rows = [(one["key"], one["kind"], *(format_amount(int(one[key])) for key in COLUMNS.values())) for one in found]
+        rows = [
+            (entry["key"], entry["kind"], *(format_amount(int(entry[key])) for key in COLUMNS.values()))
+            for entry in found
+        ]
         print_table("", ("key", "kind", *(f">{name}" for name in COLUMNS)), rows)
 
 
@@ -174,6 +177,6 @@ def remove(key: bytes, sending: Sending) -> None:
         is_worker = find_worker_key(client, sending.account) == key
     outcome = sending.send("proxy", proxy.RemoveProxy(key), f"the removal of the proxy {to_ss58(key)}")
     if outcome is not None and is_worker:
-        jobs = sum(len(one.jobs) for one in records if one is not None)
+        jobs = sum(len(record.jobs) for record in records if record is not None)
         advice = f" Running jobs: {jobs}. Start the worker with another key before their deadlines." if jobs else ""
         say(f"The account takes no new jobs.{advice}")

@@ -48,7 +48,7 @@ def command() -> None:
     """
 
 
-class Setup:
+class AccountSetup:
     """An account that is being set up through a node. Progress goes to stderr. Mutable: it sends calls."""
 
     def __init__(self, client: Client, key: Path) -> None:
@@ -150,7 +150,7 @@ _options: Callable[[Any], Any] = combine(
 def account(key: Path, url: str, as_json: bool) -> None:
     """Set up an account that can submit tasks and send tokens."""
     with Client(url) as client:
-        setup = Setup(client, key)
+        setup = AccountSetup(client, key)
         setup.fund(0, "")
         setup.finish(as_json, f"solvent task submit FILE --suri @{key}")
 
@@ -173,7 +173,7 @@ def worker(role: str, key: Path, url: str, as_json: bool, out: Path, bond: int) 
     if out.resolve() == key.resolve():
         raise click.UsageError("--out must be another file than KEY")
     with Client(url) as client:
-        setup = Setup(client, key)
+        setup = AccountSetup(client, key)
         if role == "whistleblower" or client.read(workers.WORKERS, (setup.account, role)) is None:
             setup.fund(bond, "the bond")
         setup.write_worker_key(out, bond)
@@ -190,7 +190,7 @@ def validator(key: Path, url: str, as_json: bool, stake: int | None) -> None:
     The node at --url must run on this machine with --validator, since it generates the session key.
     """
     with Client(url) as client:
-        setup = Setup(client, key)
+        setup = AccountSetup(client, key)
         address, keys = to_ss58(setup.account), client.read(session.KEYS, setup.account)
         made = None  # first, so that nothing is staked through a node that cannot validate
         if keys is None or not client.call("author_hasKey", "0x" + keys.key.hex()):
@@ -205,3 +205,7 @@ def validator(key: Path, url: str, as_json: bool, stake: int | None) -> None:
         if setup.account not in client.read(staking.CANDIDATES):
             setup.send("staking", staking.Validate(), "Became a candidate for the next election.")
         setup.finish(as_json, f"solvent validator status {address}")
+
+
+Setup = AccountSetup
+"""The name in releases up to 0.4.0."""

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from solvent.cli.demo.environment import CHEAT, SOLVER, SUBMITTER, Stage, StoryFailed, account, worker_record
+from solvent.cli.demo.environment import CHEAT, SOLVER, SUBMITTER, ScenarioFailed, Stage, account, worker_record
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
 from solvent.client import Client
 from solvent.ml.submitter.engine.snapshots import Snapshot, follow, take_snapshot
@@ -79,8 +79,9 @@ def submit(client: Client, bundle: Bundle, terms: Terms) -> tuple[bytes, TaskSpe
 
 
 def watch(stage: Stage, client: Client, name: bytes, label: str, on_change: Callable[[Snapshot], None]) -> Task:
-    """Follow a task to its end with a progress bar. Raises `StoryFailed` unless it settles."""
-    snapshot, display = take_snapshot(client, name), Display(stage.printer.file)
+    """Follow a task to its end with a progress bar. Raises `ScenarioFailed` unless it settles."""
+    snapshot = take_snapshot(client, name)
+    display = Display(stage.printer.file)
     for snapshot in follow(client, name, timeout=TASK_SECONDS):
         stage.require_alive()
         if not stage.printer.quiet:
@@ -88,7 +89,7 @@ def watch(stage: Stage, client: Client, name: bytes, label: str, on_change: Call
         on_change(snapshot)
     if snapshot.task.status != "settled":
         child = stage.family.children.get("solver") or stage.family.children.get("cheat")
-        raise StoryFailed(f"{label} did not settle: {snapshot.stage}", child)
+        raise ScenarioFailed(f"{label} did not settle: {snapshot.stage}", child)
     return snapshot.task
 
 
@@ -107,15 +108,15 @@ def honest_act(stage: Stage, client: Client, bundle: Bundle, name: bytes) -> Act
     whistleblower = stage.family.children["whistleblower"]
     stage.wait("the whistleblower reports", lambda: bool(findings(stage, name)), whistleblower)
     if task.solver != account(SOLVER) or task.slashes:
-        raise StoryFailed("the honest task was not settled by the honest solver without a slash")
+        raise ScenarioFailed("the honest task was not settled by the honest solver without a slash")
     if not findings(stage, name)[0]["confirmed"]:
-        raise StoryFailed("the whistleblower did not confirm the honest task", whistleblower)
+        raise ScenarioFailed("the whistleblower did not confirm the honest task", whistleblower)
     return finish(stage, client, bundle, name, task, "model-1.safetensors")
 
 
 def findings(stage: Stage, name: bytes) -> list[dict[str, object]]:
     """Return the whistleblower's findings about a task."""
-    return [one for one in stage.events("whistleblower", "finding") if one["task"] == name.hex()]
+    return [finding for finding in stage.events("whistleblower", "finding") if finding["task"] == name.hex()]
 
 
 def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, DisputeRecord]:
@@ -123,7 +124,7 @@ def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, Disp
     stage.family.stop("solver")
     paused = worker_record(client, SOLVER, workers.SOLVER)
     if paused is None or paused.capacity:
-        raise StoryFailed("the honest solver did not leave the market")
+        raise ScenarioFailed("the honest solver did not leave the market")
     cheat = stage.start_worker("cheat", "solver", CHEAT, "--strategy", "corrupt")
     stage.wait_for_worker(client, CHEAT, workers.SOLVER, cheat)
     name, spec, _ = submit(client, bundle, make_terms(bundle, audits=1024))
@@ -144,21 +145,24 @@ def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, Disp
 
 
 def require_caught(stage: Stage, task: Task, decided: list[DisputeRecord]) -> DisputeRecord:
-    """Return the dispute that the cheat lost in a scalar operation. Raises `StoryFailed` unless the chain shows all of
-    it."""
+    """Return the dispute that the cheat lost in a scalar operation.
+
+    :raises ScenarioFailed: unless the chain shows the verdict, the slash, the reward and the honest second attempt.
+    """
     cheat = stage.family.children["cheat"]
-    record = next((one for one in decided if one.loser == account(CHEAT)), None)
+    record = next((entry for entry in decided if entry.loser == account(CHEAT)), None)
     if record is None or record.verdict is None:
-        raise StoryFailed("no dispute was decided against the cheat", stage.family.children["verifier"])
-    reason, evidence = record.verdict.reason, record.verdict.evidence
+        raise ScenarioFailed("no dispute was decided against the cheat", stage.family.children["verifier"])
+    reason = record.verdict.reason
+    evidence = record.verdict.evidence
     if reason != "wrong_result" or not evidence.opcode or evidence.claimed == evidence.computed:
-        raise StoryFailed(f"the dispute ended by {reason}, not in a scalar operation", cheat)
-    if not any(one.account == account(CHEAT) and one.amount for one in task.slashes):
-        raise StoryFailed("the cheat was not slashed", cheat)
-    if not any(one.role == "challenger" and one.amount for one in task.payments):
-        raise StoryFailed("the challenger was not rewarded", stage.family.children["verifier"])
+        raise ScenarioFailed(f"the dispute ended by {reason}, not in a scalar operation", cheat)
+    if not any(entry.account == account(CHEAT) and entry.amount for entry in task.slashes):
+        raise ScenarioFailed("the cheat was not slashed", cheat)
+    if not any(entry.role == "challenger" and entry.amount for entry in task.payments):
+        raise ScenarioFailed("the challenger was not rewarded", stage.family.children["verifier"])
     if task.solver != account(SOLVER):
-        raise StoryFailed("the task was not finished by the honest solver", stage.family.children.get("solver"))
+        raise ScenarioFailed("the task was not finished by the honest solver", stage.family.children.get("solver"))
     return record
 
 
@@ -167,10 +171,10 @@ def finish(stage: Stage, client: Client, bundle: Bundle, name: bytes, task: Task
     path = stage.output / model
     accuracy = fetch_result(client, name, bundle, path, threads=2).accuracy
     if accuracy is None:
-        raise StoryFailed("there is no test set to score the model on")
+        raise ScenarioFailed("there is no test set to score the model on")
     board: Board | None = client.read(proofs.AUDITS, name)
     if board is None or not any(audit.status == PASSED for audit in board.audits):
-        raise StoryFailed("no audit of the settled proof passed", stage.family.children["verifier"])
-    if not any(one.role == workers.VERIFIER for one in task.payments):
-        raise StoryFailed("the verifier was not paid", stage.family.children["verifier"])
+        raise ScenarioFailed("no audit of the settled proof passed", stage.family.children["verifier"])
+    if not any(payment.role == workers.VERIFIER for payment in task.payments):
+        raise ScenarioFailed("the verifier was not paid", stage.family.children["verifier"])
     return Act(name, task, accuracy, path, board)

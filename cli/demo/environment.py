@@ -27,7 +27,7 @@ STEP_SECONDS = 90.0
 """The timeout of one step of a scenario."""
 
 
-class StoryFailed(SolventError):
+class ScenarioFailed(SolventError):
     """A step of a scenario failed. ``log`` is the end of the responsible process's log."""
 
     def __init__(self, message: str, child: Child | None = None) -> None:
@@ -73,12 +73,12 @@ class Stage:
         return self.family.start(name, "worker", role, *common, *options)
 
     def wait(self, what: str, happened: Callable[[], bool], child: Child | None = None) -> None:
-        """Wait until something is true, every child alive. Raises `StoryFailed`."""
+        """Wait until something is true, every child alive. Raises `ScenarioFailed`."""
         deadline = time.monotonic() + STEP_SECONDS
         while not happened():
             self.require_alive()
             if time.monotonic() > deadline:
-                raise StoryFailed(f"timed out after {STEP_SECONDS:.0f} seconds waiting until {what}", child)
+                raise ScenarioFailed(f"timed out after {STEP_SECONDS:.0f} seconds waiting until {what}", child)
             time.sleep(0.1)
 
     def wait_for_worker(self, client: Client, suri: str, role: str, child: Child) -> None:
@@ -86,18 +86,18 @@ class Stage:
         self.wait(f"the {role} registers", lambda: worker_record(client, suri, role) is not None, child)
 
     def require_alive(self) -> None:
-        """Raise `StoryFailed` if a child has exited, or `KeyboardInterrupt` if an interrupt was swallowed."""
+        """Raise `ScenarioFailed` if a child has exited, or `KeyboardInterrupt` if an interrupt was swallowed."""
         if INTERRUPTED.is_set():
             raise KeyboardInterrupt
         for child in self.family.dead():
-            raise StoryFailed(f"{child.name} exited unexpectedly with code {child.process.returncode}", child)
+            raise ScenarioFailed(f"{child.name} exited unexpectedly with code {child.process.returncode}", child)
 
     def events(self, name: str, event: str) -> list[dict[str, object]]:
         """Return the events of one kind that a worker has logged so far."""
         path = self.family.log_of(name)
         lines = path.read_text("utf-8").splitlines() if path and path.exists() else []
-        found = [json.loads(line) for line in lines if line.startswith("{") and line.endswith("}")]
-        return [one for one in found if one["event"] == event]
+        records = [json.loads(line) for line in lines if line.startswith("{") and line.endswith("}")]
+        return [record for record in records if record["event"] == event]
 
 
 def _answers(client: Client) -> bool:
@@ -109,5 +109,9 @@ def _answers(client: Client) -> bool:
 
 
 def worker_record(client: Client, suri: str, role: str) -> Worker | None:
-    found: Worker | None = client.read(workers.WORKERS, (account(suri), role))
-    return found
+    worker: Worker | None = client.read(workers.WORKERS, (account(suri), role))
+    return worker
+
+
+StoryFailed = ScenarioFailed
+"""The name in releases up to 0.4.0."""

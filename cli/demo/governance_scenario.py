@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from solvent.cli.demo.environment import CHEAT, PARTNER, SUBMITTER, Stage, StoryFailed, account
+from solvent.cli.demo.environment import CHEAT, PARTNER, SUBMITTER, ScenarioFailed, Stage, account
 from solvent.cli.output import describe_failure, show_amount
 from solvent.client import Client, Outcome
 from solvent.node.config import development_genesis
@@ -37,7 +37,7 @@ class Forum:
     """The governance scenario's chain, client and narrator."""
 
     def __init__(self, stage: Stage, block_seconds: float) -> None:
-        """Start it with a first council."""
+        """Start a development chain whose genesis has the first council."""
         path = stage.folder / "genesis.json"
         members = [to_ss58(account(suri)) for suri in COUNCIL]
         path.write_text(canonical_json({**development_genesis(), "council": members}), encoding="utf-8")
@@ -53,16 +53,16 @@ class Forum:
         self.stage.printer.narrate(*text.split("\n"), margin=margin)
 
     def do(self, suri: str, args: Record) -> Outcome:
-        """Have somebody sign a call. Raises `StoryFailed` where the chain refuses it."""
+        """Have somebody sign a call. Raises `ScenarioFailed` where the chain refuses it."""
         return self.all_do((suri, args))[0]
 
     def all_do(self, *calls: tuple[str, Record]) -> list[Outcome]:
-        """Send several calls at once. Raises `StoryFailed` if one fails."""
+        """Send several calls at once. Raises `ScenarioFailed` if one fails."""
         sent = [self.client.submit(derive_seed(suri), pallet_of(args), args) for suri, args in calls]
-        outcomes = [self.client.wait(one) for one in sent]
+        outcomes = [self.client.wait(submitted) for submitted in sent]
         for (suri, args), outcome in zip(calls, outcomes, strict=True):
             if outcome.error is not None:
-                raise StoryFailed(f"{suri} could not {type(args).__name__}: {describe_failure(outcome.error)}")
+                raise ScenarioFailed(f"{suri} could not {type(args).__name__}: {describe_failure(outcome.error)}")
         return outcomes
 
     def until(self, what: str, happened: Callable[[], Any]) -> None:
@@ -71,13 +71,13 @@ class Forum:
             self.stage.wait(what, lambda: bool(happened()))
 
     def referendum(self, number: int) -> dict[str, Any]:
-        found: dict[str, Any] = self.client.call("governance_referendum", number)
-        return found
+        document: dict[str, Any] = self.client.call("governance_referendum", number)
+        return document
 
     def payment(self) -> dict[str, Any]:
         """Return the treasury's only payment."""
-        found: dict[str, Any] = self.client.call("governance_treasury")["payments"][0]
-        return found
+        document: dict[str, Any] = self.client.call("governance_treasury")["payments"][0]
+        return document
 
 
 def pallet_of(args: Record) -> str:
@@ -86,7 +86,7 @@ def pallet_of(args: Record) -> str:
 
 
 def play(stage: Stage, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
-    """Run the scenario and return its results. Raises `StoryFailed` unless the chain shows every step."""
+    """Run the scenario and return its results. Raises `ScenarioFailed` unless the chain shows every step."""
     forum = Forum(stage, block_seconds)
     stage.printer.narrate(
         "Token holders govern this chain. Alice, Bob and Charlie are its first council. A block comes every "
@@ -113,7 +113,7 @@ def tell(forum: Forum) -> dict[str, Any]:
         "fee": {"before": str(before), "after": str(after)},
         "payment": forum.payment(),
         "rules": rules,
-        "referenda": [forum.referendum(one) for one in (number, number + 1)],
+        "referenda": [forum.referendum(referendum) for referendum in (number, number + 1)],
     }
 
 
@@ -125,7 +125,8 @@ def transfer_fee(forum: Forum) -> int:
 def propose_lower_fees(forum: Forum) -> int:
     """Have Alice propose to halve the fees. Returns the fee of a transfer before that."""
     forum.stage.printer.heading("1. A proposal")
-    fee, deposit = transfer_fee(forum), forum.client.read(governance.FIGURES).proposal_deposit
+    fee = transfer_fee(forum)
+    deposit = forum.client.read(governance.FIGURES).proposal_deposit
     forum.say(f"A transfer costs {show_amount(fee)}. Alice proposes to halve all fees:")
     for change in forum.client.call("governance_preview", "0x" + encode(HALF).hex())["changes"]:
         forum.add(f"{change['words']}: {change['shownBefore']} -> {change['shownAfter']}")
@@ -136,7 +137,7 @@ def propose_lower_fees(forum: Forum) -> int:
 
 
 def pay_for_work(forum: Forum) -> None:
-    """Dave has written a course, and the council has the treasury pay him."""
+    """Have the council approve Dave's request for a treasury payment, and wait for its first part."""
     forum.stage.printer.heading("2. A treasury payment")
     forum.do(SUBMITTER, balances.Transfer(treasury.ACCOUNT, GIFT))
     forum.say(f"Fees fund the treasury, so a new chain's is empty: the submitter donates {show_amount(GIFT)}.")
@@ -185,7 +186,8 @@ def draw_bar(vote: dict[str, Any]) -> str:
 def change_rules(forum: Forum) -> dict[str, int]:
     """Fast-track a referendum on the rehearsal runtime version, and wait for the upgrade."""
     forum.stage.printer.heading("4. A runtime upgrade")
-    before, number = forum.client.read(system.RUNTIME_VERSION), forum.client.call("governance_status")["referenda"]
+    before = forum.client.read(system.RUNTIME_VERSION)
+    number = forum.client.call("governance_status")["referenda"]
     decision = democracy.ScheduleRules(system.REHEARSAL, 0)
     forum.do(ALICE, council.Move(council.PutToVote(decision, True)))
     forum.do(CHARLIE, council.Speak(1, True))
@@ -209,12 +211,12 @@ def see_fees_fall(forum: Forum, number: int, before: int) -> int:
     forum.stage.printer.heading("5. The lower fees take effect")
     forum.until(f"the vote in referendum {number} ends", lambda: forum.referendum(number)["status"] != "voting")
     if not forum.referendum(number)["carried"]:
-        raise StoryFailed(f"referendum {number} was not carried")
+        raise ScenarioFailed(f"referendum {number} was not carried")
     forum.say(f"Referendum {number} passes. The enactment delay gives opponents time to leave before it takes effect.")
     forum.until("it takes effect", lambda: forum.referendum(number)["status"] != "passed")
     after = transfer_fee(forum)
     if forum.referendum(number)["status"] != "enacted" or 10 * after > 6 * before:
-        raise StoryFailed(f"a transfer costs {show_amount(after)} after the vote, and {show_amount(before)} before")
+        raise ScenarioFailed(f"a transfer costs {show_amount(after)} after the vote, and {show_amount(before)} before")
     forum.say(f"A transfer costs {show_amount(after)} instead of {show_amount(before)}.")
     forum.until("the treasury has paid the rest", lambda: forum.payment()["status"] == "paid")
     forum.say(f"Dave has received all {show_amount(int(forum.payment()['paid']))}.")

@@ -105,18 +105,20 @@ def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, kee
         print_json(document)
 
 
-class NoOutput(SolventError):
+class OutputNotWritable(SolventError):
     """The models could not be written where they should go."""
 
 
 def require_writable(output: Path) -> None:
-    """Raise `NoOutput` before the scenario starts if the models cannot be written."""
+    """Raise `OutputNotWritable` before the scenario starts if the models cannot be written."""
     try:
         output.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=output):
             pass
     except OSError as error:
-        raise NoOutput(f"cannot write models to {output}: {error}; choose another folder with --output") from None
+        raise OutputNotWritable(
+            f"cannot write models to {output}: {error}; choose another folder with --output"
+        ) from None
 
 
 @contextmanager
@@ -273,7 +275,9 @@ def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[s
     with status, ThreadPoolExecutor(1) as pool:
         captured = pool.submit(capture, EXAMPLE, stage.folder / "bundle", steps, BATCH_SIZE)
         client = stage.start_node(*options)
-        started = [(one, stage.start_worker(one.name, one.role, one.suri, *one.options)) for one in cast]
+        started = [
+            (member, stage.start_worker(member.name, member.role, member.suri, *member.options)) for member in cast
+        ]
         for actor, child in started:
             if actor.role != "whistleblower":
                 stage.wait_for_worker(client, actor.suri, actor.role, child)
@@ -311,7 +315,7 @@ def show_dispute(stage: Stage, record: DisputeRecord) -> None:
 
     assert record.verdict is not None
     defender, challenger = NAMES[record.dispute.defender], NAMES[record.dispute.challenger]
-    sizes = " > ".join(f"{one.level} {one.leaf} of {one.width}" for one in record.verdict.trail)
+    sizes = " > ".join(f"{step.level} {step.leaf} of {step.width}" for step in record.verdict.trail)
     stage.printer.narrate(
         f"{challenger} disputes the state after segment {record.dispute.segment}. The interactive fraud proof:"
     )
@@ -350,3 +354,7 @@ def build_document(stage: Stage, client: Client, acts: tuple[Act, ...], record: 
         "whistleblower": [finding for act in acts for finding in findings(stage, act.name)],
         "chain": read_chain(client),
     }
+
+
+NoOutput = OutputNotWritable
+"""The name in releases up to 0.4.0."""

@@ -1,7 +1,7 @@
 """The demo's single-task scenarios, each with one kind of misbehaviour and the protocol's response.
 
-A `Tale` lists the initial workers, those that join once these have their jobs, the chain's parameters, and the events
-that must occur. The narration is printed from the task's timeline, as the node's RPC reports it.
+A `Scenario` lists the initial workers, those that join once these have their jobs, the chain's parameters, and the
+events that must occur. The narration is printed from the task's timeline, as the node's RPC reports it.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from solvent.cli.demo.environment import (
     SUBMITTER,
     VERIFIER,
     WHISTLEBLOWER,
+    ScenarioFailed,
     Stage,
-    StoryFailed,
     account,
 )
 from solvent.cli.output import Styled, show_amount
@@ -79,7 +79,7 @@ class Actor:
 
 
 @dataclass(frozen=True)
-class Tale:
+class Scenario:
     """One scenario. ``wanted`` lists the required events and fields; the ``later`` workers join to settle the task."""
 
     opening: str
@@ -96,14 +96,14 @@ class Tale:
 HONEST_SOLVER, HONEST_VERIFIER = Actor("solver", "solver", SOLVER), Actor("verifier", "verifier", VERIFIER)
 WATCHER = Actor("whistleblower", "whistleblower", WHISTLEBLOWER)
 TALES = {
-    "jackpot": Tale(
+    "jackpot": Scenario(
         "Everybody is honest. But on this chain every verifier, instead of one in twenty, must post a false witness "
         "once. This forced error gives whistleblowers something to find, and the jackpot pays for it.",
         (HONEST_SOLVER, HONEST_VERIFIER, WATCHER),
         (("jackpot.WitnessExposed", {"forced": True}), ("jackpot.WitnessStood", {"winners": [WHISTLEBLOWER]})),
         parameters={"market": {"forced_rarity": 1}},
     ),
-    "lying-verifier": Tale(
+    "lying-verifier": Scenario(
         "The solver is honest, but the only verifier on the market will dispute a correct segment.",
         (HONEST_SOLVER, Actor("liar", "verifier", PARTNER, ("--strategy", "accuse"))),
         (
@@ -112,7 +112,7 @@ TALES = {
         ),
         later=(HONEST_VERIFIER,),
     ),
-    "withheld": Tale(
+    "withheld": Scenario(
         "The only solver on the market trains correctly, but withholds its checkpoints, so nobody can audit it.",
         (Actor("cheat", "solver", CHEAT, ("--strategy", "withhold")), HONEST_VERIFIER),
         (("disputes.StateWithheld", {"solver": CHEAT}), ("workers.Slashed", {"account": CHEAT})),
@@ -120,7 +120,7 @@ TALES = {
         parameters={"blobs": {"receipts": 1, "answer_blocks": 10}},
         holder="//Charlie",
     ),
-    "collusion": Tale(
+    "collusion": Scenario(
         "Eve falsifies one multiplication. Dave, the only verifier on the market, passes her proofs without "
         "replaying them.",
         (
@@ -136,7 +136,7 @@ TALES = {
         later=(HONEST_SOLVER, HONEST_VERIFIER),
         parameters={"disputes": {"clock_blocks": 90}},  # Dave has replayed nothing, so he cannot defend his pass
     ),
-    "tolerance": Tale(
+    "tolerance": Scenario(
         "This task may be trained with ordinary PyTorch kernels in bf16, so a replay will not match bit for bit. Eve "
         "skips a segment, and hopes that it passes for rounding error.",
         (Actor("cheat", "solver", CHEAT, ("--strategy", "skip")), HONEST_VERIFIER),
@@ -152,24 +152,26 @@ TALES = {
 }
 
 
-def write_genesis(folder: Path, tale: Tale) -> Path:
+def write_genesis(folder: Path, tale: Scenario) -> Path:
     """Write the chain's genesis file."""
     path = folder / "genesis.json"
     path.write_text(canonical_json({**development_genesis(), "parameters": tale.parameters}), encoding="utf-8")
     return path
 
 
-def node_options(folder: Path, tale: Tale) -> tuple[str, ...]:
+def node_options(folder: Path, tale: Scenario) -> tuple[str, ...]:
     """Return the options that start a scenario's chain."""
     return ("--chain", str(write_genesis(folder, tale)), *(("--holder", tale.holder) if tale.holder else ()))
 
 
-class Chronicle:
+class TimelineNarrator:
     """Narrates a task's timeline as it grows. Mutable."""
 
     def __init__(self, stage: Stage, client: Client, task: bytes) -> None:
         self.entries: list[dict[str, Any]] = []
-        self._stage, self._client, self._task = stage, client, task
+        self._stage = stage
+        self._client = client
+        self._task = task
 
     def go_on(self) -> None:
         """Print the new entries."""
@@ -178,21 +180,21 @@ class Chronicle:
             self.entries.append(entry)
             line = LINES.get(f"{entry['pallet']}.{entry['name']}")
             if line is not None and entry["fields"].get("winners") != []:
-                said = line.format_map({name: tell_field(name, value) for name, value in entry["fields"].items()})
-                self._stage.printer.narrate((Styled(f"block {int(entry['block'], 16):>4}", "dim"), f"  {said}"))
+                text = line.format_map({name: tell_field(name, value) for name, value in entry["fields"].items()})
+                self._stage.printer.narrate((Styled(f"block {int(entry['block'], 16):>4}", "dim"), f"  {text}"))
 
     def holds(self, event: str, fields: Mapping[str, Any]) -> bool:
         """Return whether an event happened with these fields; keys stand for their accounts."""
         pallet, name = event.split(".")
         wanted = {key: _account_json(value) for key, value in fields.items()}
-        found = (one["fields"] for one in self.entries if (one["pallet"], one["name"]) == (pallet, name))
-        return any(all(one[key] == value for key, value in wanted.items()) for one in found)
+        occurrences = (entry["fields"] for entry in self.entries if (entry["pallet"], entry["name"]) == (pallet, name))
+        return any(all(entry[key] == value for key, value in wanted.items()) for entry in occurrences)
 
 
 def _account_json(value: Any) -> Any:
     """A key as the node shows its account."""
     if isinstance(value, list):
-        return [_account_json(one) for one in value]
+        return [_account_json(item) for item in value]
     return to_ss58(account(value)) if isinstance(value, str) and value.startswith("//") else value
 
 
@@ -200,7 +202,7 @@ def tell_field(name: str, value: Any) -> str:
     """Format an event's field for the narration."""
     known = {to_ss58(key): who for key, who in NAMES.items()}
     if isinstance(value, list):
-        return tell_range(value) or ", ".join(tell_field(name, one) for one in value) or "none"
+        return tell_range(value) or ", ".join(tell_field(name, item) for item in value) or "none"
     if isinstance(value, bool):
         return "Yes" if value else "No"
     if name in ("distance", "threshold"):
@@ -212,20 +214,21 @@ def tell_field(name: str, value: Any) -> str:
 
 def tell_range(values: list[Any]) -> str:
     """Format consecutive numbers as "first to last". Returns an empty string for other lists."""
-    if len(values) < 3 or not all(isinstance(one, str) and one.isdecimal() for one in values):
+    if len(values) < 3 or not all(isinstance(value, str) and value.isdecimal() for value in values):
         return ""
-    first, last = int(values[0]), int(values[-1])
-    return f"{first} to {last}" if [int(one) for one in values] == list(range(first, last + 1)) else ""
+    first = int(values[0])
+    last = int(values[-1])
+    return f"{first} to {last}" if [int(value) for value in values] == list(range(first, last + 1)) else ""
 
 
-def play(stage: Stage, client: Client, bundle: Bundle, tale: Tale) -> tuple[Act, Chronicle]:
-    """Run a scenario to its end. Raises `StoryFailed` unless the chain shows all of its required events."""
+def play(stage: Stage, client: Client, bundle: Bundle, tale: Scenario) -> tuple[Act, TimelineNarrator]:
+    """Run a scenario to its end. Raises `ScenarioFailed` unless the chain shows all of its required events."""
     stage.printer.narrate(tale.opening)
     fill_pot(client)
     if tale.holder:
         stage.wait("a holder registers", lambda: client.read(blobs.HOLDERS, account(tale.holder)) is not None)
     name, _, _ = submit(client, bundle, make_terms(bundle, audits=1024, precision=tale.precision))
-    chronicle = Chronicle(stage, client, name)
+    chronicle = TimelineNarrator(stage, client, name)
 
     def on_change(snapshot: Snapshot) -> None:
         chronicle.go_on()
@@ -237,7 +240,7 @@ def play(stage: Stage, client: Client, bundle: Bundle, tale: Tale) -> tuple[Act,
     chronicle.go_on()
     for event, fields in tale.wanted:
         if not chronicle.holds(event, fields):
-            raise StoryFailed(f"the task settled without {event} {json.dumps(dict(fields))}")
+            raise ScenarioFailed(f"the task settled without {event} {json.dumps(dict(fields))}")
     return finish(stage, client, bundle, name, task, "model.safetensors"), chronicle
 
 
@@ -245,7 +248,7 @@ def fill_pot(client: Client) -> None:
     """Fund the jackpot pool, which is empty on a new chain until tasks settle."""
     outcome = client.submit_and_wait(derive_seed(SUBMITTER), "balances", balances.Transfer(treasury.POT, POT))
     if not outcome.ok:
-        raise StoryFailed(f"the jackpot pool was not funded: {outcome.error}")
+        raise ScenarioFailed(f"the jackpot pool was not funded: {outcome.error}")
 
 
 def is_taken(cast: Sequence[Actor], role: str, snapshot: Snapshot) -> bool:
@@ -254,3 +257,8 @@ def is_taken(cast: Sequence[Actor], role: str, snapshot: Snapshot) -> bool:
     if role == workers.SOLVER:
         return snapshot.task.solver in first and snapshot.task.status != "assigned"
     return snapshot.board is not None and any(audit.verifier in first for audit in snapshot.board.audits)
+
+
+# The names in releases up to 0.4.0.
+Tale = Scenario
+Chronicle = TimelineNarrator

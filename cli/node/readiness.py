@@ -15,7 +15,7 @@ from solvent.cli.node.joining import Joining
 from solvent.client import Client, ClientError
 from solvent.machine.sizes import measure_size
 from solvent.node.config import BLOB_CAPACITY, local_url
-from solvent.node.network_probe import Heard, visit
+from solvent.node.network_probe import ProbeResult, probe_network
 from solvent.node.networks import compute_genesis_hash, load_peers, read_bootnodes
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.host import Contacts
@@ -43,7 +43,7 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     bootnodes = (*map(str, read_bootnodes(genesis)), *joining.bootnodes)
     contacts = Contacts(bootnodes, known=load_peers(folder / "network"))
     try:
-        heard = visit(hash_.hex(), listen, contacts, slots, public_port)
+        heard = probe_network(hash_.hex(), listen, contacts, slots, public_port)
     except SolventError as error:
         yield Check("port", str(error), "choose another with --listen-addr or --port")
         return
@@ -74,11 +74,11 @@ def _check_keys(joining: Joining, folder: Path, running: Client | None) -> Check
     if not signers:
         advice = "start the node, then run `solvent validator rotate-key --from ACCOUNT`"
         return Check("keys", f"no session key in {folder / 'keystore'}", advice)
-    names = ", ".join(to_ss58(one.public) for one in signers)
+    names = ", ".join(to_ss58(signer.public) for signer in signers)
     if running is None:
         return Check("keys", f"{names} can be opened")
     office = {member.key for member in running.read(session.MEMBERS)}
-    if office.isdisjoint(one.public for one in signers):
+    if office.isdisjoint(signer.public for signer in signers):
         return Check("keys", f"{names} is not in the active validator set", "see `solvent validator status ACCOUNT`")
     return Check("keys", f"{names} is in the active validator set")
 
@@ -111,7 +111,7 @@ def _check_rpc(joining: Joining, running: Client | None) -> Check:
     return Check("rpc", f"port {port} is free")
 
 
-def judge(heard: Heard, port: int, has_bootnodes: bool, is_public: bool = False) -> Iterator[Check]:
+def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = False) -> Iterator[Check]:
     """Turn the result of a test connection to the network into checks of peers, clock and port.
 
     Only a node that announces a public address (``is_public``) has to be reachable.

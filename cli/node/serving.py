@@ -259,7 +259,7 @@ def serving_options(function: Callable[..., Any]) -> Callable[..., Any]:
         given["bucket"] = _open_bucket(given.pop("blob_store"), given.pop("s3_endpoint"))
         if given.pop("no_prometheus"):
             given["prometheus_port"] = None
-        said = {one.name: given.pop(one.name) for one in fields(Serving) if one.name in given}
+        said = {setting.name: given.pop(setting.name) for setting in fields(Serving) if setting.name in given}
         return function(serving=Serving(limits=limits, **said), **given)
 
     return _OPTIONS(command)

@@ -12,7 +12,7 @@ import click
 
 from solvent.cli.options import combine, gather
 from solvent.cli.paths import UserPath
-from solvent.cli.prompts import NAME_PASSWORD_FILE, ask_unseen
+from solvent.cli.prompts import NAME_PASSWORD_FILE, prompt_hidden
 from solvent.node.keystore import PASSWORD_VARIABLE
 from solvent.node.networks import KNOWN_VALIDATORS, QUIET_SLOTS, development_node_key, development_session
 from solvent.node.session_keys import SessionKeys, open_session_keys
@@ -43,7 +43,7 @@ class Validating:
 
 
 def ask_password() -> str:
-    return ask_unseen("Password of the session key", NAME_PASSWORD_FILE)
+    return prompt_hidden("Password of the session key", NAME_PASSWORD_FILE)
 
 
 def _known_options(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -49,8 +49,8 @@ def _check_of(role: click.Command, work_dir: Callable[[], Path]) -> click.Comman
         checks = check_worker(str(role.name), options, options["work_dir"] or work_dir())
         tell(checks, f"solvent worker {role.name}", as_json)
 
-    params = [copy(one) for one in role.params]
-    for one in params:
-        one.required = False
+    params = [copy(param) for param in role.params]
+    for param in params:
+        param.required = False
     as_json = click.Option(["--json", "as_json"], is_flag=True, help="Print JSON.")
     return click.Command(role.name, callback=look, params=[*params, as_json], help=f"Check a {role.name}'s setup.")

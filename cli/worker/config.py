@@ -30,7 +30,9 @@ def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Pa
         raise click.UsageError(str(error)) from None
     except tomllib.TOMLDecodeError as error:
         raise click.UsageError(f"{path} is not TOML: {error}") from None
-    options = {long_name(one): one for one in ctx.command.params if one.name not in ("config", "help")}
+    options = {
+        long_name(parameter): parameter for parameter in ctx.command.params if parameter.name not in ("config", "help")
+    }
     ctx.default_map = {}
     for key, value in found.items():
         if key not in options:
@@ -55,7 +57,7 @@ def _convert(ctx: click.Context, path: Path, key: str, option: click.Parameter, 
     """Return the value as the option takes it. Numbers may be given to options that take text, such as amounts, and a
     list to those that may be given several times."""
     if isinstance(option, click.Option) and option.multiple:
-        given = [_require_plain(path, key, one) for one in (value if isinstance(value, list) else [value])]
+        given = [_require_plain(path, key, item) for item in (value if isinstance(value, list) else [value])]
         _cast(ctx, path, key, option, given)
         return given
     if isinstance(option, click.Option) and option.is_flag != isinstance(value, bool):

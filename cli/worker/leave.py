@@ -22,11 +22,12 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
 
     Call it again later to finish.
     """
-    for one in read_standings(client, account):
-        worker, role = one.worker, one.worker.role
-        if any(chunk.release <= one.clock for chunk in one.leaving):
+    for standing in read_standings(client, account):
+        worker = standing.worker
+        role = standing.worker.role
+        if any(chunk.release <= standing.clock for chunk in standing.leaving):
             yield from _call(client, seed, workers.Withdraw(role), f"withdrew the unbonded part of the {role}'s bond")
-        if worker.bond and (worker.capacity or one.is_paused):
+        if worker.bond and (worker.capacity or standing.is_paused):
             yield from _call(client, seed, workers.SetAsk(role, worker.price, 0), f"the {role} takes no more tasks")
         if worker.jobs:
             count = len(worker.jobs)
@@ -36,12 +37,12 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
             )
         elif worker.bond:
             yield from _call(client, seed, workers.Unbond(role, worker.bond), f"unbonded the {role}'s bond")
-    for one in read_standings(client, account):
-        for chunk in one.leaving:
-            if chunk.release > one.clock:
+    for standing in read_standings(client, account):
+        for chunk in standing.leaving:
+            if chunk.release > standing.clock:
                 yield (
-                    f"{format_amount(chunk.amount)} can be withdrawn from {free_at(one, chunk)}: run `solvent worker "
-                    "leave` again then"
+                    f"{format_amount(chunk.amount)} can be withdrawn from {free_at(standing, chunk)}: "
+                    "run `solvent worker leave` again then"
                 )
 
 

@@ -220,7 +220,9 @@ def _choose_speed(session: Session, options: dict[str, Any]) -> int:
     gpus = list(session.compute.backends) if isinstance(session.compute, Gpus) else []
     slots = min(len(gpus), _count_jobs(options)) or _count_jobs(options)
     share = min(slots / max(options.get("capacity", 1), 1), 1)
-    return promise_speed(share * min(measure_speed(open_backend(one, options["threads"])) for one in gpus or ["cpu"]))
+    return promise_speed(
+        share * min(measure_speed(open_backend(device, options["threads"])) for device in gpus or ["cpu"])
+    )
 
 
 class WorkerCommand(Service):

@@ -23,7 +23,7 @@ PAGES = 2
 
 def read_processes(work_dir: Path, account: bytes) -> list[dict[str, Any]]:
     """Return what an account's workers last wrote to their status files."""
-    found = ((role, read_status(work_dir / role / to_ss58(account))) for role in ROLES)
+    statuses = ((role, read_status(work_dir / role / to_ss58(account))) for role in ROLES)
     return [
         {
             "role": role,
@@ -31,10 +31,10 @@ def read_processes(work_dir: Path, account: bytes) -> list[dict[str, Any]]:
             "time": status["time"],
             "node": status["node"],
             "unusableNodes": status["unusable"],
-            "obstacles": [one for one in status["obstacles"] if one["until"] is None],
-            "fines": [one | {"amount": str(one["amount"])} for one in status["fines"]],
+            "obstacles": [entry for entry in status["obstacles"] if entry["until"] is None],
+            "fines": [entry | {"amount": str(entry["amount"])} for entry in status["fines"]],
         }
-        for role, status in found
+        for role, status in statuses
         if status is not None
     ]
 
@@ -44,9 +44,9 @@ def list_fines(client: Client, account: bytes, processes: Sequence[dict[str, Any
     fines = []
     with suppress(RpcFailed):  # the node keeps no index
         listed, _ = read_fines(client, to_ss58(account), 0, PAGES)
-        fines = [asdict(one) | {"amount": str(one.amount), "cause": None} for one in listed]
-    fines += [one for process in processes for one in process["fines"]]
-    distinct = {(one["block"], one["task"], one["role"], one["amount"]): one for one in fines}
+        fines = [asdict(fine) | {"amount": str(fine.amount), "cause": None} for fine in listed]
+    fines += [fine for process in processes for fine in process["fines"]]
+    distinct = {(fine["block"], fine["task"], fine["role"], fine["amount"]): fine for fine in fines}
     return [distinct[key] for key in sorted(distinct)]
 
 
@@ -55,27 +55,28 @@ def print_processes(processes: Sequence[dict[str, Any]]) -> None:
     say("")
     if not processes:
         say("To see what keeps a worker from its duties, run this on its machine, with its --work-dir.")
-    for one in processes:
-        if not one["running"]:
-            say(f"The {one['role']} is not running; it was last alive at {_date(one['time'])}.")
+    for process in processes:
+        if not process["running"]:
+            say(f"The {process['role']} is not running; it was last alive at {_date(process['time'])}.")
             continue
         say(
-            f"The {one['role']} is running with the node {one['node']}" + (":" if one["obstacles"] else ", unhindered.")
+            f"The {process['role']} is running with the node {process['node']}"
+            + (":" if process["obstacles"] else ", unhindered.")
         )
-        for obstacle in one["obstacles"]:
+        for obstacle in process["obstacles"]:
             task = f", task {obstacle['task'][:12]}" if obstacle["task"] else ""
             say(f"  since {_date(obstacle['since'])} ({obstacle['cause']}{task}): {obstacle['detail']}")
-        for url, reason in one["unusableNodes"].items():
+        for url, reason in process["unusableNodes"].items():
             say(f"It cannot use the node {url}: {reason}")
 
 
 def print_fines(fines: Sequence[dict[str, Any]]) -> None:
     """Print the result of `list_fines`."""
-    for one in fines:
-        task = f" for task {one['task'][:12]}" if one["task"] else ""
-        cause = f" Likely cause: {one['cause']}" if one["cause"] else ""
-        amount = show_amount(int(one["amount"]))
-        say(f"{_date(one['time'])}: fined {amount} as a {one['role']}{task}. Reason: {one['reason']}.{cause}")
+    for fine in fines:
+        task = f" for task {fine['task'][:12]}" if fine["task"] else ""
+        cause = f" Likely cause: {fine['cause']}" if fine["cause"] else ""
+        amount = show_amount(int(fine["amount"]))
+        say(f"{_date(fine['time'])}: fined {amount} as a {fine['role']}{task}. Reason: {fine['reason']}.{cause}")
 
 
 def _date(seconds: float) -> str:

@@ -179,7 +179,7 @@ def _check_price(client: Client, price: int) -> Iterator[Check]:
     """Compare the price with the limits of recent tasks, if the node keeps an index."""
     with suppress(ClientError):
         found = client.call("tasks_list", None, None, LATEST_TASKS, None)["items"]
-        limits = sorted((int(one["priceLimit"]) for one in found), reverse=True)
+        limits = sorted((int(task["priceLimit"]) for task in found), reverse=True)
         able = sum(limit >= price for limit in limits)
         if not limits:
             yield Check(

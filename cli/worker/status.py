@@ -64,8 +64,8 @@ def _find_shortage(client: Client, account: bytes, standings: list[Standing]) ->
 
 def _find_pause(worker: Worker, processes: Sequence[dict[str, Any]]) -> str:
     """Explain an ask that a running worker has paused; on chain it looks like that of a stopped one."""
-    running = [one for one in processes if one["running"] and one["role"] == worker.role]
-    is_failing = any(obstacle["cause"] == "hardware" for one in running for obstacle in one["obstacles"])
+    running = [process for process in processes if process["running"] and process["role"] == worker.role]
+    is_failing = any(obstacle["cause"] == "hardware" for process in running for obstacle in process["obstacles"])
     is_paused = is_failing and worker.bond and not worker.capacity
     return "it has paused its ask, because its GPU or its cluster has failed" if is_paused else ""
 
@@ -74,7 +74,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
     """Return a worker's status as JSON. ``processes`` are those of `read_processes`."""
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
     told, standings = _ask_node(client, account), read_standings(client, account)
-    reasons = {role["role"]: {one["reason"]: one["tasks"] for one in role["passedBy"]} for role in told["roles"]}
+    reasons = {role["role"]: {entry["reason"]: entry["tasks"] for entry in role["passedBy"]} for role in told["roles"]}
     return {
         "account": to_ss58(account),
         "free": str(free),
@@ -84,21 +84,23 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
         "fines": list_fines(client, account, processes),
         "roles": [
             {
-                "role": one.worker.role,
-                "bond": str(one.worker.bond),
-                "locked": str(one.worker.locked),
-                "price": str(one.worker.price),
-                "capacity": one.worker.capacity,
-                "paused": one.is_paused,
-                "maxStake": None if one.maximum_stake is None else str(one.maximum_stake),
-                "privateTasks": one.takes_private,
-                "standing": not one.obstacle(),
-                "obstacle": _find_pause(one.worker, processes) or one.obstacle() or None,
-                "jobs": ["0x" + job.hex() for job in one.worker.jobs],
-                "passedBy": reasons.get(one.worker.role, {}),
-                "leaving": [{"amount": str(chunk.amount), "free": free_at(one, chunk)} for chunk in one.leaving],
+                "role": standing.worker.role,
+                "bond": str(standing.worker.bond),
+                "locked": str(standing.worker.locked),
+                "price": str(standing.worker.price),
+                "capacity": standing.worker.capacity,
+                "paused": standing.is_paused,
+                "maxStake": None if standing.maximum_stake is None else str(standing.maximum_stake),
+                "privateTasks": standing.takes_private,
+                "standing": not standing.obstacle(),
+                "obstacle": _find_pause(standing.worker, processes) or standing.obstacle() or None,
+                "jobs": ["0x" + job.hex() for job in standing.worker.jobs],
+                "passedBy": reasons.get(standing.worker.role, {}),
+                "leaving": [
+                    {"amount": str(chunk.amount), "free": free_at(standing, chunk)} for chunk in standing.leaving
+                ],
             }
-            for one in standings
+            for standing in standings
         ],
     }
 

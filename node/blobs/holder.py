@@ -104,7 +104,7 @@ class BlobHolder:
         self._was_registered = True
         self._hindered.clear()
         self._judged = {name: found for name, found in self._judged.items() if blobs.status(state, name)}
-        due = {name: one for name, one in blobs.PLACEMENTS.items(state) if Seat(account, False) in one.seats}
+        due = {name: placed for name, placed in blobs.PLACEMENTS.items(state) if Seat(account, False) in placed.seats}
         self._bases.forget_others(set(due))
         for name, placement in due.items():
             missing = [item for item in blobs.ITEMS.get(state, name) or () if not self._has(item)]

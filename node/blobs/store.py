@@ -23,7 +23,7 @@ import trio
 from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded, BlobTooLarge, BlobUnavailable
 from solvent.node.blobs.parts import UNITS_SUFFIX, Part, Upload, read_pieces
 from solvent.node.blobs.units import UnitHasher, unit_count
-from solvent.node.blobs.wanted import Wanted
+from solvent.node.blobs.wanted import RequestedBlobs
 from solvent.node.keystore import sync_folder
 
 CACHED = ""
@@ -60,7 +60,7 @@ class BlobStore:
         self._parts: dict[bytes, Part] = {}
         self._entries: dict[bytes, Entry] = {}
         self._reserved: dict[bytes, Collection[tuple[bytes, int]]] = {}
-        self.wanted = Wanted()
+        self.wanted = RequestedBlobs()
         self._clock = 0
         for path in sorted(folder.glob("??/*"), key=lambda path: path.stat().st_mtime_ns):
             if len(path.name) == 64:
@@ -150,7 +150,9 @@ class BlobStore:
     def begin_fetch(self, root: bytes, size: int) -> Part:
         """Start or continue a fetch from peers; end it with `end_fetch`. Raises `BlobTooLarge` or ``OSError``."""
         path, is_reserved = self.fetching_path(root), self._is_reserved(root, size)
-        if not is_reserved and any(root == one for blobs in self._reserved.values() for one, _ in blobs):
+        if not is_reserved and any(
+            root == reserved_root for blobs in self._reserved.values() for reserved_root, _ in blobs
+        ):
             raise BlobTooLarge(size, f"blob {root.hex()} has {size} bytes, and another size was reserved for it")
         kept = path.stat().st_size if path.exists() else 0
         try:
@@ -171,7 +173,7 @@ class BlobStore:
                 missing -= kept
         if missing <= 0:
             return
-        pinned = self._pinned() | {root for root, one in self._entries.items() if self._is_reserved(root, one.size)}
+        pinned = self._pinned() | {root for root, entry in self._entries.items() if self._is_reserved(root, entry.size)}
         idle = [root for root in self._entries if root not in pinned]
         idle = sorted((root for root in idle if not for_cache or self.is_cached(root)), key=self._eviction_rank)
         if sum(self._entries[root].size for root in idle) < missing:

@@ -44,13 +44,13 @@ def admit(asked: Sequence[Asked], room: int) -> list[bytes]:
     Large, slow states thus cannot keep out a small one, and a stream of small ones cannot keep out a large one. All
     validators use this order, so that enough of them work on the same states to decide them.
     """
-    fitting = sorted(one for one in asked if one.size <= room)
+    fitting = sorted(demand for demand in asked if demand.size <= room)
     admitted, taken = list[bytes](), Counter[bytes]()
-    for one in (*fitting[:1], *sorted(fitting[1:], key=lambda one: one.size)):
-        if one.size <= room and taken[one.solver] < STATES:
-            admitted.append(one.placement)
-            taken[one.solver] += 1
-            room -= one.size
+    for demand in (*fitting[:1], *sorted(fitting[1:], key=lambda demand: demand.size)):
+        if demand.size <= room and taken[demand.solver] < STATES:
+            admitted.append(demand.placement)
+            taken[demand.solver] += 1
+            room -= demand.size
     return admitted
 
 
@@ -94,16 +94,16 @@ class ValidatorHolder(BlobHolder):
         asked = _list_asked(state, set(names)) if names else []
         room = self._node.blobs.reservable() if asked else 0
         admitted = admit(asked, room)
-        self._reserved = {(one.root, one.size) for name in admitted for one in blobs.ITEMS.get(state, name) or ()}
+        self._reserved = {(blob.root, blob.size) for name in admitted for blob in blobs.ITEMS.get(state, name) or ()}
         self._node.blobs.reserve(self._signer.public, self._reserved)
         for scope, item in self._running.items():
             if (item.root, item.size) not in self._reserved:
                 scope.cancel()
-        for one in asked:
-            if one.size > room and one.placement not in self._waiting:
+        for demand in asked:
+            if demand.size > room and demand.placement not in self._waiting:
                 text = "Demanded state %s needs %d bytes, and the blob store has room for %d; raise --blob-capacity."
-                logger.warning(text, one.placement.hex(), one.size, max(room, 0))
-        self._waiting = {one.placement for one in asked}.difference(admitted)
+                logger.warning(text, demand.placement.hex(), demand.size, max(room, 0))
+        self._waiting = {demand.placement for demand in asked}.difference(admitted)
         return admitted
 
     async def _fetch(self, item: Item) -> bool:

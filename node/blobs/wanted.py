@@ -15,7 +15,7 @@ MOST = 16_384
 another attempt."""
 
 
-class Wanted:
+class RequestedBlobs:
     """The blobs that were requested and are missing. Mutable, bounded: the oldest requests are dropped."""
 
     def __init__(self) -> None:
@@ -43,3 +43,7 @@ class Wanted:
     def since(self, count: int) -> list[bytes]:
         """Return the blobs requested after a given number of requests, the latest first."""
         return [root for root, _ in takewhile(lambda item: item[1] > count, reversed(self._asked.items()))]
+
+
+Wanted = RequestedBlobs
+"""The name in releases up to 0.4.0."""

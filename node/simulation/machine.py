@@ -73,7 +73,7 @@ class Statistics:
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class MachineConfig:
     """A machine's configuration: the chain, the duration of a piece of work, and the signature verifier. With ``warp``
     it uses warp sync."""
 
@@ -93,7 +93,7 @@ class Machine:
         signer: SeedSigner | None,
         disk: MemoryDatabase,
         random: Random,
-        setup: Setup,
+        setup: MachineConfig,
     ) -> None:
         """Create a machine, which is a validator if it has a ``signer``."""
         self.world, self.name, self.signer, self.disk = world, name, signer, disk
@@ -288,3 +288,7 @@ class Machine:
         if moment == self._wakes_at and self.chain is not None:
             self._wakes_at = float("inf")
             self.carry_out(self.chain.on_time(self.world.now))
+
+
+Setup = MachineConfig
+"""The name in releases up to 0.4.0."""

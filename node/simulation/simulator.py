@@ -22,7 +22,7 @@ from solvent.node.simulation.checks import Watch, accused_by, check_agreement, c
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.faults import Traitor
 from solvent.node.simulation.genesis import USERS, session_signer, validator_genesis
-from solvent.node.simulation.machine import Machine, Setup
+from solvent.node.simulation.machine import Machine, MachineConfig
 from solvent.node.simulation.plan import SLOT_SECONDS, Crash, Partition, Plan, draw_harsh_plan, draw_plan
 from solvent.node.simulation.world import SimulatedWorld, VerifiedSignatures
 from solvent.p2p.memory import Delivery, Gossip, Request, Response
@@ -86,14 +86,14 @@ class Simulation(SimulatedWorld):
         for index in range(plan.count):
             work_seconds = plan.work_seconds[index] if plan.work_seconds else 0.0
             signer = session_signer(index)
-            disk, setup = fresh.copy(f"node{index}"), Setup(genesis, signatures.verify, work_seconds)
+            disk, setup = fresh.copy(f"node{index}"), MachineConfig(genesis, signatures.verify, work_seconds)
             machine = Machine(self, f"node{index}", signer, disk, self._new_random(), setup)
             if index in plan.liars:
                 machine.traitor = Traitor(plan.liars[index], signer, self._new_random())
             self.machines.append(machine)
         for index, joiner in enumerate(plan.joiners, start=plan.count):
             disk, warp = fresh.copy(f"node{index}"), WarpOptions(least_gap=WARP_GAP) if joiner.warp else None
-            setup, random = Setup(genesis, signatures.verify, warp=warp), Random(f"joiner {plan.seed}")
+            setup, random = MachineConfig(genesis, signatures.verify, warp=warp), Random(f"joiner {plan.seed}")
             self.machines.append(Machine(self, f"node{index}", None, disk, random, setup))
         self._schedule()
 
@@ -140,7 +140,9 @@ class Simulation(SimulatedWorld):
                 raise AssertionError(f"{missing}: {self._describe()}")
             if self.now < ends_at:
                 # Who joined late is no validator, makes no block, and so cannot report what it alone noticed.
-                self._accused |= accused_by([one for one in self.honest if one in self.machines[: self.plan.count]])
+                self._accused |= accused_by(
+                    [honest for honest in self.honest if honest in self.machines[: self.plan.count]]
+                )
             self.run_until(self.now + 1.0)
             if recovered_at is None and has_recovered(self.honest, height, self._slot_of(healed_at)):
                 recovered_at = self.now

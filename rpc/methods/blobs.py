@@ -53,7 +53,7 @@ def list_holders(node: NodeView, limit: int | None, cursor: bytes | None) -> Pag
     if node.indexes is not None:
         node.indexes.refresh()
     known = [holder for account in blobs.ROSTER.get(state) if (holder := blobs.HOLDERS.get(state, account)) is not None]
-    ranked = sorted(((2**63 - 1 - one.bond).to_bytes(8, "big") + one.account, one) for one in known)
+    ranked = sorted(((2**63 - 1 - record.bond).to_bytes(8, "big") + record.account, record) for record in known)
     rest = [(rank, holder) for rank, holder in ranked if cursor is None or rank > cursor]
     return page_of(rest, limit, lambda holder: render_holder(node, holder))
 

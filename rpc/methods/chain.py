@@ -76,7 +76,7 @@ def get_block_hash(node: NodeView, number: int | list[int] | None) -> HashJson |
     if number is None:
         return hex_of(node.ledger.head)
     if isinstance(number, list):
-        return [_hash_of(node, one) for one in number]
+        return [_hash_of(node, height) for height in number]
     return _hash_of(node, number)
 
 

@@ -144,7 +144,7 @@ def search(node: NodeView, query: str) -> list[MatchJson]:
     beginning, cut, end = text.replace("...", "\N{HORIZONTAL ELLIPSIS}").partition("\N{HORIZONTAL ELLIPSIS}")
     found = [*_search_numbers(node, text), *_search_account(node, text), *_search_names(node, indexes, text)]
     found += _search_addresses(indexes, beginning, end)
-    found += [one for one in _search_hashes(node, indexes, beginning) if not cut or one["id"].endswith(end.lower())]
+    found += [hit for hit in _search_hashes(node, indexes, beginning) if not cut or hit["id"].endswith(end.lower())]
     if not found:
         require_whole_index(indexes, repr(text[:80]))
     return found[:MAX_MATCHES]
@@ -181,7 +181,7 @@ def _search_addresses(indexes: Indexes, beginning: str, end: str) -> Iterator[Ma
     between = accounts_from(beginning) if SHORTEST_PREFIX <= len(beginning) < LENGTH else None
     if between is None:
         return
-    first, last = (int.from_bytes(one, "big") for one in between)
+    first, last = (int.from_bytes(bound, "big") for bound in between)
     before = b"A" + (first - 1).to_bytes(32, "big") if first else b""
     found = 0
     for key, _ in islice(indexes.rows(b"A", before, newest_first=False), MAX_SCAN):

@@ -126,7 +126,9 @@ def members(node: NodeView) -> CouncilJson:
             for account in (*council.rank(state, list(seated)), *others)
         ],
         "runnersUp": list(map(to_ss58, council.RUNNERS_UP.get(state) if _is_version_4(state) else supported)),
-        "motions": [render_motion(state, *one) for one in sorted(council.MOTIONS.items(state), key=lambda one: one[0])],
+        "motions": [
+            render_motion(state, *item) for item in sorted(council.MOTIONS.items(state), key=lambda item: item[0])
+        ],
     }
 
 
@@ -135,10 +137,10 @@ def treasury_(node: NodeView) -> TreasuryJson:
     """Return the treasury's balance, requests, and past and scheduled payments."""
     state = node.ledger.state()
     requests = [(number, payments.require_request(state, number)) for number in payments.WAITING.get(state)]
-    shown = [render_request(*one) for one in requests] + [
-        render_payment(*one) for one in payments.PAYMENTS.items(state)
+    shown = [render_request(*item) for item in requests] + [
+        render_payment(*item) for item in payments.PAYMENTS.items(state)
     ]
-    shown.sort(key=lambda one: one["number"], reverse=True)
+    shown.sort(key=lambda item: item["number"], reverse=True)
     due, clock = _due_parts(state), system.CLOCK.get(state)
     return {
         "account": to_ss58(treasury.ACCOUNT),

@@ -18,7 +18,7 @@ TABLE = MethodTable()
 def list_proxies(node: NodeView, account: bytes) -> list[ProxyJson]:
     """List an account's proxies with the use of their caps. There are none before runtime version 4."""
     state = node.ledger.state()
-    return [_render(state, account, one) for one in caps.PROXIES.get(state, account) or ()]
+    return [_render(state, account, proxy) for proxy in caps.PROXIES.get(state, account) or ()]
 
 
 def _render(state: State, account: bytes, proxy: caps.Proxy) -> ProxyJson:

@@ -75,21 +75,26 @@ def get_standing(node: NodeView, account: bytes) -> WorkerStandingJson:
         "free": str(balances.free(state, account)),
         "roles": [
             {
-                "role": one.worker.role,
-                "obstacle": one.obstacle() or None,
-                "paused": one.is_paused,
-                "maxStake": None if one.maximum_stake is None else str(one.maximum_stake),
-                "privateTasks": one.takes_private,
+                "role": standing.worker.role,
+                "obstacle": standing.obstacle() or None,
+                "paused": standing.is_paused,
+                "maxStake": None if standing.maximum_stake is None else str(standing.maximum_stake),
+                "privateTasks": standing.takes_private,
                 "passedBy": [
-                    {"reason": reason, "tasks": count} for reason, count in latest_reasons(node, state, one).items()
+                    {"reason": reason, "tasks": count}
+                    for reason, count in latest_reasons(node, state, standing).items()
                 ],
             }
-            for one in standings
+            for standing in standings
         ],
         "leaving": [
-            {"role": one.worker.role, "amount": str(chunk.amount), "free": now + round(1000 * one.free_after(chunk))}
-            for one in standings
-            for chunk in one.leaving
+            {
+                "role": standing.worker.role,
+                "amount": str(chunk.amount),
+                "free": now + round(1000 * standing.free_after(chunk)),
+            }
+            for standing in standings
+            for chunk in standing.leaving
         ],
         "today": _render_takings(today),
         "week": _render_takings(week),
@@ -113,7 +118,7 @@ def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: byt
         height, position = place_of(key)
         found = blocks.at_height(node.ledger, height)
         before, record = (registry.decode_event(found.outcome.events[at]) for at in (max(position - 1, 0), position))
-        earning = next(one for one in earnings_of(record, before) if one.account == account)
+        earning = next(candidate for candidate in earnings_of(record, before) if candidate.account == account)
         placed = indexes.placement(earning.about)
         return {
             "block": hex(height),

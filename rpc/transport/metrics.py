@@ -114,7 +114,7 @@ class ProcessFigures(ProcessCollector):
 
     def collect(self) -> Iterable[Metric]:
         """Yield the process metrics with their current values."""
-        return [one for one in super().collect() if one.name != PREFIX + "process_start_time_seconds"]
+        return [metric for metric in super().collect() if metric.name != PREFIX + "process_start_time_seconds"]
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:

@@ -32,7 +32,7 @@ QUERIES = ("payment_queryInfo", "state_call")
 SUBMISSIONS = ("author_submitExtrinsic", "author_submitAndWatchExtrinsic")
 
 
-class Rations:
+class DryRunLimiter:
     """The remaining time budget of all callers together, and of each recent address. Mutable."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
@@ -96,3 +96,7 @@ def _remember(addresses: dict[str, float], address: str, empty: float) -> None:
 
 def _charge(share: Share, empty: float, now: float, seconds: float) -> float:
     return max(empty, now - share.saved / share.part) + seconds / share.part
+
+
+Rations = DryRunLimiter
+"""The name in releases up to 0.4.0."""

@@ -38,7 +38,7 @@ from solvent.rpc.transport.metrics import build_metrics_app
 from solvent.rpc.transport.origins import Origins, cors_headers
 from solvent.rpc.transport.page import serve_page
 from solvent.rpc.transport.protocol import Caller, answer, too_big
-from solvent.rpc.transport.rate_limit import Rations, Validations
+from solvent.rpc.transport.rate_limit import DryRunLimiter, Validations
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.rpc.transport.websocket import Session
 from solvent.runtime.errors import SolventError
@@ -80,7 +80,7 @@ class Server:
     def __init__(self, node: NodeView, settings: RpcSettings) -> None:
         self.node, self.settings = node, settings
         self.gate = Gate(settings.limits, settings.trusted_proxies)
-        self._rations = Rations(trio.current_time)
+        self._rations = DryRunLimiter(trio.current_time)
         self._validations = Validations(trio.current_time)
         self._origins = Origins(settings.origins)
 

@@ -53,7 +53,8 @@ class Standing:
 
     def obstacle(self) -> str:
         """Return why the worker cannot be drawn for any task, and what to do; empty if it is eligible."""
-        worker, least = self.worker, self.network.market.minimum_bond
+        worker = self.worker
+        least = self.network.market.minimum_bond
         start = f"solvent worker {worker.role} --suri ..."
         if not worker.bond:
             return f"it has unbonded; run `{start}` to register again"
@@ -69,16 +70,18 @@ class Standing:
 
     def passed_by(self, state: State, name: bytes) -> str:
         """Return why the worker did not get a task; empty if it did, or if the task was pruned."""
-        task, board, me = tasks.TASKS.get(state, name), proofs.AUDITS.get(state, name), self.worker.account
+        task = tasks.TASKS.get(state, name)
+        board = proofs.AUDITS.get(state, name)
+        me = self.worker.account
         if task is None or name in self.worker.jobs:
             return ""
         if me == task.submitter:
             return "this account submitted the task, and cannot work on its own tasks"
-        if any(one.account == me for one in task.slashes):
+        if any(entry.account == me for entry in task.slashes):
             return "this worker was drawn, but missed a deadline or was refuted; its earnings show the slash"
-        if me == task.solver or any(one.account == me for one in task.payments):
+        if me == task.solver or any(entry.account == me for entry in task.payments):
             return ""
-        audits = [one.status for one in (board.audits if board else ()) if one.verifier == me]
+        audits = [entry.status for entry in (board.audits if board else ()) if entry.verifier == me]
         if me in task.excluded or REPLACED in audits:
             return "this worker was drawn, but declined; the `declined` line in its log gives the reason"
         if me in task.reviewers or audits:
@@ -90,14 +93,17 @@ class Standing:
 
     def _unfit(self, state: State, name: bytes, task: tasks.Task) -> str:
         """Return what currently excludes this worker from a task's draws."""
-        worker, limit = self.worker, task.spec.price_limit
-        needed, readers = tasks.needed_rules(state, name), groups.READERS.get(state, name)
+        worker = self.worker
+        limit = task.spec.price_limit
+        needed = tasks.needed_rules(state, name)
+        readers = groups.READERS.get(state, name)
         if worker.role == workers.SOLVER and needs_slashable_solver(state, name):
             needed = max(needed, CONSENT_SINCE)
-        if readers is not None and all(one.account != worker.account for one in readers.keys):
+        if readers is not None and all(reader.account != worker.account for reader in readers.keys):
             return "the task is private, and this worker is not on its allowlist"
         reservation = tasks.reservation_of(state, task, worker.role)
-        lock, most = reservation.total, self.maximum_stake
+        lock = reservation.total
+        most = self.maximum_stake
         if worker.price > limit:
             return f"this worker asks {worker.price} units per gas, above the task's limit of {limit}"
         if needed > self.rules:
@@ -152,10 +158,12 @@ class Standing:
     def _count_verifiers(self, state: State, name: bytes, task: tasks.Task) -> int:
         """Return how many could audit a task that this worker trains."""
         barred = (task.submitter, self.worker.account, *task.excluded)
-        limit, rules = task.spec.price_limit, tasks.needed_rules(state, name)
+        limit = task.spec.price_limit
+        rules = tasks.needed_rules(state, name)
         lock = tasks.reservation_of(state, task, workers.VERIFIER).total
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
-        stake, is_private = task.estimate.verifier_lock, groups.is_closed(state, name)
+        stake = task.estimate.verifier_lock
+        is_private = groups.is_closed(state, name)
         asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER)]
         return len(tasks.with_room(state, name, workers.VERIFIER, asks))
 

@@ -21,16 +21,16 @@ def origins_of(state: State, name: bytes) -> list[OriginJson]:
         return []
     found, bases, ahead = dict[bytes, OriginJson](), dict[bytes, list[bytes]](), [name]
     while ahead and len(found) < MOST_ORIGINS:
-        one = ahead.pop(0)
-        task = tasks.TASKS.get(state, one)
-        if one in found or task is None:
+        task_id = ahead.pop(0)
+        task = tasks.TASKS.get(state, task_id)
+        if task_id in found or task is None:
             continue
-        origins = proofs.ORIGINS.get(state, one) or ()
-        bases[one] = [origin.base for origin in origins]
-        ahead += bases[one]
-        found[one] = {
-            "task": hex_of(one),
-            "name": tasks.NAMES.get(state, one),
+        origins = proofs.ORIGINS.get(state, task_id) or ()
+        bases[task_id] = [origin.base for origin in origins]
+        ahead += bases[task_id]
+        found[task_id] = {
+            "task": hex_of(task_id),
+            "name": tasks.NAMES.get(state, task_id),
             "status": task.status,
             "solver": to_ss58(task.solver) if task.solver else None,
             "steps": task.spec.steps,
@@ -39,8 +39,8 @@ def origins_of(state: State, name: bytes) -> list[OriginJson]:
             "madeOf": [{"task": hex_of(origin.base), "tensors": origin.tensors} for origin in origins],
         }
     footings = find_footings(state, list(found))
-    for one, distance in _distances(name, bases).items():
-        found[one]["distance"], found[one]["footing"] = distance, footings[one]
+    for task_id, distance in _distances(name, bases).items():
+        found[task_id]["distance"], found[task_id]["footing"] = distance, footings[task_id]
     return list(found.values())
 
 
@@ -49,17 +49,17 @@ def _distances(name: bytes, bases: Mapping[bytes, Sequence[bytes]]) -> dict[byte
     the longest way counts, so that the tasks of a round are equally far."""
     order, seen = list[bytes](), {name}
 
-    def visit(one: bytes) -> None:
-        for base in bases[one]:
+    def visit(task_id: bytes) -> None:
+        for base in bases[task_id]:
             if base in bases and base not in seen:
                 seen.add(base)
                 visit(base)
-        order.append(one)
+        order.append(task_id)
 
     visit(name)
     found = {name: 0}
-    for one in reversed(order):  # who was made of others comes before these
-        for base in bases[one]:
+    for task_id in reversed(order):  # who was made of others comes before these
+        for base in bases[task_id]:
             if base in bases and base != name:
-                found[base] = max(found.get(base, 0), found[one] + 1)
+                found[base] = max(found.get(base, 0), found[task_id] + 1)
     return found

@@ -14,7 +14,7 @@ from solvent.rpc.answers.basic_types import HeightJson, PageJson
 from solvent.rpc.errors import UNAVAILABLE, RpcError, UnknownBlock
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.param_types import Kind, WrongKind, describe, optional
+from solvent.rpc.param_types import ParamType, WrongParamType, describe, optional
 from solvent.rpc.views.blocks import NoSuchBlock
 
 T = TypeVar("T")
@@ -29,23 +29,23 @@ MAX_SCAN = 1_000
 
 def _parse_limit(value: Any) -> int:
     if isinstance(value, bool) or not isinstance(value, int):
-        raise WrongKind(f"expected a number, got {describe(value)}")
+        raise WrongParamType(f"expected a number, got {describe(value)}")
     if not 1 <= value <= MAX_LIMIT:
-        raise WrongKind(f"expected a limit from 1 to {MAX_LIMIT}")
+        raise WrongParamType(f"expected a limit from 1 to {MAX_LIMIT}")
     return value
 
 
 def _parse_cursor(value: Any) -> bytes:
     if not isinstance(value, str) or len(value) > MAX_CURSOR:
-        raise WrongKind("expected the `next` cursor of an earlier page")
+        raise WrongParamType("expected the `next` cursor of an earlier page")
     try:
         return bytes.fromhex(value)
     except ValueError:
-        raise WrongKind("expected the `next` cursor of an earlier page") from None
+        raise WrongParamType("expected the `next` cursor of an earlier page") from None
 
 
-LIMIT = optional(Kind("limit", {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}, _parse_limit))
-CURSOR = optional(Kind("cursor", {"type": "string", "maxLength": MAX_CURSOR}, _parse_cursor))
+LIMIT = optional(ParamType("limit", {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}, _parse_limit))
+CURSOR = optional(ParamType("cursor", {"type": "string", "maxLength": MAX_CURSOR}, _parse_cursor))
 
 
 def require_index(node: NodeView) -> Indexes:

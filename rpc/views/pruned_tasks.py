@@ -45,7 +45,8 @@ def result_of(state: State, name: bytes, task: Task) -> ResultJson | None:
     """Return the location of a settled task's model."""
     if task.status != tasks.TaskStatus.SETTLED:
         return None
-    proof, board = proofs.PROOFS.get(state, name), proofs.AUDITS.get(state, name)
+    proof = proofs.PROOFS.get(state, name)
+    board = proofs.AUDITS.get(state, name)
     left = proofs.RESULTS.get(state, name)
     if left is None and proof is not None and board is not None:
         left = proofs.Result(proof.manifest, not proofs.is_unaudited(board))
@@ -56,9 +57,10 @@ def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[lis
     """Return a task's payments and slashes."""
     if node.indexes is None or not is_forgotten(state, name):
         return list(task.payments), list(task.slashes)
-    paid, slashed = _events(node, name, "tasks", "Paid"), _events(node, name, "workers", "Slashed")
-    return [Payment(one.account, one.role, one.amount) for one in paid], [
-        Payment(one.account, one.role, one.amount) for one in slashed
+    paid = _events(node, name, "tasks", "Paid")
+    slashed = _events(node, name, "workers", "Slashed")
+    return [Payment(event.account, event.role, event.amount) for event in paid], [
+        Payment(event.account, event.role, event.amount) for event in slashed
     ]
 
 
@@ -90,9 +92,9 @@ def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any
 
 def progress_of(node: NodeView, state: State, name: bytes) -> Progress | None:
     """Return the latest heartbeat of a task's solver."""
-    found = tasks.PROGRESS.get(state, name)
-    if found is not None or node.indexes is None or not is_forgotten(state, name):
-        return found
+    progress = tasks.PROGRESS.get(state, name)
+    if progress is not None or node.indexes is None or not is_forgotten(state, name):
+        return progress
     for key, value in node.indexes.rows(b"g" + name):
         beat: Heartbeat = decode(value, Heartbeat)
         return Progress(beat.step, beat.loss_bits, place_of(key)[0])

@@ -127,7 +127,7 @@ def readers_of(state: State, name: bytes) -> ReadersJson | None:
     found = groups.READERS.get(state, name)
     if found is None:
         return None
-    others = list(dict.fromkeys(to_ss58(one.account) for one in found.keys if one.account != found.submitter))
+    others = list(dict.fromkeys(to_ss58(reader.account) for reader in found.keys if reader.account != found.submitter))
     return {"group": found.group or None, "accounts": others}
 
 

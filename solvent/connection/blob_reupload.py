@@ -46,19 +46,20 @@ class Uploads:
         self._uploads: dict[bytes, _Upload] = {}
         self._due: list[bytes] = []
         """Roots that the node in use may lack, oldest first."""
-        self._lock, self._closed = threading.Lock(), threading.Event()
+        self._lock = threading.Lock()
+        self._closed = threading.Event()
         self._is_running = False
 
     def add(self, root: bytes, data: bytes | Path, seed: bytes) -> None:
         """Remember an uploaded blob."""
         upload = _hold(data, seed)
         with self._lock:
-            if (before := self._uploads.pop(root, None)) is not None:
-                before.release()
+            if (previous := self._uploads.pop(root, None)) is not None:
+                previous.release()
             self._uploads[root] = upload
-            held = [one for one in self._uploads.values() if one.file is not None]
-            while len(held) > HELD_FILES or sum(one.size for one in held) > HELD_BYTES:
-                held.pop(0).release()
+            open_uploads = [kept for kept in self._uploads.values() if kept.file is not None]
+            while len(open_uploads) > HELD_FILES or sum(kept.size for kept in open_uploads) > HELD_BYTES:
+                open_uploads.pop(0).release()
             if len(self._uploads) > MOST_BLOBS:
                 self._uploads.pop(next(iter(self._uploads))).release()
 

@@ -92,7 +92,7 @@ class Endpoint:
         answers: dict[Any, dict[str, Any]] = {}
 
         def due() -> list[dict[str, Any]]:
-            left = [one for one in requests if one["id"] not in answers]
+            left = [message for message in requests if message["id"] not in answers]
             return left[:PACED_BATCH] if self.pacer.is_limiting else left
 
         while len(answers) < len(requests):

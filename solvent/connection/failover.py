@@ -50,7 +50,7 @@ def check_health(node: Endpoint) -> Health:
             return _ask_by_rpc(node)
         require_node(response)
         told = response.json()
-        return _judge(int(told["best"]), int(told["finalized"]), [str(one) for one in told["problems"]])
+        return _judge(int(told["best"]), int(told["finalized"]), [str(problem) for problem in told["problems"]])
     except FAILURES as error:
         return Health(cause=UNREACHABLE, detail=str(error) or type(error).__name__)
 
@@ -126,7 +126,7 @@ class Failover:
             self._reviewed_at = time.monotonic()
 
     def _choose(self, healths: dict[Endpoint, Health]) -> None:
-        unusable = {node.url: one.detail for node, one in healths.items() if one.cause == UNREACHABLE}
+        unusable = {node.url: report.detail for node, report in healths.items() if report.cause == UNREACHABLE}
         for node, health in healths.items():
             if node.url in unusable:
                 continue
@@ -136,7 +136,7 @@ class Failover:
                 unusable[node.url] = reason
             elif is_doubtful and not self._final[0]:
                 self._remember(node, health)
-        while usable := {node: one for node, one in healths.items() if node.url not in unusable}:
+        while usable := {node: report for node, report in healths.items() if node.url not in unusable}:
             faults = {node: self._find_fault(node, usable) for node in usable}
             best = min(usable, key=lambda node: (faults[node][0], node is not self.current))
             if best is not self.current and (reason := self._compare(best, usable[best])):

@@ -64,7 +64,7 @@ class Blocks:
         with self._reading, due_at(NOW):
             answer = self._events(block)
         wanted = "0x" + extrinsic.hex()
-        receipt = next((one for one in answer["receipts"] if one["hash"] == wanted), None)
+        receipt = next((candidate for candidate in answer["receipts"] if candidate["hash"] == wanted), None)
         return None if receipt is None else read_outcome(number, block, receipt, answer["events"])
 
 

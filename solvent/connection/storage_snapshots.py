@@ -58,12 +58,12 @@ class Snapshots:
 
     def take(self, block: bytes | None, keys: Collection[bytes]) -> Snapshot:
         """Return the snapshot of a block, or a new one of the node's best block, with at least these keys."""
-        found = self._snapshots.get(block or b"")
-        if found is None or not all(key in found.values for key in keys):
+        snapshot = self._snapshots.get(block or b"")
+        if snapshot is None or not all(key in snapshot.values for key in keys):
             with self.fetching, due_at(NOW):
-                found = self._fetch(block, keys)
-        self.note_use(found, keys)
-        return found
+                snapshot = self._fetch(block, keys)
+        self.note_use(snapshot, keys)
+        return snapshot
 
     def note_use(self, snapshot: Snapshot, keys: Collection[bytes]) -> None:
         """Note that keys were read from a snapshot that has them."""
@@ -71,21 +71,23 @@ class Snapshots:
         for key in keys:
             use = self._uses.setdefault(key, _Use(now))
             use.is_repeated |= use.block not in (b"", snapshot.block)
-            use.at, use.block = now, snapshot.block
+            use.at = now
+            use.block = snapshot.block
             use.is_renewed = use.is_repeated or len(snapshot.values[key] or b"") <= SMALL_BYTES
 
     def _fetch(self, block: bytes | None, keys: Collection[bytes]) -> Snapshot:
-        found, now = self._snapshots.get(block or b""), time.monotonic()
+        snapshot = self._snapshots.get(block or b"")
+        now = time.monotonic()
         wanted = {*keys, *self._find_siblings(keys, now)}
-        if found is None:
+        if snapshot is None:
             for key, use in list(self._uses.items()):
                 if now > use.at + USED_SECONDS:
                     del self._uses[key]
                 elif use.is_renewed:
                     wanted.add(key)
-        elif all(key in found.values for key in keys):  # another thread has just fetched them
-            return found
-        missing = sorted(wanted.difference(found.values if found else ()))
+        elif all(key in snapshot.values for key in keys):  # another thread has just fetched them
+            return snapshot
+        missing = sorted(wanted.difference(snapshot.values if snapshot else ()))
         values: dict[bytes, bytes | None] = {}
         for start in range(0, max(len(missing), 1), MOST_KEYS):
             page = ["0x" + key.hex() for key in missing[start : start + MOST_KEYS]]
@@ -103,7 +105,7 @@ class Snapshots:
                 maps = self._maps.setdefault(len(key), set())
                 if (prefix := key[:PREFIX_BYTES]) not in maps:  # a new map: its entries for all keys in use
                     maps.add(prefix)
-                    siblings += [prefix + one[PREFIX_BYTES:] for one in list(self._uses) if len(one) == len(key)]
+                    siblings += [prefix + used[PREFIX_BYTES:] for used in list(self._uses) if len(used) == len(key)]
                 siblings += [prefix + key[PREFIX_BYTES:] for prefix in maps]
         siblings = [key for key in siblings if key[:PREFIX_BYTES] not in self._large]
         for key in siblings:

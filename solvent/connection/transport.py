@@ -23,7 +23,7 @@ RATE_PATIENCE = 120.0
 def split_urls(url: str | Sequence[str]) -> list[str]:
     """Return the distinct URLs of a list, or of a string in which commas separate them."""
     text = url if isinstance(url, str) else ",".join(url)
-    return list(dict.fromkeys(to_http_url(one.strip()) for one in text.split(",") if one.strip())) or [text]
+    return list(dict.fromkeys(to_http_url(part.strip()) for part in text.split(",") if part.strip())) or [text]
 
 
 class Transport:
@@ -35,7 +35,7 @@ class Transport:
         urls = split_urls(url)
         self.url = ",".join(urls)
         self.patience = patience
-        self.failover = Failover([Endpoint(one, timeout, rate_patience) for one in urls])
+        self.failover = Failover([Endpoint(address, timeout, rate_patience) for address in urls])
         self.outage = ""
         """Why the latest request found no node; empty if it found one."""
 

@@ -96,24 +96,25 @@ def admit(url: str, reach: Reach) -> Target:
 def is_public(address: str) -> bool:
     """Return whether an IP address is reachable from the public internet."""
     try:
-        found = ipaddress.ip_address(address.partition("%")[0])
+        ip = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
         return False
-    if isinstance(found, ipaddress.IPv6Address):
-        inner = found.ipv4_mapped or found.sixtofour or (found.teredo or (None, None))[1]
-        if inner is None and found in NAT64:
-            inner = ipaddress.IPv4Address(int(found) & 0xFFFFFFFF)
+    if isinstance(ip, ipaddress.IPv6Address):
+        inner = ip.ipv4_mapped or ip.sixtofour or (ip.teredo or (None, None))[1]
+        if inner is None and ip in NAT64:
+            inner = ipaddress.IPv4Address(int(ip) & 0xFFFFFFFF)
         if inner is not None:
             return is_public(str(inner))
-    is_inside = any(found in network for network in INSIDE)
-    return found.is_global and not (is_inside or found.is_multicast or found.is_reserved)
+    is_inside = any(ip in network for network in INSIDE)
+    return ip.is_global and not (is_inside or ip.is_multicast or ip.is_reserved)
 
 
 def _is_below(parts: SplitResult, prefix: str) -> bool:
     """Return whether a URL is the prefix's file or lies in its folder. A path with ``..`` never does."""
     allowed = urlsplit(prefix)
     same_place = (parts.scheme, parts.hostname, _port(parts)) == (allowed.scheme, allowed.hostname, _port(allowed))
-    path, folder = unquote(parts.path), unquote(allowed.path)
+    path = unquote(parts.path)
+    folder = unquote(allowed.path)
     if not same_place or ".." in path.split("/"):
         return False
     return path == folder or path.startswith(folder.rstrip("/") + "/")
@@ -125,16 +126,17 @@ def _port(parts: SplitResult) -> int | None:
 
 def _require_inside(path: Path, allowed: Sequence[str]) -> Path:
     """Resolve a file's path. Raises `UrlRefused` if a link leads out of the allowed folders."""
-    found = path.resolve()
+    resolved = path.resolve()
     folders = [Path(unquote(urlsplit(prefix).path)).resolve() for prefix in allowed if prefix.startswith("file:")]
-    if not any(found.is_relative_to(folder) for folder in folders):
+    if not any(resolved.is_relative_to(folder) for folder in folders):
         raise UrlRefused(f"file://{path} resolves to a path outside the allowed folders")
-    return found
+    return resolved
 
 
 def _gateway_url(parts: SplitResult, gateway: str) -> str:
     """Translate an ``ipfs://`` URL into the gateway's URL."""
-    content, path = parts.netloc, unquote(parts.path)
+    content = parts.netloc
+    path = unquote(parts.path)
     if not CONTENT_ID.fullmatch(content) or ".." in path.split("/"):
         raise UrlRefused(f"ipfs://{content}{path} is not of the form ipfs://CID/path")
     return f"{_address_of(gateway)}/ipfs/{content}{quote(path)}"

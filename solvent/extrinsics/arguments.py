@@ -32,7 +32,9 @@ def build_call(pallet: str, args: Record) -> Call:
         definition = registry.BY_NAME[pallet].call_of(args)
     except KeyError:
         takers = [
-            one.name for one in registry.PALLETS if any(call.arguments is type(args) for call in one.calls.values())
+            candidate.name
+            for candidate in registry.PALLETS
+            if any(call.arguments is type(args) for call in candidate.calls.values())
         ]
         hint = f"; use the pallet {takers[0]}" if takers else ""
         raise BadArgument(f"{pallet} has no call that takes {type(args).__name__}{hint}") from None

@@ -85,7 +85,7 @@ class ModelFormat:
     def select_state_dict(self, tensors: Mapping[str, Value]) -> dict[str, Value]:
         """Return those of a model's tensors that are in its ``state_dict``."""
         transient = set(self.transient)
-        return {name: one for name, one in tensors.items() if _split(name)[0] not in transient}
+        return {name: tensor for name, tensor in tensors.items() if _split(name)[0] not in transient}
 
     def select_saved(self, tensors: Mapping[str, Value]) -> dict[str, Value]:
         """Return a model's tensors as ``save_pretrained`` selects and names them."""
@@ -197,7 +197,7 @@ def _read_stream(data: bytes) -> tuple[Any, bytes]:
 
 def read_format(init: bytes) -> ModelFormat | None:
     """Return the format in an init program, if it has one."""
-    names = [one.name for one in decode_program(init).metrics if one.name.startswith(PREFIX)] if init else []
+    names = [metric.name for metric in decode_program(init).metrics if metric.name.startswith(PREFIX)] if init else []
     return decode_format("".join(name[len(PREFIX) + DIGITS :] for name in names)) if names else None
 
 
@@ -217,12 +217,12 @@ def find_format(inits: Iterable[bytes | None], names: Collection[str]) -> ModelF
 def with_format(init: bytes, found: ModelFormat | None) -> bytes:
     """Return an init program with another format, or with none. The format's metrics name a constant, its last node."""
     program: Program = decode_program(init)
-    others = tuple(one for one in program.metrics if not one.name.startswith(PREFIX))
+    others = tuple(metric for metric in program.metrics if not metric.name.startswith(PREFIX))
     if others != program.metrics:
         program = replace(program, nodes=program.nodes[:-1], metrics=others)
     if found is None:
         return encode(program)
     text, value = found.encode(), len(check_bytes(encode(program)).values)
     names = (f"{PREFIX}{at // PIECE:0{DIGITS}}{text[at : at + PIECE]}" for at in range(0, len(text), PIECE))
-    metrics = sorted((*others, *(Named(name, value) for name in names)), key=lambda one: one.name)
+    metrics = sorted((*others, *(Named(name, value) for name in names)), key=lambda metric: metric.name)
     return encode(replace(program, nodes=(*program.nodes, Node("iota", (0, 0, 1), ())), metrics=tuple(metrics)))

@@ -47,7 +47,7 @@ def _list_memory_limits() -> Iterator[tuple[int, int]]:
     """Yield each memory limit with the bytes that are in use under it."""
     for group in _list_groups("memory"):
         for limit, usage, cache in _MEMORY_FILES:
-            for most in (one for one in _read_numbers(group, limit) if one >= 0):
+            for most in (number for number in _read_numbers(group, limit) if number >= 0):
                 yield most, sum(_read_numbers(group, usage)) - _read_table(group / "memory.stat").get(cache, 0)
 
 

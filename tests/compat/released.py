@@ -15,7 +15,7 @@ from solvent.chain import effects as told
 from solvent.chain.consensus.finality import FinalityBroken
 from solvent.node.keystore import SeedSigner
 from solvent.node.simulation.disk import MemoryDatabase
-from solvent.node.simulation.machine import TOPICS, Machine, Setup, World
+from solvent.node.simulation.machine import TOPICS, Machine, MachineConfig, World
 from solvent.p2p.memory import MemoryNode
 from solvent.runtime.crypto import verify
 from tests.support.sealed import release_environment
@@ -98,7 +98,7 @@ class ReleasedMachine(Machine):
     """A validator that runs a release with its data in ``folder``."""
 
     def __init__(self, world: World, name: str, signer: SeedSigner, release: Path, folder: Path, genesis: Any) -> None:
-        super().__init__(world, name, signer, MemoryDatabase(name), Random(7), Setup(genesis, verify, 0.001))
+        super().__init__(world, name, signer, MemoryDatabase(name), Random(7), MachineConfig(genesis, verify, 0.001))
         self.release, self.folder, self.node = release, folder, None
 
     def start(self) -> None:

@@ -27,7 +27,7 @@ from solvent.client import build_call
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer
-from solvent.node.simulation.machine import Machine, Setup
+from solvent.node.simulation.machine import Machine, MachineConfig
 from solvent.runtime import codec, merkle
 from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import encode
@@ -78,7 +78,7 @@ class MixedReleaseMarket(NetworkMarket):
     def install_release(self, old: ReleasedMachine) -> Machine:
         """Stop a released node, and start today's code on the data that it leaves."""
         old.stop()
-        setup = Setup(self.genesis, self.signatures.verify, work_seconds=0.001)
+        setup = MachineConfig(self.genesis, self.signatures.verify, work_seconds=0.001)
         machine = OnDisk(self, old.name, old.signer, Database(old.folder), Random(8), setup)
         self.machines[self.machines.index(old)] = machine
         for other in self.machines:  # bans run out

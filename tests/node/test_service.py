@@ -18,7 +18,7 @@ from solvent.chain.storage.db import Database, DatabaseLocked
 from solvent.client import Client
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, NodeConfig, development_genesis
-from solvent.node.fast_forward import can_hurry
+from solvent.node.fast_forward import can_fast_forward
 from solvent.node.network_service import NetworkNode
 from solvent.node.networks import NetworkConfig
 from solvent.node.service import Node
@@ -186,7 +186,7 @@ def test_the_last_blocks_of_a_window_for_challenges_come_quickly(
 
 def test_a_window_is_hurried_only_while_nobody_needs_the_time() -> None:
     def hurries(is_finished: bool = True) -> bool:
-        return can_hurry(market.state, lambda name, task: is_finished)
+        return can_fast_forward(market.state, lambda name, task: is_finished)
 
     market = Market(challenge_blocks=WINDOW_BLOCKS + 4)
     assert not hurries()

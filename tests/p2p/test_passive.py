@@ -17,7 +17,7 @@ from solvent.p2p.addresses import (
     parse_address,
     reach_of,
 )
-from solvent.p2p.connection_slots import Places
+from solvent.p2p.connection_slots import ConnectionSlots
 from solvent.p2p.inbox import Inbox
 from solvent.p2p.interface import AddressInvalid, Incoming, Limits, Peer, PeerConnected, PeerDisconnected
 from solvent.p2p.scoring import BAN_SCORE, BAN_TIME, HALF_LIFE, IDS_PER_ADDRESS, MAX_PEERS, MAX_SCORE, Scores
@@ -255,7 +255,7 @@ def test_addresses_of_this_node_or_of_nobody_are_not_kept() -> None:
 
 
 def test_the_oldest_handshake_makes_room() -> None:
-    places = Places(Limits(pending_handshakes=3, pending_per_address=2, connections_per_address=2))
+    places = ConnectionSlots(Limits(pending_handshakes=3, pending_per_address=2, connections_per_address=2))
     first, second, third = (places.admit(host) for host in ("10.0.0.1", "10.0.0.2", "10.0.0.3"))
     assert first is not None
     assert second is not None
@@ -269,7 +269,7 @@ def test_the_oldest_handshake_makes_room() -> None:
 
 
 def test_one_subnet_of_the_internet_takes_only_some_places() -> None:
-    places = Places(Limits(connections_per_subnet=3, inbound_connections=100, pending_handshakes=100))
+    places = ConnectionSlots(Limits(connections_per_subnet=3, inbound_connections=100, pending_handshakes=100))
     taken = [places.admit(f"8.8.8.{number}") for number in range(5)]
     assert [place is not None for place in taken] == [True] * 3 + [False] * 2
     assert places.admit("8.8.9.1") is not None
@@ -277,7 +277,7 @@ def test_one_subnet_of_the_internet_takes_only_some_places() -> None:
 
 
 def test_finished_handshakes_keep_their_places() -> None:
-    places = Places(Limits(inbound_connections=3, connections_per_address=2))
+    places = ConnectionSlots(Limits(inbound_connections=3, connections_per_address=2))
     here = [places.admit("10.0.0.1"), places.admit("10.0.0.1")]
     for place in here:
         assert place is not None

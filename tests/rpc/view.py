@@ -12,7 +12,7 @@ from solvent.chain.sync.block_sync import SyncState
 from solvent.node.blobs.store import BlobStore
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.methods.registry import TABLE
-from solvent.rpc.notifier import Bell
+from solvent.rpc.notifier import Notifier
 from solvent.rpc.table import MethodTable
 from solvent.rpc.transport.protocol import answer
 from tests.rpc.schemas import require_answer
@@ -31,7 +31,7 @@ class View:
         self.ledger, self.pool = chain.ledger, chain.pool
         self.blobs = BlobStore(folder / "blobs", 1000, 1000)
         self.indexes = Indexes(folder / "index", chain.ledger)
-        self.bell = Bell()
+        self.bell = Notifier()
         self.started_at = 0.0
         self.genesis: dict[str, Any] = {}
         self.heard: dict[bytes, int] = {}

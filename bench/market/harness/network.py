@@ -27,7 +27,7 @@ from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Wor
 from solvent.ml.workers.common.session import Worker
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer, validator_genesis
-from solvent.node.simulation.machine import Machine, Setup
+from solvent.node.simulation.machine import Machine, MachineConfig
 from solvent.node.simulation.plan import SLOT_SECONDS, Plan
 from solvent.node.simulation.world import SimulatedWorld, VerifiedSignatures
 from solvent.p2p.memory import Link
@@ -109,7 +109,7 @@ class NetworkMarket(SimulatedWorld, Market):
         SimulatedWorld.__init__(self, 1, Link(), morning.now)
         Market.__init__(self, folder)
         self.genesis, self.blobs = morning.genesis, dict(morning.blobs)
-        setup = Setup(self.genesis, self.signatures.verify, work_seconds=0.001)
+        setup = MachineConfig(self.genesis, self.signatures.verify, work_seconds=0.001)
         for index, disk in enumerate(morning.disks):
             name = f"node{index}"
             self.machines.append(Machine(self, name, session_signer(index), disk.copy(name), Random(index), setup))

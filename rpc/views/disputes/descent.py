@@ -120,7 +120,7 @@ def detail(node: NodeView, indexes: Indexes, state: State, number: int, dispute:
             "steps": job.steps,
             "program": hex_of(job.program),
         },
-        "moves": [_move(dispute, one, played) for one in played.moves],
+        "moves": [_move(dispute, move, played) for move in played.moves],
         "levels": render_levels(played),
         "leaf": None if verdict is None else render_leaf(played, verdict),
         "verdict": None if verdict is None else _verdict(verdict),

@@ -109,7 +109,7 @@ def _first_difference(claimed: Registers | None, computed: Registers | None) -> 
     if claimed is None or computed is None:
         return None
     pairs = enumerate(zip(claimed.cells, computed.cells, strict=True))
-    return next((number for number, (one, other) in pairs if one != other), None)
+    return next((number for number, (first, other) in pairs if first != other), None)
 
 
 def _render_registers(registers: Registers | None) -> list[RegisterJson]:

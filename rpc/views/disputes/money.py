@@ -43,7 +43,7 @@ def read_money(
         return ([], []) if place is None else _read_punishment(dispute.task, *place)
     moved = (_decode(event) for event in found.outcome.events if event.name == "HeldMoved")
     reason = disputes.bond_reason(number)
-    return [_sum(one.to, "bond", one.amount) for one in moved if one.reason == reason], []
+    return [_sum(transfer.to, "bond", transfer.amount) for transfer in moved if transfer.reason == reason], []
 
 
 def _find_punishment(

@@ -122,4 +122,7 @@ def find_program(ledger: Ledger, indexes: Indexes, state: State, task: bytes, ro
     if given is None:
         return found
     named = [check_bytes(data) for data in (given.program, given.init_program) if data]
-    return next((one for one in (*named, check_program(magnitude_program(named[0].state))) if one.root == root), None)
+    return next(
+        (program for program in (*named, check_program(magnitude_program(named[0].state))) if program.root == root),
+        None,
+    )

@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 
 from solvent.chain.consensus.slots import SlotClock
-from solvent.chain.network.clock_drift import STEADY_SLOTS, ClockWatch
+from solvent.chain.network.clock_drift import STEADY_SLOTS, ClockDriftDetector
 from solvent.runtime.block import Header, Slot
 
 CLOCK = SlotClock(2000)
 
 
-def announce(watch: ClockWatch, slot: int, arrival: float) -> None:
+def announce(watch: ClockDriftDetector, slot: int, arrival: float) -> None:
     watch.note("peer", Header(bytes(32), slot, bytes(32), bytes(32), (Slot(slot, bytes(32)),)), arrival)
 
 
 @pytest.mark.parametrize("seconds_per_header", [0.001, 0.5, 1.0])
 def test_the_backlog_after_a_suspension_does_not_blame_the_clock(seconds_per_header: float) -> None:
-    watch = ClockWatch(CLOCK, STEADY_SLOTS)
+    watch = ClockDriftDetector(CLOCK, STEADY_SLOTS)
     announce(watch, 100, CLOCK.start_of(100) + 0.1)
     resumed = CLOCK.start_of(100) + 79
     for position, slot in enumerate(range(101, 123)):  # the rest was lost with the connection
@@ -27,7 +27,7 @@ def test_the_backlog_after_a_suspension_does_not_blame_the_clock(seconds_per_hea
 
 
 def test_a_clock_that_is_ahead_is_reported_after_a_few_slots_and_until_it_is_set() -> None:
-    watch = ClockWatch(CLOCK, STEADY_SLOTS)
+    watch = ClockDriftDetector(CLOCK, STEADY_SLOTS)
     for slot in range(100, 101 + STEADY_SLOTS):
         announce(watch, slot, CLOCK.start_of(slot) + 37)
     assert "35 seconds ahead" in watch.describe()
@@ -36,6 +36,6 @@ def test_a_clock_that_is_ahead_is_reported_after_a_few_slots_and_until_it_is_set
 
 
 def test_a_clock_that_is_behind_is_reported_at_once() -> None:
-    watch = ClockWatch(CLOCK, STEADY_SLOTS)
+    watch = ClockDriftDetector(CLOCK, STEADY_SLOTS)
     announce(watch, 100, CLOCK.start_of(100) - 35)
     assert "35 seconds behind" in watch.describe()

@@ -24,7 +24,7 @@ from solvent.chain.storage.archive import (
 )
 from solvent.chain.storage.archive import write_block as put
 from solvent.chain.storage.db import Database
-from solvent.chain.storage.maintenance import CheckFailed, IsFinal, check_block, revert
+from solvent.chain.storage.maintenance import AlreadyFinalized, CheckFailed, check_block, revert
 from solvent.chain.storage.store import OUTCOME, Outcome
 from solvent.runtime.block import Block
 from solvent.runtime.codec import encode, replace
@@ -225,7 +225,7 @@ def test_only_blocks_that_are_not_final_can_be_reverted(network: PassiveNetwork,
     source = network.nodes["Alice"].chain.ledger
     take_all(empty, archive_of(source))
     waiting = empty.head_number - empty.finalized_number
-    with pytest.raises(IsFinal, match=f"block {empty.finalized_number} is final.*only {waiting} of"):
+    with pytest.raises(AlreadyFinalized, match=f"block {empty.finalized_number} is final.*only {waiting} of"):
         revert(empty, waiting + 1)
     target, batch = revert(empty, 1)
     empty.store.database.write(batch)
@@ -238,7 +238,7 @@ def test_only_blocks_that_are_not_final_can_be_reverted(network: PassiveNetwork,
 def test_a_development_chain_has_nothing_to_revert(tmp_path: Path) -> None:
     with DevChain(tmp_path) as chain:
         grow(chain, 2)
-        with pytest.raises(IsFinal, match="block 2 is final"):
+        with pytest.raises(AlreadyFinalized, match="block 2 is final"):
             revert(chain.ledger, 1)
 
 

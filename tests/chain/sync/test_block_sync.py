@@ -11,7 +11,7 @@ import pytest
 from solvent.chain.consensus.slots import slot_of_header
 from solvent.chain.effects import Ask, Judge, Leave, Publish
 from solvent.chain.importer import Equivocation
-from solvent.chain.network.clock_drift import ClockWatch
+from solvent.chain.network.clock_drift import ClockDriftDetector
 from solvent.chain.network.messages import (
     BLOCK_RANGE,
     BLOCKS,
@@ -368,7 +368,7 @@ def test_a_peer_that_never_tells_its_status_gives_way_to_others(network: Passive
 def test_a_clock_that_is_off_is_known_by_what_peers_announce(network: PassiveNetwork, shift: int, told: str) -> None:
     network.run(20)
     alice, bob = (network.nodes[name].chain for name in ("Alice", "Bob"))
-    watch, header = ClockWatch(alice.clock), bob.ledger.header(bob.ledger.head)
+    watch, header = ClockDriftDetector(alice.clock), bob.ledger.header(bob.ledger.head)
     assert header is not None
     made = alice.clock.start_of(slot_of_header(header))
     watch.note("slow", header, made + 10**6)

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from solvent.cli.client.gov_output import Clock, tell_motion, tell_voter
+from solvent.cli.client.gov_output import Clock, print_motion, print_voter
 from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.governance_parameters import WATCHED
@@ -86,8 +86,8 @@ def test_motions_and_locks_are_told_in_words(tmp_path: Path, capsys: pytest.Capt
     client = Mock(call=ReferendumHistory(tmp_path).result, read=lambda _: WATCHED)
     (motion, *_) = client.call("governance_council")["motions"]
     (payment, *_) = client.call("governance_treasury")["payments"]
-    tell_motion(client, {**motion, "decision": None, "action": "RejectPayment", "request": payment["number"]})
-    tell_voter(client, client.call("governance_voter", to_ss58(account("//Solver"))))
+    print_motion(client, {**motion, "decision": None, "action": "RejectPayment", "request": payment["number"]})
+    print_voter(client, client.call("governance_voter", to_ss58(account("//Solver"))))
     told = capsys.readouterr().out
     assert re.search(rf"to reject payment {payment['number']}, \d+ SOLV to \w+ for: {payment['pay']['purpose']}", told)
     assert re.search(r"unlocks \d+ \w+ after solvent gov undelegate", told)

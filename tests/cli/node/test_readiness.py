@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from solvent.cli.node.main import command
 from solvent.cli.node.readiness import judge
-from solvent.node.network_probe import Heard
+from solvent.node.network_probe import ProbeResult
 
 
 def look(*arguments: str) -> tuple[int, dict[str, str]]:
@@ -40,23 +40,23 @@ def test_a_node_is_told_what_it_lacks_before_it_starts(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("heard", "verdicts"),
     [
-        (Heard(2, 5, "", False, {True, False}), {"peers": "ok", "clock": "ok", "port": "ok"}),
+        (ProbeResult(2, 5, "", False, {True, False}), {"peers": "ok", "clock": "ok", "port": "ok"}),
         (
-            Heard(2, 5, "its clock is 9 seconds behind: have NTP set it", False, {False}),
+            ProbeResult(2, 5, "its clock is 9 seconds behind: have NTP set it", False, {False}),
             {"clock": "wrong", "port": "ok"},
         ),
-        (Heard(1, foreign={"12D3KooW"}), {"chain": "wrong"}),
-        (Heard(1, 1, mistaken={"12D3KooWa": "12D3KooWb"}), {"bootnode": "wrong", "peers": "ok"}),
-        (Heard(1), {"clock": "?", "port": "?"}),
+        (ProbeResult(1, foreign={"12D3KooW"}), {"chain": "wrong"}),
+        (ProbeResult(1, 1, mistaken={"12D3KooWa": "12D3KooWb"}), {"bootnode": "wrong", "peers": "ok"}),
+        (ProbeResult(1), {"clock": "?", "port": "?"}),
     ],
 )
-def test_what_peers_say_decides_about_clock_and_port(heard: Heard, verdicts: dict[str, str]) -> None:
+def test_what_peers_say_decides_about_clock_and_port(heard: ProbeResult, verdicts: dict[str, str]) -> None:
     found = {one.name: one.verdict for one in judge(heard, 30333, has_bootnodes=True)}
     assert found.items() >= verdicts.items()
 
 
 def test_only_a_node_that_announces_an_address_has_to_be_reachable() -> None:
-    behind_nat = Heard(2, 5, reached={False})
+    behind_nat = ProbeResult(2, 5, reached={False})
     assert all(one.is_good for one in judge(behind_nat, 30333, has_bootnodes=True))
     (wrong,) = (one for one in judge(behind_nat, 30333, has_bootnodes=True, is_public=True) if not one.is_good)
     assert wrong.name == "port"

@@ -14,7 +14,7 @@ from solvent.extrinsics.sending import describe_refusal, send, send_all, send_an
 from solvent.outcomes import foresee_failure
 from solvent.rpc.errors import RpcError
 from solvent.rpc.transport import rate_limit
-from solvent.rpc.transport.rate_limit import Rations, Share, Validations
+from solvent.rpc.transport.rate_limit import DryRunLimiter, Share, Validations
 from solvent.rpc.transport.settings import RpcSettings
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, groups, system, tasks
@@ -73,7 +73,7 @@ def test_an_address_gets_its_share_of_the_time_and_all_together_theirs() -> None
     def served(addresses: list[str]) -> float:
         """The part of 1,000 seconds that these get who ask without a pause, for a quarter of a second each."""
         nonlocal now
-        given, end, spent = Rations(lambda: now), now + 1000, 0.0
+        given, end, spent = DryRunLimiter(lambda: now), now + 1000, 0.0
         while now < end:
             for address in addresses:
                 try:
