@@ -24,9 +24,9 @@ def can_fast_forward(state: State, is_finished: Callable[[bytes, tasks.Task], bo
         board = proofs.AUDITS.get(state, task_id)
         if board is None or board.phase != WINDOW or board.window <= soon or not is_quiet(board) or is_unaudited(board):
             return False
-        if tasks.options_of(state, task_id).challenge_blocks or not is_finished(
-            task_id, tasks.require_task(state, task_id)
-        ):
+        if tasks.options_of(state, task_id).challenge_blocks:
+            return False
+        if not is_finished(task_id, tasks.require_task(state, task_id)):
             return False
     return bool(task_ids)
 

@@ -29,7 +29,7 @@ class ProbeResult:
     peers: int = 0
     blocks: int = 0
     clock: str = ""
-    """What is wrong with this machine's; empty for a good one."""
+    """What is wrong with this machine's clock; empty if it is right."""
     is_taken: bool = False
     """Whether some program listens at the port already, perhaps the node itself."""
     reached: set[bool] = field(default_factory=set)
@@ -49,45 +49,45 @@ def probe_network(genesis: str, listen: str, contacts: Contacts, slots: SlotCloc
 
 
 async def _probe(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int) -> ProbeResult:
-    heard = ProbeResult()
-    place = parse_address(listen)
+    result = ProbeResult()
+    address = parse_address(listen)
     async with trio.open_nursery() as nursery:
         host = SocketHost(os.urandom(32), genesis, (BLOCKS,), listen, contacts=contacts)
         try:
             await nursery.start(host.run)
         except AddressInUse:  # peers can still say whether they reach it
-            heard.is_taken = True
-            anywhere = f"/{place.kind}/{place.host}/tcp/0"
+            result.is_taken = True
+            anywhere = f"/{address.kind}/{address.host}/tcp/0"
             host = SocketHost(os.urandom(32), genesis, (BLOCKS,), anywhere, contacts=contacts)
             await nursery.start(host.run)
-        port = public_port or place.port or parse_address(host.addresses()[0]).port
+        port = public_port or address.port or parse_address(host.addresses()[0]).port
         slots_to_wait = PATIENCE_SLOTS if host.book.candidates(1, (), 0) else 0
         with trio.move_on_after(slots_to_wait * slots.slot_milliseconds / 1000):
-            await _listen(host, heard, ClockDriftDetector(slots), port)
-        heard.foreign = host.foreign_bootnodes
-        heard.mistaken = host.mistaken_bootnodes
+            await _listen(host, result, ClockDriftDetector(slots), port)
+        result.foreign = host.foreign_bootnodes
+        result.mistaken = host.mistaken_bootnodes
         nursery.cancel_scope.cancel()
-    return heard
+    return result
 
 
-async def _listen(host: SocketHost, heard: ProbeResult, watch: ClockDriftDetector, port: int) -> None:
+async def _listen(host: SocketHost, result: ProbeResult, drift: ClockDriftDetector, port: int) -> None:
     """Listen until a peer has reported whether it can reach this machine, and each peer has announced a block."""
     async with trio.open_nursery() as nursery:
 
         async def ask(peer: str) -> None:
             with suppress(NetworkError):
-                heard.reached.add(await ask_whether_reached(host, peer, port))
+                result.reached.add(await ask_whether_reached(host, peer, port))
 
-        while not heard.reached or not heard.blocks:
+        while not result.reached or not result.blocks:
             event = await host.receive()
             if isinstance(event, PeerConnected):
-                heard.peers += 1
+                result.peers += 1
                 nursery.start_soon(ask, event.peer.id)
             elif isinstance(event, Incoming):
                 with suppress(SolventError):
-                    watch.note(event.source, decode_message(Announce, event.data).header, time.time())
-                    heard.blocks = heard.blocks + 1
-                    heard.clock = watch.describe()
+                    drift.note(event.source, decode_message(Announce, event.data).header, time.time())
+                    result.blocks += 1
+                    result.clock = drift.describe()
                 host.answer(event, Verdict.IGNORE)
         nursery.cancel_scope.cancel()
 

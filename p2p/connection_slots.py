@@ -37,27 +37,27 @@ class ConnectionSlots:
 
     @property
     def pending(self) -> int:
-        return sum(place.pending for place in self._places)
+        return sum(slot.pending for slot in self._places)
 
     def admit(self, host: str) -> ConnectionSlot | None:
         """Give a slot to a connection from ``host``, or return None if none is available."""
         limits = self._limits
         subnet = subnet_of(host)
-        if sum(place.subnet == subnet for place in self._places if subnet) >= limits.connections_per_subnet:
+        if sum(slot.subnet == subnet for slot in self._places if subnet) >= limits.connections_per_subnet:
             return None
-        here = [place for place in self._places if place.host == host]
-        waiting = [place for place in here if place.pending]
+        from_host = [slot for slot in self._places if slot.host == host]
+        waiting = [slot for slot in from_host if slot.pending]
         if len(self._places) - self.pending >= limits.inbound_connections:
             return None
-        if len(here) >= limits.connections_per_address or len(waiting) >= limits.pending_per_address:
+        if len(from_host) >= limits.connections_per_address or len(waiting) >= limits.pending_per_address:
             if not waiting:
                 return None
             self._evict(waiting[0])
         elif self.pending >= limits.pending_handshakes:
-            self._evict(next(place for place in self._places if place.pending))
-        place = ConnectionSlot(host, subnet)
-        self._places.append(place)
-        return place
+            self._evict(next(slot for slot in self._places if slot.pending))
+        slot = ConnectionSlot(host, subnet)
+        self._places.append(slot)
+        return slot
 
     def on_connected(self, place: ConnectionSlot) -> bool:
         """Mark a handshake as finished. Return False if there is no slot for another connection after all."""

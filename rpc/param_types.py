@@ -14,12 +14,12 @@ MAX_PAGE = 1000
 
 
 class WrongParamType(SolventError):
-    """The JSON value is not of the kind the parameter asks for."""
+    """A JSON value does not have its parameter's type."""
 
 
 @dataclass(frozen=True, slots=True)
 class ParamType:
-    """One kind of parameter. ``parse`` raises `WrongParamType`."""
+    """The type of a parameter. ``parse`` raises `WrongParamType`."""
 
     name: str
     schema: dict[str, Any]
@@ -28,12 +28,12 @@ class ParamType:
 
 
 def optional(kind: ParamType) -> ParamType:
-    """Return the same kind, for a parameter that may be missing or null."""
+    """Return the same type, for a parameter that may be missing or null."""
     return replace(kind, optional=True)
 
 
 def list_of(kind: ParamType, longest: int) -> ParamType:
-    """Return the kind of a list of at most ``longest`` values of ``kind``."""
+    """Return the type of a list of at most ``longest`` values of ``kind``."""
 
     def parse(value: Any) -> list[Any]:
         if not isinstance(value, list):
@@ -53,7 +53,7 @@ def list_of(kind: ParamType, longest: int) -> ParamType:
 
 
 def one_or_many(kind: ParamType, longest: int) -> ParamType:
-    """Return the kind of one value or a list of them. A list stays a list."""
+    """Return the type of one value or a list of them. A list stays a list."""
     many = list_of(kind, longest)
 
     def parse(value: Any) -> Any:
@@ -146,7 +146,7 @@ def _parse_text(value: Any) -> str:
 
 
 def one_of(*words: str) -> ParamType:
-    """Return the kind of a parameter that is one of a few words."""
+    """Return the type of a parameter that is one of a few words."""
 
     def parse(value: Any) -> str:
         if value not in words or not isinstance(value, str):

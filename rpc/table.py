@@ -133,9 +133,9 @@ class MethodTable:
 
 
 def _document(name: str, handler: Callable[..., Any], parameters: dict[str, ParamType]) -> str:
-    declared = [
-        param.name for param in inspect.signature(handler).parameters.values() if param.kind != param.KEYWORD_ONLY
-    ][1:]
+    signature = inspect.signature(handler)
+    positional = [param.name for param in signature.parameters.values() if param.kind != param.KEYWORD_ONLY]
+    declared = positional[1:]
     if declared != list(parameters):
         raise TypeError(f"{name} takes {declared} but declares {list(parameters)}")
     documentation = inspect.cleandoc(handler.__doc__ or "")

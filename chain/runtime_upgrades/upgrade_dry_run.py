@@ -100,13 +100,13 @@ def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockDryRun:
     migrated = state.changes().keys()
     after = list(_apply(rules, state, parent, block))
     extrinsics = [position for position, raw in enumerate(block.body) if isinstance(decode_extrinsic(raw), Extrinsic)]
-    differences = [
-        Difference(
-            block.header.number, position, _call_of(block.body[position]), describe_result(before[position]), end
-        )
-        for position in extrinsics
-        if (end := describe_result(after[position])) != describe_result(before[position])
-    ]
+    differences = []
+    for position in extrinsics:
+        result_before = describe_result(before[position])
+        result_after = describe_result(after[position])
+        if result_before != result_after:
+            call = _call_of(block.body[position])
+            differences.append(Difference(block.header.number, position, call, result_before, result_after))
     changes = state.changes()
     entries = Counter(
         name_of_entry(key)

@@ -10,7 +10,7 @@ from solvent.chain.storage.db import DatabaseError
 ATTEMPTS = 20
 TABLES = (".ldb", ".sst")
 DATA = (*TABLES, ".log", "CURRENT")
-"""How the names of all files end that are copied, beside the manifest's."""
+"""The endings of the names of the files that are copied, apart from the manifest."""
 
 
 def copy_database(source: Path, target: Path) -> None:

@@ -5,7 +5,8 @@ refused until the budget recovers. All callers together get `EVERYBODY`'s share 
 smaller share, so that one address cannot starve the others.
 
 Validating an operational extrinsic runs its call, too. Where no fee pays for that, each address has a budget of its own
-(`Validations`). There is no common one, because strangers could use it up, and so keep a worker's moves out.
+(`Validations`). There is no common one, because untrusted callers could use it up, and so keep a worker's moves
+out.
 """
 
 from __future__ import annotations

@@ -47,10 +47,10 @@ def result_of(state: State, name: bytes, task: Task) -> ResultJson | None:
         return None
     proof = proofs.PROOFS.get(state, name)
     board = proofs.AUDITS.get(state, name)
-    left = proofs.RESULTS.get(state, name)
-    if left is None and proof is not None and board is not None:
-        left = proofs.Result(proof.manifest, not proofs.is_unaudited(board))
-    return None if left is None else {"manifest": hex_of(left.manifest), "audited": left.audited}
+    result = proofs.RESULTS.get(state, name)
+    if result is None and proof is not None and board is not None:
+        result = proofs.Result(proof.manifest, not proofs.is_unaudited(board))
+    return None if result is None else {"manifest": hex_of(result.manifest), "audited": result.audited}
 
 
 def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[list[Payment], list[Payment]]:
@@ -59,9 +59,9 @@ def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[lis
         return list(task.payments), list(task.slashes)
     paid = _events(node, name, "tasks", "Paid")
     slashed = _events(node, name, "workers", "Slashed")
-    return [Payment(event.account, event.role, event.amount) for event in paid], [
-        Payment(event.account, event.role, event.amount) for event in slashed
-    ]
+    payments = [Payment(event.account, event.role, event.amount) for event in paid]
+    slashes = [Payment(event.account, event.role, event.amount) for event in slashed]
+    return payments, slashes
 
 
 def cost_of(node: NodeView, state: State, name: bytes, task: Task) -> int | None:

@@ -37,12 +37,12 @@ def require_means(chain: Reader, account: bytes, amount: int = 0, what: str = ""
 
 def _advise_where_tokens_are_free(chain: Reader, account: bytes, missing: int) -> str:
     """Return the command that funds the account on a test network: from //Alice if she has enough, or a faucet."""
-    giver = public_key(derive_seed(GIVER))
-    rich = chain.read(balances.ACCOUNTS, giver)
+    funder = public_key(derive_seed(GIVER))
+    funder_balance = chain.read(balances.ACCOUNTS, funder)
     url = getattr(chain, "url", USUAL_URL)
-    where = "" if url == USUAL_URL else f" --url {url}"
-    if rich is None and chain.read(system.PARAMETERS).preset == "testnet":
-        return f" (solvent faucet {to_ss58(account)}{where})"
-    if account == giver or rich is None or rich.free < 2 * missing:
+    url_option = "" if url == USUAL_URL else f" --url {url}"
+    if funder_balance is None and chain.read(system.PARAMETERS).preset == "testnet":
+        return f" (solvent faucet {to_ss58(account)}{url_option})"
+    if account == funder or funder_balance is None or funder_balance.free < 2 * missing:
         return ""
-    return f" (solvent tx transfer --from {GIVER} --to {to_ss58(account)} {-(-missing // TOKEN)}{where})"
+    return f" (solvent tx transfer --from {GIVER} --to {to_ss58(account)} {-(-missing // TOKEN)}{url_option})"

@@ -25,4 +25,9 @@ def split_name(name: str, dtype: str, shape: Sequence[int]) -> tuple[str, str]:
 
 def find_halves(layout: Mapping[str, tuple[str, Sequence[int]]]) -> dict[str, str]:
     """Return the format of each half-precision tensor of a layout, by its plain name."""
-    return {plain: suffix for plain, suffix in (split_name(name, *kind) for name, kind in layout.items()) if suffix}
+    formats = {}
+    for name, (dtype, shape) in layout.items():
+        plain, suffix = split_name(name, dtype, shape)
+        if suffix:
+            formats[plain] = suffix
+    return formats
