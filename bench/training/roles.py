@@ -19,7 +19,7 @@ from solvent.cli.node.workers import WORKERS
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import NODE, Family, die_with_parent, solvent_command
 from solvent.client import Client
-from solvent.ml.submitter.pricing.market import going_price
+from solvent.ml.submitter.pricing.market import market_price
 from solvent.runtime.errors import SolventError
 
 PYTORCH, SUBMITTER = "PyTorch", "submitter"
@@ -87,7 +87,7 @@ class Case:
         self._await_node()
         deadline = time.monotonic() + PATIENCE
         with Client(self.url) as client:
-            while going_price(client) is None:
+            while market_price(client) is None:
                 if family.dead() or time.monotonic() > deadline:
                     logs = "".join(path.read_text("utf-8") for path in self._list_logs())
                     raise BenchFailed(f"the workers did not register: {logs[-2000:]}")

@@ -21,7 +21,7 @@ import numpy as np
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import MODEL
-from solvent.ml.submitter.request import USUAL_AUDITS, thrifty_interval
+from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, cheapest_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs, run_locally, time_step
 from solvent.ml.training.tensors import Tensors
@@ -121,8 +121,8 @@ def _train(bundle: Bundle, seed: int) -> tuple[Tensors, Timed]:
     began, ticks, steps = time.process_time(), list[float](), bundle.record.steps
     _, state = run_locally(bundle, seed, 1, lambda *_: ticks.append(time.process_time()))
     rest = time.process_time() - began - (ticks[-1] - ticks[0])
-    segments = -(-steps // thrifty_interval(bundle, steps))
-    audits = max(USUAL_AUDITS, enough_audits(segments, 1, TESTNET.market))
+    segments = -(-steps // cheapest_interval(bundle, steps))
+    audits = max(DEFAULT_AUDITS, enough_audits(segments, 1, TESTNET.market))
     return state, Timed(np.diff(ticks).tolist(), rest, min(1.0, audits / segments))
 
 

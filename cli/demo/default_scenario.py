@@ -18,7 +18,9 @@ from solvent.ml.submitter.engine.snapshots import Snapshot, follow, take_snapsho
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.outputs.results import fetch_result
-from solvent.ml.submitter.request import TRAINING_BLOCKS, USUAL_STEPS, USUAL_TOLERANCE, allow_time, price
+from solvent.ml.submitter.pricing.costs import price
+from solvent.ml.submitter.pricing.task_terms import DEFAULT_TOLERANT_INTERVAL, TRAINING_BLOCKS, allow_time
+from solvent.ml.submitter.request import DEFAULT_TOLERANCE
 from solvent.ml.training.bundle import Bundle, Terms
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import derive_seed
@@ -51,7 +53,7 @@ def make_terms(bundle: Bundle, audits: int, segments: int = 10, precision: str =
     """Random salts and seeds; ``segments`` checkpoints, of which ``audits`` segments are replayed. With a ``precision``
     the task is tolerant, and its segments are as short as that takes."""
     steps = bundle.record.steps
-    interval = max(USUAL_STEPS, -(-steps // MOST_AUDITED)) if precision else max(1, -(-steps // segments))
+    interval = max(DEFAULT_TOLERANT_INTERVAL, -(-steps // MOST_AUDITED)) if precision else max(1, -(-steps // segments))
     count = -(-steps // interval)
     return Terms(
         salt=secrets.token_bytes(32),
@@ -63,7 +65,7 @@ def make_terms(bundle: Bundle, audits: int, segments: int = 10, precision: str =
         order_seed=secrets.token_bytes(32),
         checkpoint_interval=interval,
         precision=precision,
-        tau_max=round(PARTS * USUAL_TOLERANCE[precision]) if precision else 0,
+        tau_max=round(PARTS * DEFAULT_TOLERANCE[precision]) if precision else 0,
         audits=min(audits, count),
         verifiers=1,
         price_limit=100,

@@ -17,7 +17,7 @@ from solvent.cli.task.options import JSON, ExistingPath
 from solvent.cli.task.report import say_compiled
 from solvent.ml import training
 from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.pricing.market import ADVICE, describe_refusals, load_of
+from solvent.ml.submitter.pricing.block_space import ADVICE, describe_refusals, load_of
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Submit
 

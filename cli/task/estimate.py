@@ -15,7 +15,7 @@ from solvent.client import Client
 from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.engine.budget import estimate_fees
 from solvent.ml.submitter.inputs.private_tasks import find_chosen, find_lacking
-from solvent.ml.submitter.request import make_offer
+from solvent.ml.submitter.pricing.offer import make_offer
 
 
 @click.command()

@@ -15,7 +15,7 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.journal import Journal, list_runs
 from solvent.ml.submitter.engine.snapshots import find_tasks
 from solvent.ml.submitter.engine.task_names import list_names
-from solvent.ml.submitter.request import paid_for
+from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.runtime.pallets.tasks import Task
 
 

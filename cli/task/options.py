@@ -37,7 +37,7 @@ from solvent.ml.submitter.errors import (
     NotMeasurable,
     StartMissing,
 )
-from solvent.ml.submitter.pricing.market import USUAL_LIMIT
+from solvent.ml.submitter.pricing.market import DEFAULT_PRICE_LIMIT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
 from solvent.runtime.pallets.tasks import EXACT, FULL, SAMPLED, TOLERANT
@@ -264,7 +264,7 @@ task_options = combine(
         "that it loses on average.",
     ),
     option(
-        "--price-limit", default=USUAL_LIMIT, show_default="the market price, at most 100", type=COUNT,
+        "--price-limit", default=DEFAULT_PRICE_LIMIT, show_default="the market price, at most 100", type=COUNT,
         callback=if_given, help="Maximum gas price in nano-SOLV. A tiny task also covers its workers' transactions.",
     ),
     option("--training-blocks", type=COUNT, help="Blocks until the proof is due. Default: 5000, or 3 x the minimum."),

@@ -17,8 +17,8 @@ from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
 from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
 from solvent.ml.submitter.plan import Parts, Rule, Single
+from solvent.ml.submitter.pricing.costs import maximum_cost
 from solvent.ml.submitter.pricing.detection_guarantee import describe_promises
-from solvent.ml.submitter.request import most_of
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
@@ -49,7 +49,9 @@ def show_readers(run: Run) -> Chosen | None:
 def show_quote(run: Run) -> None:
     """Print what a run's rounds cost, how long it may take, and who can read it."""
     quote, rows, first = run.quote, [], 1
-    for (count, fee), same in itertools.groupby((len(one), most_of(one[0].offer.estimate)) for one in quote.rounds):
+    for (count, fee), same in itertools.groupby(
+        (len(one), maximum_cost(one[0].offer.estimate)) for one in quote.rounds
+    ):
         last = first + len(list(same)) - 1
         rows.append([f"{first} to {last}" if last > first else str(first), str(count), show_amount(fee, "up")])
         first = last + 1

@@ -10,8 +10,9 @@ from solvent.cli.output import STDOUT, Line, Printer, Styled, print_table, say, 
 from solvent.ml import training
 from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, stays_at_home
 from solvent.ml.submitter.inputs.start_state import drawn_anew
+from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
-from solvent.ml.submitter.request import Offer, paid_for
+from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS

@@ -13,14 +13,15 @@ from solvent.cli.task import options as shared
 from solvent.cli.task.local import device_options, opened
 from solvent.cli.task.options import BATCH_SIZE, COUNT, JSON, ExistingPath
 from solvent.cli.task.report import relative
-from solvent.ml.submitter.request import USUAL_STEPS, USUAL_TOLERANCE
+from solvent.ml.submitter.pricing.task_terms import DEFAULT_TOLERANT_INTERVAL
+from solvent.ml.submitter.request import DEFAULT_TOLERANCE
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.vm.noise import is_fit
 
 
 @click.command("tolerance")
 @click.argument("program", type=ExistingPath())
-@option("--segment", default=USUAL_STEPS, show_default=True, type=COUNT, help="Steps per segment.")
+@option("--segment", default=DEFAULT_TOLERANT_INTERVAL, show_default=True, type=COUNT, help="Steps per segment.")
 @option("--after", default=0, type=click.IntRange(0), help="First train this many steps exactly; noise may grow later.")
 @BATCH_SIZE
 @device_options
@@ -36,7 +37,7 @@ def measure_tolerance(
     """
     from solvent.ml.tolerant.fitness import judge_segment
 
-    tolerances = {precision: round(PARTS * most) for precision, most in USUAL_TOLERANCE.items()}
+    tolerances = {precision: round(PARTS * most) for precision, most in DEFAULT_TOLERANCE.items()}
     with opened(program, batch_size=batch_size) as bundle:
         found = judge_segment(bundle, tolerances, after, segment, on["threads"], on["device"])
     documents, rows = dict[str, dict[str, Any]](), []

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from solvent.ml.submitter.pricing.costs import maximum_cost
 from solvent.ml.submitter.pricing.market import find_solvers
-from solvent.ml.submitter.request import most_of
 from solvent.ml.training.local import programs, time_step
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Estimate
@@ -16,7 +16,7 @@ from solvent.runtime.trees import hash_tagged
 
 if TYPE_CHECKING:
     from solvent.client import Client
-    from solvent.ml.submitter.request import Offer
+    from solvent.ml.submitter.pricing.offer import Offer
     from solvent.ml.workloads.round_schedule import Course, Scheme
 
 LATENCY_BLOCKS = 5
@@ -66,7 +66,7 @@ def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
     """Return a task's expected cost under the chain's draw among these solvers."""
     drawn = (choose_solver(asks, limit, hash_tagged(b"solvent:outlook", bytes([number]))) for number in range(DRAWS))
     prices = [choice.price for choice in drawn if choice is not None]
-    return most_of(estimate) - estimate.solver_fee * (limit - sum(prices) // len(prices)) // limit
+    return maximum_cost(estimate) - estimate.solver_fee * (limit - sum(prices) // len(prices)) // limit
 
 
 def look_ahead(

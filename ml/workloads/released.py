@@ -19,7 +19,7 @@ from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import NEVER, Rule, Score
-from solvent.ml.submitter.request import USUAL, Request
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import Run, describe_plan, describe_request, read_plan
 from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, UNDIVIDED, Merging
 from solvent.ml.workloads.shards import MERGED, Shards
@@ -56,7 +56,7 @@ def train_together(
     source: Path | str,
     division: Division = SUITED,
     rule: Rule = NEVER,
-    request: Request = USUAL,
+    request: Request = DEFAULT_REQUEST,
     max_fee: int | None = None,
     tell: Callable[[Round], None] = lambda _: None,
 ) -> Trained:

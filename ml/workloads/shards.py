@@ -21,8 +21,9 @@ from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end
 from solvent.ml.submitter.plan import NEVER, Finished, Job, Plan, Round, Rule, Schedules
+from solvent.ml.submitter.pricing.offer import Offer, make_offer
 from solvent.ml.submitter.pricing.worker_snapshot import Census
-from solvent.ml.submitter.request import Offer, Request, make_offer
+from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import note_root

@@ -27,7 +27,8 @@ from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import Hosting, keep_bundle
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.results import fetch_trained
-from solvent.ml.submitter.request import Request, make_offer
+from solvent.ml.submitter.pricing.offer import make_offer
+from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.bundle import Bundle, save_repository
 from solvent.ml.training.weights.base_files import Search

@@ -15,7 +15,7 @@ from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.exact import kernels
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.request import make_offer
+from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes

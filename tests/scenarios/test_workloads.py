@@ -25,7 +25,7 @@ from solvent.bench.market.shard_faults import (
 from solvent.client import BlobFailed, Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.request import most_of, paid_for
+from solvent.ml.submitter.pricing.costs import maximum_cost, paid_for
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
@@ -112,7 +112,7 @@ def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Pat
     both = look_ahead(client, workload.builder.course, offers)
     assert (alone.solvers, both.solvers) == (1, 2)
     assert alone.fee is not None
-    assert 0 < alone.fee <= sum(4 * most_of(price) for price in prices[:-1]) + most_of(prices[-1])
+    assert 0 < alone.fee <= sum(4 * maximum_cost(price) for price in prices[:-1]) + maximum_cost(prices[-1])
     assert alone.seconds is not None
     assert alone.alone is not None
     assert alone.seconds > alone.alone > 0, "rounds of two steps are not worth their waits"

@@ -10,8 +10,9 @@ from solvent.bench.market.harness.tasks import Order, TaskPlan
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import build_call
 from solvent.ml.submitter.pricing.detection_guarantee import Promise
+from solvent.ml.submitter.pricing.offer import offer_with_options
 from solvent.ml.submitter.pricing.worker_snapshot import take_census
-from solvent.ml.submitter.request import Request, offer_with_options
+from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58

@@ -1,4 +1,4 @@
-"""Sizing: audits that ordinary bonds can take, and the cheapest ones that deter tampering of a given value.
+"""Sizing a task's audits: so that ordinary bonds can take them, and so that they deter tampering of a given value.
 
 A verifier locks ten times its fee, so a large audit is split among several verifiers.
 
@@ -16,7 +16,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.certificates.pools import show_percent
 from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.market import find_knowing
+from solvent.ml.submitter.pricing.market import check_programs, find_supporting
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters
@@ -37,25 +37,30 @@ from solvent.runtime.pallets.tasks.window import price_window
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-MOST_SAMPLED, SEGMENTS_PER_SAMPLE = 3, 16
-"""The default sample of a full audit: one in so many of a verifier's segments, and at most so many."""
+SEGMENTS_PER_SAMPLE = 16
+"""In a full audit, a verifier is by default checked on one in this many of its segments."""
+MAXIMUM_SAMPLES = 3
+"""The most segments on which a verifier of a full audit is checked by default."""
 LOCK_REASONS = (tasks.Reason.BOND, tasks.Reason.STAKE_LIMIT, tasks.Reason.BUSY)
 """Why a verifier may be outside a pool that a smaller audit would bring it into."""
 NEARLY_BEST = 0.9
-"""The part of the best catch chance that is enough. Each further verifier replays the initialization, and adds to the
+"""The share of the best catch chance that is enough. Each further verifier replays the initialization, and adds to the
 jackpot fee."""
 
 
 class Choice(NamedTuple):
-    """One way to audit a task: its ``estimate`` without a value and a longer challenge window, the ``stake`` that
-    deters the value, and the ``escrow`` with both. ``market`` has the catch chance of its pool."""
+    """One way to audit a task, priced."""
 
     spec: TaskSpec
     options: Options
     estimate: Estimate
+    """The price without a value to deter, and without a longer challenge window."""
     stake: int
+    """The solver's stake that deters the value."""
     escrow: int
+    """The price with that stake and the challenge window."""
     market: MarketParameters
+    """The network's parameters, with the catch chance of this task's pool."""
 
     @property
     def allowed(self) -> int:
@@ -66,39 +71,53 @@ class Choice(NamedTuple):
 def divide_audit(segments: int, verifiers: int) -> tuple[int, int]:
     """Return the default ``audits`` of a full audit, and how many of its ``verifiers`` have a share."""
     verifiers = min(verifiers, segments)
-    return min(max(segments // verifiers // SEGMENTS_PER_SAMPLE, 1), MOST_SAMPLED), verifiers
+    samples = segments // verifiers // SEGMENTS_PER_SAMPLE
+    return min(max(samples, 1), MAXIMUM_SAMPLES), verifiers
 
 
 def split_audit(pools: Pools, spec: TaskSpec, options: Options) -> TaskSpec:
     """Return a task with its audit divided among more verifiers, if its stake keeps too many of them out."""
-    whole = pools.estimate(spec, options)
-    if whole is None or not pools.may_split:
+    unsplit = pools.estimate(spec, options)
+    if unsplit is None or not pools.may_split:
         return spec
-    if not any(exclusion.reason in LOCK_REASONS for exclusion in whole.pool.exclusions):
+    if not any(exclusion.reason in LOCK_REASONS for exclusion in unsplit.pool.exclusions):
         return spec
-    splits = {spec: whole.pool.stake}
+
+    pool_stakes = {spec: unsplit.pool.stake}
     for split in _list_splits(spec, options, pools.market):
-        pool = (pools.estimate(split, options) or whole).pool
-        if pool.stake > whole.pool.stake and pool.verifiers >= split.verifiers:
-            splits[split] = pool.stake
-    chances = {split: pools.catch_chance(split, options, chosen=True) for split in splits}
+        pool = (pools.estimate(split, options) or unsplit).pool
+        if pool.stake > unsplit.pool.stake and pool.verifiers >= split.verifiers:
+            pool_stakes[split] = pool.stake
+
+    chances = {split: pools.catch_chance(split, options, chosen=True) for split in pool_stakes}
     if not any(chances.values()):  # nothing can be promised, but a wider pool is still harder to capture
-        return max(splits, key=splits.__getitem__)
-    enough = NEARLY_BEST * max(chances.values())
-    good = [split for split in splits if chances[split] >= enough]
-    return min(good, key=lambda split: split.verifiers * (count_audited(split, pools.market, options) + 1))
+        return max(pool_stakes, key=lambda split: pool_stakes[split])
+
+    def count_replayed(split: TaskSpec) -> int:
+        """Return the segments that all verifiers replay together. Each also replays the initialization."""
+        return split.verifiers * (count_audited(split, pools.market, options) + 1)
+
+    sufficient_chance = NEARLY_BEST * max(chances.values())
+    good_splits = [split for split, chance in chances.items() if chance >= sufficient_chance]
+    return min(good_splits, key=count_replayed)
 
 
 def _list_splits(spec: TaskSpec, options: Options, market: MarketParameters) -> Iterator[TaskSpec]:
     """Yield a task with each larger number of verifiers, who together replay at least as many segments."""
-    segments = tasks.segment_count(spec) - 1
-    replayed = segments if options.full_audit else spec.audits * spec.verifiers
+    segments = _count_training_segments(spec)
+    samples = spec.audits * spec.verifiers
+    replayed = segments if options.full_audit else samples
     for verifiers in range(spec.verifiers + 1, min(replayed, market.maximum_verifiers) + 1):
         if options.full_audit:  # the jackpot fee follows the samples, so they are divided too
-            audits = max(min(spec.audits * spec.verifiers, segments) // verifiers, 1)
+            samples_each = min(samples, segments) // verifiers
+            audits = max(samples_each, 1)
         else:
             audits = -(-replayed // verifiers)
         yield replace(spec, audits=audits, verifiers=verifiers)
+
+
+def _count_training_segments(spec: TaskSpec) -> int:
+    return tasks.segment_count(spec) - 1  # the first is the initialization
 
 
 def list_alternatives(
@@ -106,115 +125,146 @@ def list_alternatives(
 ) -> Iterator[tuple[TaskSpec, Options]]:
     """Yield a task as it is, with more audits if it ``may_add`` some, and with a full audit if it ``may_be_full``."""
     yield spec, options
-    segments, most = tasks.segment_count(spec) - 1, client.read(system.PARAMETERS).market.maximum_audits
-    if may_add and not options.full_audit:
-        yield from ((replace(spec, audits=count), options) for count in range(spec.audits + 1, min(segments, most) + 1))
-        if may_be_full:
-            audits, verifiers = divide_audit(segments, spec.verifiers)
-            yield replace(spec, audits=audits, verifiers=verifiers), replace(options, full_audit=True)
+    segments = _count_training_segments(spec)
+    maximum_audits = min(segments, client.read(system.PARAMETERS).market.maximum_audits)
+    if not may_add or options.full_audit:
+        return
+    for audits in range(spec.audits + 1, maximum_audits + 1):
+        yield replace(spec, audits=audits), options
+    if may_be_full:
+        audits, verifiers = divide_audit(segments, spec.verifiers)
+        yield replace(spec, audits=audits, verifiers=verifiers), replace(options, full_audit=True)
 
 
 def choose_cheapest(
     client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools
 ) -> tuple[TaskSpec, Options]:
-    """Return the cheapest alternative whose stake half of the solvers could lock, or else any of them. Only workers
-    on a private task's allowlist count. Raises `InvalidRequest` with what would work.
+    """Return the cheapest alternative whose stake half of the solvers could lock, or else at least one solver.
 
-    A task of one step, such as the last merge of shards, costs next to nothing, so its price limit is raised instead.
+    For a private task, only workers on its allowlist count.
+
+    :raises InvalidRequest: No alternative deters the value. The message says what would work.
     """
-    value = alternatives[0][1].deterred
-    choices = sorted(_list_choices(client, bundle, alternatives, pools), key=lambda one: one.escrow)
-    spec, network = choices[0].spec, client.read(system.PARAMETERS)
-    reserves = compute_reserves(spec, choices[0].estimate, check_bytes(bundle.record.train), network)
-    solvers = _list_rooms(client, workers.SOLVER, spec.price_limit, reserves.solver, pools.allowlist)
-    rooms = (solvers or [0]) if client.read(workers.ROSTER, workers.SOLVER) else [MAXIMUM_AMOUNT]
-    for room in (median_high(rooms), max(rooms)):
-        if found := next((one for one in choices if one.stake <= min(room, one.allowed)), None):
-            return found.spec, found.options
-    best = min(choices, key=lambda one: one.stake)
-    if spec.steps == 1 and best.stake <= max(rooms):
-        return replace(best.spec, price_limit=_enough_limit(best)), best.options
-    raise InvalidRequest(_explain_refusal(value, choices, best, max(rooms)))
+    _, requested_options = alternatives[0]
+    value = requested_options.deterred
+    choices = sorted(_list_choices(client, bundle, alternatives, pools, value), key=lambda choice: choice.escrow)
+    cheapest = choices[0]
+    stake_limits = _list_stake_limits(client, bundle, cheapest, pools.allowlist)
+    highest_limit = max(stake_limits)
+    for stake_limit in (median_high(stake_limits), highest_limit):
+        for choice in choices:
+            if choice.stake <= min(stake_limit, choice.allowed):
+                return choice.spec, choice.options
+
+    least_staked = min(choices, key=lambda choice: choice.stake)
+    if cheapest.spec.steps == 1 and least_staked.stake <= highest_limit:
+        # One step, such as the last merge of shards, costs next to nothing, so its price limit is raised instead.
+        return replace(least_staked.spec, price_limit=_compute_sufficient_limit(least_staked)), least_staked.options
+    raise InvalidRequest(_explain_refusal(value, choices, least_staked, highest_limit))
 
 
 def _list_choices(
-    client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools
+    client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools, value: int
 ) -> list[Choice]:
     """Price the alternatives whose pool can deter anything. Raises `InvalidRequest` if every pool is too narrow."""
     staffed = []
+    pool_shares = []
     for spec, options in alternatives:
         drawn = pools.estimate(spec, options)
         if drawn is not None and drawn.pool.verifiers >= spec.verifiers:
-            staffed.append((spec, options, drawn.pool.share))
+            staffed.append((spec, options))
+            pool_shares.append(drawn.pool.share)
     if not staffed:  # the estimate says that the task would wait, and promises only what holds without those verifiers
         return [_price(client, bundle, spec, options, pools.market.catch_chance) for spec, options in alternatives]
+
     choices = []
-    for spec, options, _ in staffed:
+    for spec, options in staffed:
         # The budget of an earlier release's run covers the audits that deter its value if all can be drawn.
         catch_chance = pools.catch_chance(spec, options, chosen=True) if pools.may_split else pools.market.catch_chance
         if catch_chance:
             choices.append(_price(client, bundle, spec, options, catch_chance))
     if not choices:
-        widest = show_percent(max(share for _, _, share in staffed))
         raise InvalidRequest(
-            f"no stake can deter `value` {show_amount(alternatives[0][1].deterred, 'up')}: verifiers with {widest} of "
-            "all verifier stake could be drawn, and none of them can be relied on. Without `value`, the estimate "
+            f"no stake can deter `value` {show_amount(value, 'up')}: verifiers with {show_percent(max(pool_shares))} "
+            "of all verifier stake could be drawn, and none of them can be relied on. Without `value`, the estimate "
             "says why"
         )
     return choices
 
 
 def _price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options, catch_chance: int) -> Choice:
-    network, record = client.read(system.PARAMETERS), bundle.record
-    programs = check_bytes(record.train), check_bytes(record.init) if record.init else None
-    carried, market = tasks.carried_bytes(network.block), network.market
+    """Price one alternative, with the stake that deters its value in a pool with this ``catch_chance``."""
+    network = client.read(system.PARAMETERS)
+    market = network.market
+    train, init = check_programs(bundle)
+    base_options = replace(options, deterred=0, challenge_blocks=0)
     estimate = tasks.estimate(
-        spec, *programs, market, carried=carried, options=replace(options, deterred=0, challenge_blocks=0)
+        spec, train, init, market, carried=tasks.carried_bytes(network.block), options=base_options
     )
     fee = estimate.solver_fee
     coverage = coverage_of(spec, options)
-    of_pool = replace(market, catch_chance=catch_chance)
-    stake = deterring_stake(options.deterred, fee, *coverage, of_pool)
+    pool_market = replace(market, catch_chance=catch_chance)
+    stake = deterring_stake(options.deterred, fee, *coverage, pool_market)
     if catch_chance < market.catch_chance:
         # The chain sizes the stake as if all verifiers could be drawn. So it is told a value that needs as much.
-        stated = max(deterred_gain(stake, fee, *coverage, market) + 1, options.deterred)
-        options = replace(options, deterred=min(stated, MAXIMUM_AMOUNT))
-        stake = deterring_stake(stated, fee, *coverage, market)
+        stated_value = max(deterred_gain(stake, fee, *coverage, market) + 1, options.deterred)
+        options = replace(options, deterred=min(stated_value, MAXIMUM_AMOUNT))
+        stake = deterring_stake(stated_value, fee, *coverage, market)
     stake = max(stake, estimate.solver_lock)
-    window = price_window(options, market, stake, [estimate.verifier_lock] * spec.verifiers)
-    return Choice(spec, options, estimate, stake, estimate.escrow + window, of_pool)
+    window_fee = price_window(options, market, stake, [estimate.verifier_lock] * spec.verifiers)
+    return Choice(spec, options, estimate, stake, estimate.escrow + window_fee, pool_market)
 
 
-def _list_rooms(client: Client, role: str, limit: int, reserve: int, among: Collection[bytes] | None) -> list[int]:
-    """Return the most that each worker could stake, of those that take tasks with options at this price ``limit``."""
-    knowing, terms = find_knowing(client, role, tasks.OPTIONS_SINCE), dict(client.items(workers.TERMS))
-    return [
-        max(min(one.bond - reserve, terms[key].maximum_stake if key in terms else one.bond), 0)
-        for key, one in client.items(workers.WORKERS)
-        if one.role == role and one.account in knowing and one.capacity and one.price <= limit
-        if among is None or one.account in among
-    ]
+def _list_stake_limits(
+    client: Client, bundle: Bundle, choice: Choice, allowlist: Collection[bytes] | None
+) -> list[int]:
+    """Return the most that each solver could stake, of those that would take this task. The list is never empty."""
+    if not client.read(workers.ROSTER, workers.SOLVER):
+        return [MAXIMUM_AMOUNT]  # the task waits for solvers, whose bonds are unknown
+    program = check_bytes(bundle.record.train)
+    reserve = compute_reserves(choice.spec, choice.estimate, program, client.read(system.PARAMETERS)).solver
+    supporting = find_supporting(client, workers.SOLVER, tasks.OPTIONS_SINCE)
+    terms = dict(client.items(workers.TERMS))
+    stake_limits = []
+    for key, worker in client.items(workers.WORKERS):
+        if worker.role != workers.SOLVER or worker.account not in supporting:
+            continue
+        if not worker.capacity or worker.price > choice.spec.price_limit:
+            continue
+        if allowlist is not None and worker.account not in allowlist:
+            continue
+        own_limit = terms[key].maximum_stake if key in terms else worker.bond
+        stake_limits.append(max(min(worker.bond - reserve, own_limit), 0))
+    return stake_limits or [0]
 
 
-def _enough_limit(choice: Choice) -> int:
+def _compute_sufficient_limit(choice: Choice) -> int:
     """Return a price limit at which the chain accepts a choice's stake."""
     fees = choice.estimate.escrow - choice.estimate.listing_fee
     return choice.stake * choice.spec.price_limit // covering_stake(MAXIMUM_VALUE * fees) + 1
 
 
-def _explain_refusal(value: int, choices: list[Choice], best: Choice, room: int) -> str:
-    deterred = (
-        deterred_gain(min(room, one.allowed), one.estimate.solver_fee, *coverage_of(one.spec, one.options), one.market)
-        for one in choices
-        if one.estimate.solver_lock <= room
-    )
-    needs = f"`value` {show_amount(value, 'up')} needs a stake of {show_amount(best.stake, 'up')}"
-    lower = f"Lower `value` to {show_amount(most, 'down')}, or " if (most := max(deterred, default=0)) else "Instead, "
-    if best.stake <= room:
-        allowed = show_amount(best.allowed, "down")
-        return f"{needs}, and the task's price allows {allowed}. {lower}set `price_limit={_enough_limit(best)}`"
+def _explain_refusal(value: int, choices: list[Choice], least_staked: Choice, stake_limit: int) -> str:
+    """Explain why no choice deters ``value`` if solvers stake up to ``stake_limit``, and what would work."""
+    deterrable = 0
+    for choice in choices:
+        if choice.estimate.solver_lock <= stake_limit:
+            stake = min(stake_limit, choice.allowed)
+            coverage = coverage_of(choice.spec, choice.options)
+            deterrable = max(deterrable, deterred_gain(stake, choice.estimate.solver_fee, *coverage, choice.market))
+
+    needs = f"`value` {show_amount(value, 'up')} needs a stake of {show_amount(least_staked.stake, 'up')}"
+    remedy = f"Lower `value` to {show_amount(deterrable, 'down')}, or " if deterrable else "Instead, "
+    if least_staked.stake <= stake_limit:
+        allowed = show_amount(least_staked.allowed, "down")
+        price_limit = _compute_sufficient_limit(least_staked)
+        return f"{needs}, and the task's price allows {allowed}. {remedy}set `price_limit={price_limit}`"
     return (
-        f"{needs}, and the solvers that could take this task stake at most {format_amount(room)}. {lower}wait "
+        f"{needs}, and the solvers that could take this task stake at most {format_amount(stake_limit)}. {remedy}wait "
         f"for a solver of runtime version {tasks.OPTIONS_SINCE} with that much bond, which asks at most "
-        f"{best.spec.price_limit:,} nano-SOLV per gas"
+        f"{least_staked.spec.price_limit:,} nano-SOLV per gas"
     )
+
+
+MOST_SAMPLED = MAXIMUM_SAMPLES
+"""The name in releases up to 0.4.0."""

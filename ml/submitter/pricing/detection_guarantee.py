@@ -44,11 +44,11 @@ class Promise:
     loss: int
     """The stake that a caught solver is sure to lose."""
     risk: Risk
-    """It holds for ``pool``."""
+    """The guarantee if the draw is from the whole ``pool``."""
     safe_stake: int
     """The least stake of a pool in which colluding verifiers cannot make the task wait."""
     shrunk_risk: Risk
-    """It holds for any part of ``pool`` that has ``safe_stake``."""
+    """The guarantee if the draw is from any part of ``pool`` that has ``safe_stake``."""
     allowlist_risk: Risk | None
     """For a private task, what holds if only ``bad_share`` of its allowlist's stake is bad."""
     wait_seconds: int
@@ -56,7 +56,7 @@ class Promise:
 
     @property
     def assurance(self) -> Assurance:
-        """The figures for the pool, with a sentence that names their condition."""
+        """The detection probability and the deterred value for the pool, with a sentence on their condition."""
         text = f"{self._describe_detection()}; {self._describe_loss()}."
         return Assurance(self.level, self.risk.detection, self.loss, self.risk.deterred, text)
 
@@ -114,8 +114,9 @@ class Promise:
         return f"{caught} {honest}, and at least {least} {condition}"
 
     def _describe_loss(self) -> str:
-        stake = f" and a stake of {show_amount(self.loss, 'down')}" if self.loss else ""
-        loss = f"a caught solver loses its fee{stake}"
+        loss = "a caught solver loses its fee"
+        if self.loss:
+            loss += f" and a stake of {show_amount(self.loss, 'down')}"
         if self._is_tolerant:
             return f"{loss}, but tampering within the tolerance is not detected"
         if not self.risk.deterred:
@@ -153,7 +154,8 @@ class Promise:
 
 
 def _show_duration(seconds: int) -> str:
-    return f"{seconds // 3600:,} hours" if seconds >= 2 * 3600 else f"{seconds:,} seconds"
+    hours = seconds // 3600
+    return f"{hours:,} hours" if hours >= 2 else f"{seconds:,} seconds"
 
 
 def make_promise(
@@ -165,10 +167,13 @@ def make_promise(
     segments, audits, verifiers = coverage_of(spec, options)
     floor = 0
     safe_stake = 0
+    fewest_verifiers = 0
     if drawn is not None:
         verifiers = min(verifiers, drawn.pool.verifiers)
         floor = pools.compute_floor(drawn)
         safe_stake = pools.compute_safe_stake(drawn)
+        # A pool that has shrunk may have fewer members than the task asks for.
+        fewest_verifiers = min(verifiers, _count_fewest(drawn.bonds, safe_stake))
 
     def compute_risk(catch_chance: int, verifiers: int) -> Risk:
         detection = detection_of_one(segments, audits, verifiers, catch_chance)
@@ -177,8 +182,6 @@ def make_promise(
         market = codec.replace(pools.market, catch_chance=catch_chance)
         return Risk(detection, deterred_gain(loss, estimate.solver_fee, segments, audits, verifiers, market))
 
-    # A pool that has shrunk may have fewer members than the task asks for.
-    fewest = _count_fewest(drawn.bonds, safe_stake) if drawn else 0
     allowlist_risk = None
     if pools.allowlist is not None:
         allowlist_risk = compute_risk(pools.catch_chance(spec, options, chosen=True), verifiers)
@@ -194,7 +197,7 @@ def make_promise(
         loss=loss,
         risk=compute_risk(pools.catch_chance(spec, options), verifiers),
         safe_stake=safe_stake,
-        shrunk_risk=compute_risk(pools.catch_chance(spec, options, safe_stake), min(verifiers, fewest)),
+        shrunk_risk=compute_risk(pools.catch_chance(spec, options, safe_stake), fewest_verifiers),
         allowlist_risk=allowlist_risk,
         wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000 if drawn else 0,
     )
@@ -202,11 +205,14 @@ def make_promise(
 
 def _count_fewest(bonds: Sequence[int], stake: int) -> int:
     """Return how few of these bonds, the largest first, make up a stake."""
-    return next((count for count in range(len(bonds)) if sum(bonds[:count]) >= stake), len(bonds))
+    for count in range(len(bonds)):
+        if sum(bonds[:count]) >= stake:
+            return count
+    return len(bonds)
 
 
 def find_weakest(promises: Sequence[Promise]) -> Promise:
-    """Return the narrowest pool of several tasks, with their lowest figures: a false segment in any plants weights."""
+    """Return the narrowest pool of several tasks with their lowest guarantees: one false task spoils the model."""
     narrowest = min(promises, key=lambda promise: promise.pool.share if promise.pool else 0)
     allowlist_risks = [promise.allowlist_risk for promise in promises if promise.allowlist_risk]
     requirements = tasks.Requirements(

@@ -1,4 +1,4 @@
-"""Whether the market would take a task: the gas price, workers that meet its requirements, and space in a block.
+"""Whether the market would take a task: the gas price, and the workers that meet its requirements.
 
 A draw takes the cheapest `ELIGIBLE` solvers and pays the next one's ask, so one more has to be under the price limit,
 or the limit is paid. Verifiers are always paid the limit.
@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.errors import TaskTooLarge
 from solvent.ml.submitter.pricing.detection_guarantee import Promise, make_promise
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.ml.training.precision.int8_programs import estimate_saving
-from solvent.runtime.codec import encode
+from solvent.moved import forward
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Options, TaskSpec
@@ -28,47 +27,55 @@ from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.workers.consent import CONSENT_SINCE
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
-from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
+from solvent.runtime.parameters import BlockParameters
+from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operators_int8 import INT8_SINCE
 from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
-from solvent.runtime.weights import compute_extrinsic_weight
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-USUAL_LIMIT = 100
-"""Most units for a unit of gas where neither the submitter nor the workers say otherwise."""
+__getattr__ = forward(__name__)
+
+DEFAULT_PRICE_LIMIT = 100
+"""The highest price limit that a task gets by default, in nano-SOLV per gas."""
 NOTABLE_SAVING = 0.1
+"""The share of the gas that int8 must save for an estimate to suggest it."""
 
 
-def going_price(client: Client) -> int | None:
+def market_price(client: Client) -> int | None:
     """Return the lowest price at which a draw has a choice of solvers and verifiers; None if a role has no worker."""
-    least, prices = client.read(system.PARAMETERS).market.minimum_bond, list[int]()
-    there = [one for _, one in client.items(workers.WORKERS) if one.bond >= least and one.capacity]
+    minimum_bond = client.read(system.PARAMETERS).market.minimum_bond
+    active = [worker for _, worker in client.items(workers.WORKERS) if worker.bond >= minimum_bond and worker.capacity]
+    prices: list[int] = []
     for role in workers.ROLES:
-        asks = sorted(one.price for one in there if one.role == role)[: ELIGIBLE + 1]
+        asks = sorted(worker.price for worker in active if worker.role == role)
         if not asks:
             return None
-        prices.append(asks[-1])
+        prices.append(max(asks[: ELIGIBLE + 1]))
     return max(prices)
 
 
-def usual_limit(client: Client) -> int:
-    """Return the default price limit: the market price, at most `USUAL_LIMIT`."""
-    return min(going_price(client) or USUAL_LIMIT, USUAL_LIMIT)
+def default_price_limit(client: Client) -> int:
+    """Return the market price, at most `DEFAULT_PRICE_LIMIT`."""
+    return min(market_price(client) or DEFAULT_PRICE_LIMIT, DEFAULT_PRICE_LIMIT)
 
 
 class Needs(NamedTuple):
-    """A task's runtime version (``rules``), how many bonded solvers and verifiers support it, why none would take the
-    task (``obstacle``; empty if some would), and the market's gas price (``going``; None without workers). They hold
-    for a task with these ``options``, which has this ``assurance``."""
+    """What a task requires of workers, and how far the market meets that."""
 
     rules: int
+    """The runtime version that its workers must support."""
     solvers: int
+    """How many bonded solvers support the task."""
     verifiers: int
+    """How many bonded verifiers support the task."""
     obstacle: str
+    """Why the task would wait; empty if it would not."""
     going: int | None = None
+    """The market's gas price; None without workers."""
     options: Options = NO_OPTIONS
+    """The options for which all of this holds."""
     assurance: Assurance | None = None
     min_speed: float = 0.0
     """In GFLOP/s."""
@@ -80,35 +87,55 @@ class Needs(NamedTuple):
 
     @property
     def int8_advice(self) -> str:
-        """A sentence on `int8_saving`, if there is one."""
+        """A sentence on `int8_saving`; empty without a saving."""
+        if not self.int8_saving:
+            return ""
         switch = 'SOLVENT_MATMUL = "int8" in a task file, matmul="int8" in Python; see docs/int8.md'
-        return (
-            f"int8 matmuls would save about {self.int8_saving:.0%} of the gas ({switch})." if self.int8_saving else ""
-        )
+        return f"int8 matmuls would save about {self.int8_saving:.0%} of the gas ({switch})."
 
 
 def needs_of(
     client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options, pools: Pools
 ) -> Needs:
     """Return a submission's requirements, and how many workers meet them."""
-    rules, footprint = _measure(client, bundle, spec, options)
-    optional = max(rules, tasks.OPTIONS_SINCE) if options != NO_OPTIONS else rules
-    solvers = len(find_knowing(client, workers.SOLVER, optional))
-    verifiers = len(find_knowing(client, workers.VERIFIER, optional if options.full_audit else rules))
+    program_version, footprint = _find_version_and_footprint(client, bundle, spec, options)
+    # Any option concerns the solver, but only a full audit concerns the verifiers.
+    solver_version = program_version if options == NO_OPTIONS else max(program_version, tasks.OPTIONS_SINCE)
+    verifier_version = solver_version if options.full_audit else program_version
+    solvers = find_supporting(client, workers.SOLVER, solver_version)
+    verifiers = find_supporting(client, workers.VERIFIER, verifier_version)
+
     reserves = reserves_for(client, bundle, spec, estimate, options)
     obstacle = find_obstacle(client, spec, estimate, reserves, footprint)
-    obstacle = obstacle or _find_too_slow(client, spec, options.minimum_speed)
+    if not obstacle:
+        obstacle = _find_speed_obstacle(client, spec, options.minimum_speed)
+
     block = client.read(system.PARAMETERS).block
-    lock = compute_reservation(estimate, reserves, workers.SOLVER)
-    is_slashable = pools.can_require_slashable(spec, options, lock, footprint.of(workers.SOLVER))
+    solver_lock = compute_reservation(estimate, reserves, workers.SOLVER)
+    is_slashable = pools.can_require_slashable(spec, options, solver_lock, footprint.of(workers.SOLVER))
     promise = make_promise(pools, spec, estimate, options, is_slashable, block.slot_milliseconds)
-    speed = speed_in_operations(options.minimum_speed, block) / 1e9
-    going = going_price(client)
-    return Needs(optional, solvers, verifiers, obstacle, going, options, promise.assurance, speed, promise=promise)
+    return Needs(
+        rules=solver_version,
+        solvers=len(solvers),
+        verifiers=len(verifiers),
+        obstacle=obstacle,
+        going=market_price(client),
+        options=options,
+        assurance=promise.assurance,
+        min_speed=_in_gflops(options.minimum_speed, block),
+        promise=promise,
+    )
+
+
+def check_programs(bundle: Bundle) -> tuple[CheckedProgram, CheckedProgram | None]:
+    """Return a bundle's checked training program, and its initialization program if it has one."""
+    train = check_bytes(bundle.record.train)
+    init = check_bytes(bundle.record.init) if bundle.record.init else None
+    return train, init
 
 
 def find_int8_saving(client: Client, bundle: Bundle, spec: TaskSpec) -> float:
-    """Return `Needs.int8_saving`."""
+    """Return the share of the gas that int8 would save; 0 if it is little, or the task cannot use int8."""
     if spec.mode != tasks.EXACT or client.read(system.RUNTIME_VERSION) < INT8_SINCE:
         return 0.0
     saving = estimate_saving(check_bytes(bundle.record.train))
@@ -117,60 +144,80 @@ def find_int8_saving(client: Client, bundle: Bundle, spec: TaskSpec) -> float:
 
 def wants_recomputation(client: Client, bundle: Bundle, spec: TaskSpec) -> bool:
     """Return whether a task is submitted with `Options.recompute`: if its step is large, and the network allows it."""
-    train, init = bundle.record.train, bundle.record.init
-    if spec.mode != tasks.EXACT or not prefers_recomputation(check_bytes(train)):
+    if spec.mode != tasks.EXACT or not prefers_recomputation(check_bytes(bundle.record.train)):
         return False
-    is_known = client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE
-    return is_known and (not init or find_schedule(check_bytes(init)) is not None)
+    if client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
+        return False
+    init = bundle.record.init
+    return not init or find_schedule(check_bytes(init)) is not None
 
 
-def _measure(client: Client, bundle: Bundle, spec: TaskSpec, options: Options) -> tuple[int, tasks.Footprint]:
+def _find_version_and_footprint(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options
+) -> tuple[int, tasks.Footprint]:
     """Return the runtime version that a task needs, and its memory and disk footprint."""
-    record = bundle.record
-    program, init = check_bytes(record.train), check_bytes(record.init) if record.init else None
-    derived = derive_programs(spec, program, client.read(system.PARAMETERS).market.noise_replays)
-    programs = list_programs(program, init, derived)
-    start = [Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
-    rules = tasks.newest_part(spec, program, init, derived, options).since
-    return rules, tasks.compute_footprint(spec, programs, start, options.recompute)
+    train, init = check_programs(bundle)
+    derived = derive_programs(spec, train, client.read(system.PARAMETERS).market.noise_replays)
+    programs = list_programs(train, init, derived)
+    # The footprint depends only on the sizes of the start tensors, so their roots are left blank.
+    start_tensors = [Item(bytes(32), tensor_type.bytes) for _, _, tensor_type in (init or train).start_state]
+    version = tasks.newest_part(spec, train, init, derived, options).since
+    return version, tasks.compute_footprint(spec, programs, start_tensors, options.recompute)
 
 
 def find_solvers(
     client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, is_slashable: bool = False
 ) -> list[Ask]:
     """Return the asks of the solvers that could be drawn now for a task, which may require a slashable one."""
-    rules, footprint = _measure(client, bundle, spec, Options(recompute=wants_recomputation(client, bundle, spec)))
+    options = Options(recompute=wants_recomputation(client, bundle, spec))
+    version, footprint = _find_version_and_footprint(client, bundle, spec, options)
     if is_slashable:
-        rules = max(rules, CONSENT_SINCE)
-    lock = compute_reservation(estimate, reserves_for(client, bundle, spec, estimate), workers.SOLVER).total
-    least, needed = client.read(system.PARAMETERS).market.minimum_bond, footprint.of(workers.SOLVER)
-    knowing, stated = find_knowing(client, workers.SOLVER, rules), dict(client.items(workers.LIMITS))
+        version = max(version, CONSENT_SINCE)
+    reserves = reserves_for(client, bundle, spec, estimate)
+    lock = compute_reservation(estimate, reserves, workers.SOLVER).total
+    minimum_bond = client.read(system.PARAMETERS).market.minimum_bond
+    resources = footprint.of(workers.SOLVER)
+    supporting = find_supporting(client, workers.SOLVER, version)
+    limits = dict(client.items(workers.LIMITS))
     return [
         Ask(worker.price, worker.account, worker.bond)
         for key, worker in client.items(workers.WORKERS)
         if worker.role == workers.SOLVER
-        and worker.account in knowing
+        and worker.account in supporting
         and worker.price <= spec.price_limit
-        and worker.bond >= max(least, worker.locked + lock)
+        and worker.bond >= max(minimum_bond, worker.locked + lock)
         and len(worker.jobs) < worker.capacity
-        and stated.get(key, needed).covers(needed)
+        and (key not in limits or limits[key].covers(resources))
     ]
 
 
 def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int) -> int:
-    """Return the value to state for a task: as much of ``wanted`` as half of its solvers would stake for, each with a
-    quarter of its free bond. It is 0 on a runtime without values."""
+    """Return a task's `Options.value`: what a refuted proof costs its submitter, not the user's ``--value``.
+
+    It is as much of ``wanted`` as half of the task's solvers would stake for, each with a quarter of its free bond. It
+    is 0 on a runtime without options.
+    """
     if not wanted or client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
         return 0
-    knowing, terms = find_knowing(client, workers.SOLVER, tasks.OPTIONS_SINCE), dict(client.items(workers.TERMS))
-    rooms = []
+    supporting = find_supporting(client, workers.SOLVER, tasks.OPTIONS_SINCE)
+    terms = dict(client.items(workers.TERMS))
+    spare_stakes = []
     for key, worker in client.items(workers.WORKERS):
-        if worker.role == workers.SOLVER and worker.bond and worker.capacity and worker.price <= spec.price_limit:
-            most = min((worker.bond - worker.locked) // 4, terms[key].maximum_stake if key in terms else worker.bond)
-            rooms.append(max(most - estimate.solver_lock, 0) if worker.account in knowing else 0)
-    fees = estimate.solver_fee + spec.verifiers * estimate.verifier_fee + estimate.profile_fee
-    price = fees + estimate.treasury_fee + estimate.jackpot_fee + estimate.listing_fee  # without a longer window
-    return min(wanted, largest_value(price, estimate.solver_lock), covered_by(median_low(rooms or [0])))
+        is_active_solver = worker.role == workers.SOLVER and worker.bond and worker.capacity
+        if not is_active_solver or worker.price > spec.price_limit:
+            continue
+        if worker.account not in supporting:
+            spare_stakes.append(0)
+            continue
+        stake_limit = terms[key].maximum_stake if key in terms else worker.bond
+        stake = min((worker.bond - worker.locked) // 4, stake_limit)
+        spare_stakes.append(max(stake - estimate.solver_lock, 0))
+    worker_fees = estimate.solver_fee + spec.verifiers * estimate.verifier_fee + estimate.profile_fee
+    # This is the escrow without the pay for a longer challenge window.
+    price = worker_fees + estimate.treasury_fee + estimate.jackpot_fee + estimate.listing_fee
+    allowed_by_chain = largest_value(price, estimate.solver_lock)
+    covered_by_solvers = covered_by(median_low(spare_stakes or [0]))
+    return min(wanted, allowed_by_chain, covered_by_solvers)
 
 
 def reserves_for(
@@ -185,99 +232,84 @@ def reserves_for(
 def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: Reserves, size: tasks.Footprint) -> str:
     """Explain why a task would wait: too few workers, or their prices, bonds or resource limits. Empty if it won't."""
     active = {key: worker for key, worker in client.items(workers.WORKERS) if worker.bond and worker.capacity}
-    stated = dict(client.items(workers.LIMITS))
-    for role, wanted in ((workers.SOLVER, 1), (workers.VERIFIER, spec.verifiers)):
-        lock, needed = compute_reservation(estimate, reserves, role).total, size.of(role)
-        members, waits = {key: one for key, one in active.items() if one.role == role}, f"It would wait for a {role}"
-        if len(members) < wanted:
-            return f"{waits}: it needs {wanted}, and {len(members)} are registered."
-        if (price := sorted(one.price for one in members.values())[wanted - 1]) > spec.price_limit:
+    limits = dict(client.items(workers.LIMITS))
+    for role, count in _count_by_role(spec).items():
+        waits = f"It would wait for a {role}"
+        members = {key: worker for key, worker in active.items() if worker.role == role}
+        if len(members) < count:
+            return f"{waits}: it needs {count}, and {len(members)} are registered."
+
+        asks = sorted(worker.price for worker in members.values())
+        price = asks[count - 1]
+        if price > spec.price_limit:
             return f"{waits}: they ask {price:,} nano-SOLV per gas or more, and the limit is {spec.price_limit:,}."
-        if (bond := sorted(one.bond for one in members.values() if one.price <= spec.price_limit)[-wanted]) < lock:
+
+        lock = compute_reservation(estimate, reserves, role).total
+        bonds = sorted(worker.bond for worker in members.values() if worker.price <= spec.price_limit)
+        bond = bonds[-count]
+        if bond < lock:
             remedy = "A lower price limit locks less" if spec.price_limit > price else "Fewer steps per task lock less"
             return (
                 f"{waits}: it locks {show_amount(lock, 'up')} of a bond, and theirs are at most "
                 f"{format_amount(bond)}. {remedy}."
             )
-        if (able := sum(stated.get(key, needed).covers(needed) for key in members)) < wanted:
-            memory, disk = (-(-one // 2**20) for one in (needed.memory, needed.disk))
+
+        resources = size.of(role)
+        able = [key for key in members if key not in limits or limits[key].covers(resources)]
+        if len(able) < count:
+            memory_mib = -(-resources.memory // 2**20)
+            disk_mib = -(-resources.disk // 2**20)
             return (
-                f"{waits}: it needs {memory:,} MiB of memory and {disk:,} MiB of disk, and {able} allow that much. "
-                "Smaller batches take less memory, fewer checkpoints less disk."
+                f"{waits}: it needs {memory_mib:,} MiB of memory and {disk_mib:,} MiB of disk, and {len(able)} allow "
+                "that much. Smaller batches take less memory, fewer checkpoints less disk."
             )
     return ""
 
 
-def _find_too_slow(client: Client, spec: TaskSpec, speed: int) -> str:
+def _find_speed_obstacle(client: Client, spec: TaskSpec, minimum_speed: int) -> str:
     """Explain that too few workers promise a task's minimum speed. Empty if enough do."""
-    terms = list(client.items(workers.TERMS)) if speed else []
-    for role, wanted in ((workers.SOLVER, 1), (workers.VERIFIER, spec.verifiers)) if speed else ():
-        promised = sorted([0] * wanted + [one.speed for (_, where), one in terms if where == role])[-wanted]
-        if promised < speed:
+    if not minimum_speed:
+        return ""
+    all_terms = list(client.items(workers.TERMS))
+    for role, count in _count_by_role(spec).items():
+        speeds = sorted(terms.speed for (_, worker_role), terms in all_terms if worker_role == role)
+        promised_speed = speeds[-count] if len(speeds) >= count else 0
+        if promised_speed < minimum_speed:
             block = client.read(system.PARAMETERS).block
-            needed, there = (speed_in_operations(one, block) / 1e9 for one in (speed, promised))
+            needed = _in_gflops(minimum_speed, block)
+            promised = _in_gflops(promised_speed, block)
             return (
-                f"It would wait for a {role}: it needs {needed:,g} GFLOP/s, and they promise {there:,g}. "
+                f"It would wait for a {role}: it needs {needed:,g} GFLOP/s, and they promise {promised:,g}. "
                 "Lower the minimum speed if you set it, or else the steps per task (`task train` divides a training "
                 "into parts). Workers promise more with `--speed`."
             )
     return ""
 
 
-def find_knowing(client: Client, role: str, rules: int) -> frozenset[bytes]:
-    """Return the workers of a role that support a runtime version."""
+def _count_by_role(spec: TaskSpec) -> dict[str, int]:
+    """Return how many workers of each role a task needs."""
+    return {workers.SOLVER: 1, workers.VERIFIER: spec.verifiers}
+
+
+def _in_gflops(gas_per_block: int, block: BlockParameters) -> float:
+    return speed_in_operations(gas_per_block, block) / 1e9
+
+
+def find_supporting(client: Client, role: str, rules: int) -> frozenset[bytes]:
+    """Return the accounts of the workers in a role that support runtime version ``rules``."""
     members = frozenset(client.read(workers.ROSTER, role) or ())
     if rules == system.FIRST_RULES:
         return members
-    known = client.items(workers.KNOWLEDGE)
-    return members.intersection(who for (who, where), said in known if where == role and said.rules >= rules)
+    declared = [
+        account
+        for (account, worker_role), declaration in client.items(workers.KNOWLEDGE)
+        if worker_role == role and declaration.rules >= rules
+    ]
+    return members.intersection(declared)
 
 
-ENVELOPE_BYTES = 256
-"""What an extrinsic has around a submission, at most."""
-ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
-
-
-class Load(NamedTuple):
-    """A submission's share of a block: its weight in nanoseconds, and its bytes."""
-
-    weight: int
-    length: int
-
-    def excess(self, block: BlockParameters) -> str:
-        """Describe which block limit is exceeded, with both values; empty if the submission fits."""
-        weight, length = (limit * block.normal_share // PARTS for limit in (block.weight_limit, block.length_limit))
-        if self.weight > weight:
-            return f"checking its programs takes {self.weight / 1e6:,.0f} ms, and a block has {weight // 10**6:,}"
-        if self.length > length:
-            return f"it has {self.length:,} bytes, and a block takes {length:,}"
-        return ""
-
-
-def load_of(submission: tasks.Submit, distinct: int, options: Options = NO_OPTIONS) -> Load:
-    """Return the load of a submission, given the number of distinct nodes in its programs."""
-    length = len(encode(submission)) + ENVELOPE_BYTES
-    more = tasks.weigh_options(submission, options) if options != NO_OPTIONS else 0
-    return Load(compute_extrinsic_weight(length, tasks.weigh_submission(submission, distinct) + more), length)
-
-
-def describe_refusals(load: Load) -> str:
-    """Describe which presets have blocks too small for a submission, and why; empty if none has."""
-    reasons: dict[str, list[str]] = {}
-    for name, preset in PRESETS.items():
-        reasons.setdefault(load.excess(preset.block), []).append(name)
-    reasons.pop("", None)
-    return "; ".join(f"{', '.join(names)}: {reason}" for reason, names in reasons.items())
-
-
-def require_room(client: Client, submission: tasks.Submit, options: Options = NO_OPTIONS) -> None:
-    """Raise `TaskTooLarge` if a submission fits no block.
-
-    Runtime version 1 counts differently, and refuses it itself.
-    """
-    if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
-        return
-    parameters = client.read(system.PARAMETERS)
-    excess = load_of(submission, tasks.count_distinct(submission, parameters.market), options).excess(parameters.block)
-    if excess:
-        raise TaskTooLarge(f"this network cannot take the task: {excess}; {ADVICE}")
+# The names in releases up to 0.4.0.
+USUAL_LIMIT = DEFAULT_PRICE_LIMIT
+going_price = market_price
+usual_limit = default_price_limit
+find_knowing = find_supporting

@@ -6,54 +6,69 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.market import wants_recomputation
-from solvent.runtime.codec import replace
+from solvent.ml.submitter.pricing.market import check_programs, wants_recomputation
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import Options, TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.speed import speed_in_gas
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-MOST_GFLOPS = 2**24
+MAXIMUM_GFLOPS = 2**24
+_DEFAULT_SPEEDS = [2**power for power in range(MAXIMUM_GFLOPS.bit_length())]
+"""The speeds, in GFLOP/s, that a large task may get if it names none."""
 
 
 def count_training_blocks(client: Client, bundle: Bundle, spec: TaskSpec, options: Options) -> int:
     """Return the shortest training deadline that the chain accepts for a task with these options."""
-    train, init = check_bytes(bundle.record.train), check_bytes(bundle.record.init) if bundle.record.init else None
+    train, init = check_programs(bundle)
     return tasks.minimum_training_blocks(spec, train, init, client.read(system.PARAMETERS).market, options)
 
 
-def choose_pace(client: Client, bundle: Bundle, spec: TaskSpec, gflops: float | None) -> Options:
+def choose_deadline_options(client: Client, bundle: Bundle, spec: TaskSpec, gflops: float | None) -> Options:
     """Return the options for a minimum speed of ``gflops``. Without one, it is the least that the task needs.
 
     :raises InvalidRequest: The training does not fit the network's longest deadline. The message names what would.
     """
-    network, has_speeds = client.read(system.PARAMETERS), client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE
-    plain = Options(recompute=wants_recomputation(client, bundle, spec))
-    longest: int = network.market.maximum_training_blocks
+    network = client.read(system.PARAMETERS)
+    supports_speeds = client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE
+    recompute = wants_recomputation(client, bundle, spec)
+    longest_deadline: int = network.market.maximum_training_blocks
 
-    def at(speed: float) -> Options:
-        return replace(plain, minimum_speed=speed_in_gas(round(speed * 10**9), network.block))
+    def options_at(speed: float) -> Options:
+        return Options(recompute=recompute, minimum_speed=speed_in_gas(round(speed * 10**9), network.block))
 
-    def fits(speed: float) -> bool:
-        return count_training_blocks(client, bundle, spec, at(speed)) <= longest
+    def deadline_at(speed: float) -> int:
+        return count_training_blocks(client, bundle, spec, options_at(speed))
 
-    if gflops and not has_speeds:
+    if gflops and not supports_speeds:
         raise InvalidRequest(
             f"`min_speed` needs runtime version {tasks.OPTIONS_SINCE}; wait for this network's upgrade"
         )
-    if fits(gflops or 0):
-        return at(gflops or 0)
-    least = next(filter(fits, (2**power for power in range(MOST_GFLOPS.bit_length()))), None) if has_speeds else None
-    if least and not gflops:
-        return at(least)
-    needed = count_training_blocks(client, bundle, spec, at(gflops or 0))
-    steps = spec.steps * (longest - network.market.minimum_training_blocks) // needed
-    remedies = [f"raise `min_speed` to {least:,}"] if least else []
-    remedies += [f"train at most {steps:,} steps per task, with `until` or `task train`"] if steps else []
+    requested_speed = gflops or 0
+    deadline = deadline_at(requested_speed)
+    if deadline <= longest_deadline:
+        return options_at(requested_speed)
+
+    sufficient_speed = None
+    if supports_speeds:
+        sufficient_speed = next((speed for speed in _DEFAULT_SPEEDS if deadline_at(speed) <= longest_deadline), None)
+    if sufficient_speed and not gflops:
+        return options_at(sufficient_speed)
+
+    remedies = []
+    if sufficient_speed:
+        remedies.append(f"raise `min_speed` to {sufficient_speed:,}")
+    fitting_steps = spec.steps * (longest_deadline - network.market.minimum_training_blocks) // deadline
+    if fitting_steps:
+        remedies.append(f"train at most {fitting_steps:,} steps per task, with `until` or `task train`")
+    advice = ", or ".join(remedies) or "use a smaller batch or shorter rows"
     raise InvalidRequest(
-        f"{spec.steps:,} steps need a deadline of {needed:,} blocks, and this network allows {longest:,}: "
-        + ", or ".join(remedies or ["use a smaller batch or shorter rows"])
+        f"{spec.steps:,} steps need a deadline of {deadline:,} blocks, and this network allows {longest_deadline:,}: "
+        f"{advice}"
     )
+
+
+# The names in releases up to 0.4.0.
+MOST_GFLOPS = MAXIMUM_GFLOPS
+choose_pace = choose_deadline_options

@@ -36,12 +36,13 @@ def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws
     :param stake: their sum, or less, for whatever part of the pool has that much.
     :param bad_stake: the stake that is careless or colludes, in units times parts.
     """
-    earlier = draws - 1
-    left = stake - sum(bonds[:earlier])
-    if left <= 0:
+    earlier_draws = draws - 1
+    least_left = stake - sum(bonds[:earlier_draws])
+    if least_left <= 0:
         return 0
-    bad = -(-bad_stake * (stake - earlier * bonds[-1]) // (stake * left))
-    return max(PARTS - bad, 0)
+    most_left = stake - earlier_draws * bonds[-1]
+    bad_chance = -(-bad_stake * most_left // (stake * least_left))
+    return max(PARTS - bad_chance, 0)
 
 
 class Pools:
@@ -55,18 +56,18 @@ class Pools:
         self._programs = bundle.record.train, bundle.record.init
         self._submitter = census.submitter or None
         self._state = build_state(client, census)
-        self._known: dict[tuple[int, int, Options], tasks.PoolEstimate | None] = {}
+        self._estimates: dict[tuple[int, int, Options], tasks.PoolEstimate | None] = {}
 
     def estimate(self, spec: TaskSpec, options: Options) -> tasks.PoolEstimate | None:
         """Return the verifiers that could be drawn; None before runtime version 4, whose draws can be steered."""
         if self.rules < tasks.OPTIONS_SINCE:
             return None
         options = replace(options, deterred=0, value=0)  # these change only the solver's stake
-        terms = spec.price_limit, count_audited(spec, self.market, options), options
-        if terms not in self._known:
+        key = spec.price_limit, count_audited(spec, self.market, options), options
+        if key not in self._estimates:
             submission = encode(spec), *self._programs
-            self._known[terms] = pool_as_of(self._state, submission, options, self._submitter, self.allowlist)
-        return self._known[terms]
+            self._estimates[key] = pool_as_of(self._state, submission, options, self._submitter, self.allowlist)
+        return self._estimates[key]
 
     def catch_chance(self, spec: TaskSpec, options: Options, stake: int | None = None, chosen: bool = False) -> int:
         """Return the least chance, in parts, that a verifier of this task notices a false segment that it has drawn.
@@ -99,14 +100,15 @@ class Pools:
         In a smaller pool no chance holds. Colluding verifiers can step out whenever they dislike a beacon, so that the
         task waits and takes another one.
         """
-        return self.compute_floor(estimate) + -(-self._compute_bad_stake(estimate.pool, chosen) // PARTS)
+        bad_units = -(-self._compute_bad_stake(estimate.pool, chosen) // PARTS)
+        return self.compute_floor(estimate) + bad_units
 
     def _compute_bad_stake(self, pool: tasks.Pool, chosen: bool) -> int:
         """Return the stake that may be careless or collude, in units times parts."""
-        counted = pool.all_stake
+        stake = pool.all_stake
         if chosen:
-            counted -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
-        return counted * (PARTS - self.market.catch_chance)
+            stake -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
+        return stake * (PARTS - self.market.catch_chance)
 
     def can_require_slashable(
         self, spec: TaskSpec, options: Options, lock: Reservation, needed: workers.Limits

@@ -33,7 +33,7 @@ MAPS: Sequence[Map[Any, Any]] = (
     caps.HELD,
 )
 """What a draw reads about every worker. To fetch these key by key would take thousands of calls."""
-PREFIXES = frozenset(stored.prefix for stored in MAPS)
+PREFIXES = frozenset(storage_map.prefix for storage_map in MAPS)
 
 
 class Census(Record):
@@ -49,13 +49,13 @@ def take_census(client: Client, submitter: bytes = b"", may_split: bool = True) 
     """Read the workers from a node of any release."""
     entries = {}
     rosters: dict[str, list[bytes]] = {role: [] for role in workers.ROLES}
-    for stored in MAPS:
-        if stored is workers.ROSTER:
+    for storage_map in MAPS:
+        if storage_map is workers.ROSTER:
             continue
-        for key, value in client.items(stored):
-            entries[stored.key(key)] = encode(value)
+        for key, value in client.items(storage_map):
+            entries[storage_map.key(key)] = encode(value)
             # The node's own rosters could be of another block than its workers.
-            if stored is workers.WORKERS and value.bond:
+            if storage_map is workers.WORKERS and value.bond:
                 rosters[value.role].append(value.account)
     for role, accounts in rosters.items():
         entries[workers.ROSTER.key(role)] = encode(tuple(accounts))
@@ -63,7 +63,7 @@ def take_census(client: Client, submitter: bytes = b"", may_split: bool = True) 
 
 
 def write_census(census: Census, folder: Path) -> None:
-    """Keep a census in a run's folder."""
+    """Store a census in a run's folder."""
     write_atomically(folder / CENSUS_FILE, encode(census))
 
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from solvent.cli.task.main import command
 from solvent.ml.progress import Progress, reporting
-from solvent.ml.submitter.request import thrifty_interval
+from solvent.ml.submitter.pricing.task_terms import cheapest_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.pallets import tasks
@@ -173,7 +173,7 @@ def test_long_tasks_are_cut_into_more_segments_so_that_audits_stay_cheap(
     counts = []
     for steps in (6, 200, 20_000, 10**7):
         longer = Bundle(bundle.folder, codec.replace(bundle.record, steps=steps))
-        counts.append(-(-steps // thrifty_interval(longer, steps)))
+        counts.append(-(-steps // cheapest_interval(longer, steps)))
     assert counts[:2] == [3, 10]
     assert 10 < counts[2] < counts[3] == 100
 
@@ -184,6 +184,6 @@ def test_no_segment_has_a_single_step_which_nobody_could_prove_to_have_replayed(
 ) -> None:
     bundle = Bundle.open(compiled[0])
     for steps in range(2, 300):
-        interval = thrifty_interval(Bundle(bundle.folder, codec.replace(bundle.record, steps=steps)), steps)
+        interval = cheapest_interval(Bundle(bundle.folder, codec.replace(bundle.record, steps=steps)), steps)
         assert min(interval, steps) > 1
         assert steps % min(interval, steps) != 1

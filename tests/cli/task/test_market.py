@@ -11,7 +11,8 @@ import pytest
 
 from solvent.cli.task.options import in_options
 from solvent.client import Client
-from solvent.ml.submitter.request import Request, usable_interval
+from solvent.ml.submitter.pricing.task_terms import usable_interval
+from solvent.ml.submitter.request import Request
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import tasks

@@ -21,7 +21,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.snapshots import find_tasks
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.request import paid_for
+from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.workloads.released import Division, Round, train_together
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups

@@ -12,7 +12,7 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.engine.builder import make_builder
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.request import USUAL
+from solvent.ml.submitter.request import DEFAULT_REQUEST
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.job import standalone_job
@@ -203,4 +203,4 @@ def test_a_sweep_knows_the_learning_rate_by_its_name_and_pays_for_no_training_tw
     plan = Sweep.parse(["learning_rate=1e-3,3e-3"])
     assert list(plan.variants.values()) == [("lr=1e-3",), ("lr=3e-3",)]
     with pytest.raises(InvalidRequest, match="lr=1e-3 and lr=3e-3 are the same training"):
-        make_builder(plan, None, whole.folder, USUAL, lambda *_: whole)
+        make_builder(plan, None, whole.folder, DEFAULT_REQUEST, lambda *_: whole)

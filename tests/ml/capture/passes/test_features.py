@@ -19,7 +19,7 @@ from solvent.ml.submitter.inputs.private_tasks import stays_at_home
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts
-from solvent.ml.submitter.request import USUAL
+from solvent.ml.submitter.request import DEFAULT_REQUEST
 from solvent.ml.training.bundle import HOME_FILE
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import map_tensors
@@ -82,7 +82,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
     with pytest.raises(ArtifactError, match=r"ran locally, .* in home\.safetensors"):
         Trained(bytes(32), state, bundle).model()
     with pytest.raises(InvalidRequest, match="the compiled folder, not its URL"):
-        make_builder(Parts(), cast(Client, None), bundle.folder, USUAL, lambda *_: bundle)
+        make_builder(Parts(), cast(Client, None), bundle.folder, DEFAULT_REQUEST, lambda *_: bundle)
     assert accuracy is not None
     assert accuracy > 0.7, "the first layers are random here, and do not learn"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.ml.submitter.pricing.market import describe_refusals, load_of
+from solvent.ml.submitter.pricing.block_space import describe_refusals, load_of
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import check_program

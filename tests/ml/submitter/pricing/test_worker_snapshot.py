@@ -18,8 +18,8 @@ from solvent.ml.submitter.engine import retry
 from solvent.ml.submitter.errors import JournalUnreadable, PartFailed
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing import detection_guarantee
+from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.pricing.worker_snapshot import CENSUS_FILE
-from solvent.ml.submitter.request import make_offer
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market

@@ -12,7 +12,7 @@ from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.min_speed import choose_pace
+from solvent.ml.submitter.pricing.min_speed import choose_deadline_options
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.market_parameters import DEV_MARKET
@@ -118,18 +118,21 @@ def test_a_submitter_gets_the_lowest_speed_that_fits_or_hears_what_would() -> No
     state, given = Market(solvers=0, verifiers=0).state, submission()
     bundle = SimpleNamespace(record=SimpleNamespace(train=given.program, init=given.init_program))
     client = SimpleNamespace(read=lambda item: item.get(state))
-    assert choose_pace(client, bundle, SPEC, None) == tasks.NO_OPTIONS
-    least = choose_pace(client, bundle, LONG, None).minimum_speed // 10**6
+    assert choose_deadline_options(client, bundle, SPEC, None) == tasks.NO_OPTIONS
+    least = choose_deadline_options(client, bundle, LONG, None).minimum_speed // 10**6
     assert price(LONG, tasks.Options(minimum_speed=least * 10**6))
     with pytest.raises(InvalidRequest, match=f"raise `min_speed` to {least:,}, or train at most") as refused:
-        choose_pace(client, bundle, LONG, least / 2)
+        choose_deadline_options(client, bundle, LONG, least / 2)
     steps = int(re.search(r"at most ([\d,]+) steps", str(refused.value))[1].replace(",", ""))
-    assert choose_pace(client, bundle, replace(LONG, steps=steps), least / 2).minimum_speed == least * 10**6 // 2
+    assert (
+        choose_deadline_options(client, bundle, replace(LONG, steps=steps), least / 2).minimum_speed
+        == least * 10**6 // 2
+    )
     client.read = lambda item: 2 if item is system.RUNTIME_VERSION else item.get(state)
     with pytest.raises(InvalidRequest, match="allows 200,000: train at most"):
-        choose_pace(client, bundle, LONG, None)
+        choose_deadline_options(client, bundle, LONG, None)
     with pytest.raises(InvalidRequest, match="needs runtime version 4"):
-        choose_pace(client, bundle, SPEC, 8)
+        choose_deadline_options(client, bundle, SPEC, 8)
 
 
 @pytest.mark.parametrize(("measured", "promised"), [(3.9e9, 0), (4e9, 10**9), (127e9, 16 * 10**9), (128e9, 32 * 10**9)])

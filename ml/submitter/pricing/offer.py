@@ -1,0 +1,126 @@
+"""`Offer`: a priced task that is ready to submit. `make_offer` is where pricing starts."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple, cast
+
+from solvent.client import Client
+from solvent.connection.outdated_runtime import warn_of_outdated_runtime
+from solvent.ml.submitter.inputs.base_models import choose_reference
+from solvent.ml.submitter.inputs.private_tasks import find_chosen
+from solvent.ml.submitter.inputs.start_state import choose_start
+from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest, list_alternatives, split_audit
+from solvent.ml.submitter.pricing.block_space import require_block_space
+from solvent.ml.submitter.pricing.costs import price, price_covering_fees
+from solvent.ml.submitter.pricing.detection_guarantee import Promise
+from solvent.ml.submitter.pricing.market import Needs, find_int8_saving, needs_of, wants_recomputation
+from solvent.ml.submitter.pricing.task_terms import options_for, spec_of
+from solvent.ml.submitter.pricing.verifier_pools import Pools
+from solvent.ml.submitter.pricing.worker_snapshot import Census, take_census
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets.tasks import Estimate, Options, TaskSpec
+from solvent.runtime.vm.operators_widening import WIDENING_SINCE
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
+
+
+class Offer(NamedTuple):
+    """A priced task that has not been submitted. ``estimate.escrow`` is its maximum cost, in nano-SOLV."""
+
+    bundle: Bundle
+    spec: TaskSpec
+    estimate: Estimate
+    needs: Needs
+
+    @property
+    def options(self) -> Options:
+        """What is submitted besides the spec."""
+        return self.needs.options
+
+    @property
+    def assurance(self) -> tasks.Assurance:
+        """The chance that a single false segment is caught, the solver's loss, and the value that this deters."""
+        return self.promise.assurance
+
+    @property
+    def promise(self) -> Promise:
+        """The verifiers that could be drawn, for whom `assurance` holds, and what the task requires of the draws."""
+        return cast(Promise, self.needs.promise)
+
+
+def make_offer(
+    client: Client, given: Bundle, request: Request = DEFAULT_REQUEST, census: Census | None = None
+) -> Offer:
+    """Price a request for the ``given`` bundle, and for the workers of a ``census``, by default today's.
+
+    :raises SolventError: The bundle does not match the task that it starts from, or does not fit in a block.
+    """
+    bundle = widen_if_needed(client, given, request)
+    bundle = choose_start(client, bundle, request.start)
+    spec = spec_of(client, bundle, request)
+    submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ())
+    require_block_space(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))
+    return offer_for(client, bundle, spec, request, census)
+
+
+def widen_if_needed(client: Client, bundle: Bundle, request: Request) -> Bundle:
+    """Return the bundle with float32 weights in tolerant mode, or if the network lacks half-precision weights."""
+    if request.mode == tasks.EXACT and client.read(system.RUNTIME_VERSION) >= WIDENING_SINCE:
+        return bundle
+    return bundle.with_halves({})
+
+
+def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request, census: Census | None = None) -> Offer:
+    """Price a spec with the options that a request asks for."""
+    warn_of_outdated_runtime(client)
+    options = options_for(client, bundle, spec, request)
+    return offer_with_options(client, bundle, spec, options, request, census or take_census(client))
+
+
+def offer_with_options(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, census: Census
+) -> Offer:
+    """Size a task's audits and its solver's stake for the workers of a ``census``, and price it."""
+    pools = _build_pools(client, bundle, request, census)
+    # The price limit decides who could be drawn, so it is settled first.
+    spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0))
+    if options.deterred:
+        unsplit = list_alternatives(
+            client, spec, options, may_add=request.audits is None, may_be_full=request.assurance is None
+        )
+        alternatives = []
+        for audited_spec, audit_options in unsplit:
+            alternatives.append((split_audit(pools, audited_spec, audit_options), audit_options))
+        spec, options = choose_cheapest(client, bundle, alternatives, pools)
+    else:
+        spec = split_audit(pools, spec, options)
+    spec, estimate = price_covering_fees(client, bundle, spec, options)
+
+    needs = needs_of(client, bundle, spec, estimate, options, pools)
+    base_url, base_model_note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))
+    if base_url:  # it may need newer workers, but does not change the price
+        needs = needs_of(client, bundle, spec, estimate, replace(options, base_url=base_url), pools)
+    needs = needs._replace(base_model=base_model_note, int8_saving=find_int8_saving(client, bundle, spec))
+    return Offer(bundle, spec, estimate, needs)
+
+
+def offer_as_is(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, census: Census
+) -> Offer:
+    """Price a spec that must not change, for the workers of a ``census``."""
+    estimate = price(client, bundle, spec, options)
+    pools = _build_pools(client, bundle, request, census)
+    needs = needs_of(client, bundle, spec, estimate, options, pools)
+    return Offer(bundle, spec, estimate, needs)
+
+
+def _build_pools(client: Client, bundle: Bundle, request: Request, census: Census) -> Pools:
+    allowlist = find_chosen(client, request.readers)
+    return Pools(client, bundle, census, allowlist.accounts if allowlist else None)
+
+
+choose_halves = widen_if_needed
+"""The name in releases up to 0.4.0."""
