@@ -6,7 +6,7 @@ step reads the batch that was recorded for it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -66,7 +66,7 @@ def count_rows(fields: Fields) -> int:
 
 
 def count_elements(fields: Fields) -> int:
-    """Return the size of a batch."""
+    """Return the number of elements in all fields of a batch."""
     return sum(array.size for array in fields.values())
 
 
@@ -75,7 +75,8 @@ def take_rows(fields: Fields, rows: Sequence[int] | Array) -> dict[str, Array]:
     count = count_rows(fields)
 
     def take(array: Array) -> Array:
-        return array[np.add.outer(np.arange(0, len(array) - count + 1, count), rows).reshape(-1)]
+        block_starts = np.arange(0, len(array) - count + 1, count)
+        return array[np.add.outer(block_starts, rows).reshape(-1)]
 
     return {name: take(array) if array.ndim else array for name, array in fields.items()}
 
@@ -91,16 +92,25 @@ def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangemen
     scalars = frozenset(name for name, array in first.items() if not array.ndim)
 
     def as_samples(fields: Fields) -> Dataset:
-        rows = {name: x.repeat(size) if name in scalars else x[None] if is_whole else x for name, x in fields.items()}
+        rows = {}
+        for name, array in fields.items():
+            if name in scalars:
+                rows[name] = array.repeat(size)
+            elif is_whole:
+                rows[name] = array[None]
+            else:
+                rows[name] = array
         return build_fields(rows, of_torch=True)
 
-    sample, count = as_samples(first), len(steps) * size
+    sample = as_samples(first)
+    count = len(steps) * size
     order = epoch_order(DataSource(RECORDED_ORDER, count, (), RECORDED_ORDER, size), 0)
     stored = {name: room_for((count, *array.shape[1:]), array.dtype) for name, array in sample.fields.items()}
     with stage("storing the batches", len(steps), "batches") as advance:
         for step, make in enumerate(makers):
+            indices = order[step * size : (step + 1) * size]
             for name, array in as_samples(make()).fields.items():
-                stored[name][order[step * size : (step + 1) * size]] = array
+                stored[name][indices] = array
             advance(step + 1)
     return Arrangement(recording, steps, Dataset(stored, sample.types), size, order, scalars, is_whole)
 
@@ -116,10 +126,9 @@ class BatchObjective(Objective):
     @classmethod
     def of(cls, loss: Callable[..., Tensor], arranged: Arrangement) -> BatchObjective:
         """Return the objective of ``loss(model, batch)`` on the batches of an arrangement."""
-        names: Iterable[str] = arranged.data.fields
         return cls(
             loss,
-            tuple(Argument(name, name) for name in names),
+            tuple(Argument(name, name) for name in arranged.data.fields),
             (),
             hints=frozenset({"labels"}),
             types={name: getattr(torch, kind) for name, kind in arranged.data.types.items()},
@@ -131,5 +140,8 @@ class BatchObjective(Objective):
     def compute(self, model: Callable[..., object], batch: Mapping[str, Tensor]) -> Tensor:
         assert self.loss is not None
         typed = {name: self._typed(name, tensor) for name, tensor in batch.items()}
-        given = {name: one[0] if self.is_whole or name in self.scalars else one for name, one in typed.items()}
-        return self.loss(model, given | dict(self.constants)).reshape(())
+        recorded = {}
+        for name, tensor in typed.items():
+            has_added_dimension = self.is_whole or name in self.scalars
+            recorded[name] = tensor[0] if has_added_dimension else tensor
+        return self.loss(model, recorded | dict(self.constants)).reshape(())

@@ -20,30 +20,38 @@ from solvent.ml.capture.batches.arrangement import Fields, Step, count_elements,
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, agree
 from solvent.ml.samples.recording import MicroBatch, Update
+from solvent.ml.samples.sample_fields import Array
 from solvent.runtime.vm.operators_int8 import PRODUCT_GAS, QUANTIZE_GAS
 
-TOKENS, LABELS, MASK, POSITIONS = "input_ids", "labels", "attention_mask", "position_ids"
+TOKENS = "input_ids"
+LABELS = "labels"
+MASK = "attention_mask"
+POSITIONS = "position_ids"
 STRETCHES = (1, 1.125, 1.25, 1.5, 2, 3, 4)
 """The lengths of a row that are tried, as multiples of the longest sequence."""
 ESTIMATED = 200
 """About how many updates are packed to choose the length."""
 STEP_TOKENS = 8
-"""What a step costs beside its tokens, in tokens: mostly the optimizer."""
+"""What a step costs in addition to its tokens, in tokens: mostly the optimizer."""
 INT8_STEP_TOKENS = STEP_TOKENS + QUANTIZE_GAS * PRODUCT_GAS[1] // PRODUCT_GAS[0]
-"""The same with int8 matmuls, where each step also pays for quantizing the weights."""
+"""`STEP_TOKENS` with int8 matmuls, where each step also pays for quantizing the weights."""
 WORTHWHILE = 0.9
 """The largest cost of packed rows, relative to padded batches, at which they are used."""
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """A sequence: ``length`` tokens of a batch's row from ``start`` on, which end with the last of its ``labels``."""
+    """A sequence: ``length`` tokens of a batch's row, from ``start`` to its last label. It has ``labels`` labels."""
 
     fields: Fields
     row: int
     start: int
     length: int
     labels: int
+
+    def read(self, name: str) -> Array:
+        """Return the sequence's part of a field."""
+        return self.fields[name][self.row, self.start : self.start + self.length]
 
 
 @dataclass(frozen=True)
@@ -55,74 +63,91 @@ class Packing:
 
     def apply(self, update: Update) -> list[Step]:
         """Return the steps of an update."""
-        steps = list[Step]()
+        steps: list[Step] = []
         for first, spans in self._group(update):
-            labels = sum(span.labels for span in spans)
+            labels = _count_labels(spans)
             for row in _fit(spans, self.length):
-                share = 1 if self.is_sum or not labels else sum(span.labels for span in row) / labels
-                steps.append((first.weight * share, partial(self.join, first.fields, row)))
+                weight = first.weight
+                if labels and not self.is_sum:
+                    weight *= _count_labels(row) / labels
+                steps.append((weight, partial(self.join, first.fields, row)))
         return steps
 
     def _group(self, update: Update) -> list[tuple[MicroBatch, list[Span]]]:
-        """Group the sequences whose tokens count alike, each group with its first micro-batch."""
+        """Group the sequences whose tokens have the same weight, each group with its first micro-batch."""
         groups: dict[Any, tuple[MicroBatch, list[Span]]] = {}
-        for place, batch in enumerate(update.batches):
-            scalars = (one.item() for one in batch.fields.values() if not one.ndim)
-            key = (batch.weight, *scalars) if self.is_sum else place
-            groups.setdefault(key, (batch, []))[1].extend(list_spans(batch.fields))
+        for index, batch in enumerate(update.batches):
+            scalars = (array.item() for array in batch.fields.values() if not array.ndim)
+            key = (batch.weight, *scalars) if self.is_sum else index
+            _, spans = groups.setdefault(key, (batch, []))
+            spans.extend(list_spans(batch.fields))
         return list(groups.values())
 
     def join(self, like: Fields, spans: Sequence[Span]) -> Fields:
         """Put sequences into one row. What remains of it is another sequence, without labels."""
-        row = {name: np.zeros((1, self.length), one.dtype) if one.ndim else one for name, one in like.items()}
+        row = {name: np.zeros((1, self.length), array.dtype) if array.ndim else array for name, array in like.items()}
         row.pop(MASK, None)
-        row[LABELS][:], end = IGNORED, 0
+        row[LABELS][:] = IGNORED
+        end = 0
         for span in spans:
-            for name in (name for name, one in row.items() if one.ndim):
-                row[name][0, end : end + span.length] = span.fields[name][span.row, span.start :][: span.length]
+            for name, array in row.items():
+                if array.ndim:
+                    array[0, end : end + span.length] = span.read(name)
             row[LABELS][0, end] = IGNORED  # or the sequence before it would predict it
             end += span.length
         lengths = [*(span.length for span in spans), self.length - end]
-        return row | {POSITIONS: np.concatenate([np.arange(length) for length in lengths])[None]}
+        positions = np.concatenate([np.arange(length) for length in lengths])
+        return row | {POSITIONS: positions[None]}
+
+
+def _count_labels(spans: Sequence[Span]) -> int:
+    return sum(span.labels for span in spans)
 
 
 def _fit(spans: Sequence[Span], length: int) -> list[list[Span]]:
     """Distribute sequences over at least one row, by first fit in order of decreasing length."""
-    rows, free = [list[Span]()], [length]
-    for span in sorted(spans, key=lambda one: -one.length):
-        place = next((place for place, room in enumerate(free) if room >= span.length), len(rows))
-        if place == len(rows):
+    rows: list[list[Span]] = [[]]
+    free = [length]
+    for span in sorted(spans, key=lambda span: -span.length):
+        index = next((index for index, space in enumerate(free) if space >= span.length), len(rows))
+        if index == len(rows):
             rows.append([])
             free.append(length)
-        rows[place].append(span)
-        free[place] -= span.length
+        rows[index].append(span)
+        free[index] -= span.length
     return rows
 
 
 def list_spans(fields: Fields) -> Iterator[Span]:
     """Yield the sequences of a batch that have labels."""
     for row, labels in enumerate(fields[LABELS]):
-        starts = [int(fields[MASK][row].argmax())] if MASK in fields else [0]
-        if POSITIONS in fields and MASK not in fields:
+        if MASK in fields:
+            starts = [int(fields[MASK][row].argmax())]
+        elif POSITIONS in fields:
             starts = np.flatnonzero(fields[POSITIONS][row] == 0).tolist()
+        else:
+            starts = [0]
         for start, end in zip(starts, [*starts[1:], len(labels)], strict=True):
-            if len(labelled := np.flatnonzero(labels[start + 1 : end] != IGNORED)):
-                yield Span(fields, row, start, int(labelled[-1]) + 2, len(labelled))
+            # Nothing predicts a sequence's first token, so its label does not count.
+            labelled = np.flatnonzero(labels[start + 1 : end] != IGNORED)
+            if len(labelled):
+                length = int(labelled[-1]) + 2  # the first token, and all up to the last label
+                yield Span(fields, row, start, length, len(labelled))
 
 
 def _is_packable(fields: Fields) -> bool:
     """Return whether a batch is nothing but its spans: they hold all labels, no padding, and positions from 0."""
-    shapes = {one.shape for one in fields.values() if one.ndim}
+    shapes = {array.shape for array in fields.values() if array.ndim}
     if not {TOKENS, LABELS} <= fields.keys() or len(shapes) != 1 or fields[LABELS].ndim != 2:
         return False
     if POSITIONS in fields and MASK not in fields and fields[POSITIONS][:, 0].any():
         return False
     spans = list(list_spans(fields))
     for span in spans:
-        for name, wanted in ((MASK, 1), (POSITIONS, np.arange(span.length))):
-            if name in fields and (fields[name][span.row, span.start :][: span.length] != wanted).any():
+        for name, expected in ((MASK, 1), (POSITIONS, np.arange(span.length))):
+            if name in fields and (span.read(name) != expected).any():
                 return False
-    return sum(span.labels for span in spans) == int((fields[LABELS][:, 1:] != IGNORED).sum())
+    return _count_labels(spans) == int((fields[LABELS][:, 1:] != IGNORED).sum())
 
 
 def _find_config(model: nn.Module) -> Any:
@@ -133,8 +158,10 @@ def build_cost(model: nn.Module, int8: bool = False) -> Callable[[int, int], flo
     """Return an estimate of a step's cost, in tokens, from its rows and their length."""
     config = _find_config(model)
     widths = getattr(config, "hidden_size", 1) * getattr(config, "num_hidden_layers", 1)
-    even = sum(one.numel() for one in model.parameters()) / (3 * widths)  # the length at which attention costs half
-    return lambda rows, length: (INT8_STEP_TOKENS if int8 else STEP_TOKENS) + rows * length * (1 + length / even)
+    parameters = sum(parameter.numel() for parameter in model.parameters())
+    break_even = parameters / (3 * widths)  # the length at which attention is half of the cost
+    overhead = INT8_STEP_TOKENS if int8 else STEP_TOKENS
+    return lambda rows, length: overhead + rows * length * (1 + length / break_even)
 
 
 def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool, int8: bool = False) -> Packing | None:
@@ -145,39 +172,55 @@ def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool, int8
         return None
     longest = max((span.length for fields in batches for span in list_spans(fields)), default=0)
     cost = build_cost(model, int8)
-    most = max(longest, getattr(_find_config(model), "max_position_embeddings", None) or longest)
-    some = updates[:: len(updates) // ESTIMATED + 1]
-    costs = {
-        packing: sum(len(packing.apply(update)) for update in some) * cost(1, packing.length)
-        for packing in (Packing(min(most, int(longest * stretch)), is_sum) for stretch in STRETCHES)
-    }
+    max_positions = getattr(_find_config(model), "max_position_embeddings", None) or longest
+    max_length = max(longest, max_positions)
+    sampled = updates[:: len(updates) // ESTIMATED + 1]
+    costs = {}
+    for stretch in STRETCHES:
+        packing = Packing(min(max_length, int(longest * stretch)), is_sum)
+        steps = sum(len(packing.apply(update)) for update in sampled)
+        costs[packing] = steps * cost(1, packing.length)
+    best = min(costs, key=costs.__getitem__)
+
     rows, length = np.max([fields[TOKENS].shape for fields in batches], axis=0)
-    padded, best = sum(len(update.batches) for update in some) * cost(rows, length), min(costs, key=costs.__getitem__)
-    return best if longest and costs[best] < WORTHWHILE * padded else None
+    padded_cost = sum(len(update.batches) for update in sampled) * cost(rows, length)
+    if longest and costs[best] < WORTHWHILE * padded_cost:
+        return best
+    return None
 
 
 def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) -> Packing | None:
     """Return the packing that leaves loss and gradients unchanged, if any, once `plan_packing` has found one."""
     batches = [batch.fields for update in updates for batch in update.batches]
     labelled = (fields for fields in batches if (fields[LABELS][:, 1:] != IGNORED).any())
-    few = sorted(labelled, key=lambda fields: (MASK in fields and bool(fields[MASK].all()), count_elements(fields)))[:2]
-    scalars = {name: one for name, one in few[0].items() if not one.ndim}
-    few = [_take_unlike(fields) | scalars for fields in few]
-    groups = [list(list_spans(fields)) for fields in few]
+    probed = sorted(labelled, key=_rank)[:2]
+    scalars = {name: array for name, array in probed[0].items() if not array.ndim}
+    probed = [_take_extremes(fields) | scalars for fields in probed]
+
+    # Compare the two batches, run one by one, with all their sequences in one row.
+    groups = [list(list_spans(fields)) for fields in probed]
     spans = [span for group in groups for span in group]
-    row = Packing(sum(span.length for span in spans) + 1, is_sum=True).join(few[0], spans)
+    row = Packing(sum(span.length for span in spans) + 1, is_sum=True).join(probed[0], spans)
     packed = replace(probe, loss=without_cache(probe.loss)).measure(row)
-    if packed is None or len(few) < 2:
+    if packed is None or len(probed) < 2:
         return None
-    given = [probe.measure(fields) for fields in few]
-    shares = [sum(span.labels for span in group) / sum(span.labels for span in spans) for group in groups]
-    for is_sum in (bool(scalars), not scalars):  # a sum is usually divided by num_items_in_batch
-        if agree(packed, zip([1.0, 1.0] if is_sum else shares, given, strict=True)):
+    unpacked = [probe.measure(fields) for fields in probed]
+    shares = [_count_labels(group) / _count_labels(spans) for group in groups]
+    is_likely_sum = bool(scalars)  # a sum is usually divided by num_items_in_batch
+    for is_sum in (is_likely_sum, not is_likely_sum):
+        weights = [1.0, 1.0] if is_sum else shares
+        if agree(packed, zip(weights, unpacked, strict=True)):
             return plan_packing(updates, probe.model, is_sum, int8)
     return None
 
 
-def _take_unlike(fields: Fields) -> dict[str, np.ndarray]:
+def _rank(fields: Fields) -> tuple[bool, int]:
+    """Prefer a small batch that has padding."""
+    is_unpadded = MASK in fields and bool(fields[MASK].all())
+    return is_unpadded, count_elements(fields)
+
+
+def _take_extremes(fields: Fields) -> dict[str, np.ndarray]:
     """Keep the rows of a batch's shortest and longest sequence."""
     spans = sorted(list_spans(fields), key=lambda span: span.length)
     return take_rows(fields, sorted({spans[0].row, spans[-1].row}))
@@ -189,8 +232,9 @@ def without_cache(loss: BatchLoss) -> BatchLoss:
     def compute(model: nn.Module, batch: dict[str, Any]) -> Tensor:
         configs = {id(layer.config): layer.config for layer in model.modules() if hasattr(layer, "config")}
         with ExitStack() as stack:
-            for config in (one for one in configs.values() if getattr(one, "use_cache", False)):
-                stack.enter_context(mock.patch.object(config, "use_cache", False))
+            for config in configs.values():
+                if getattr(config, "use_cache", False):
+                    stack.enter_context(mock.patch.object(config, "use_cache", False))
             return loss(model, batch)
 
     return compute

@@ -35,77 +35,105 @@ class Padding:
         padded = dict(fields)
         for name in self.shapes.keys() & fields.keys():
             sizes = zip(self.shapes[name], fields[name].shape[1:], strict=True)
-            widths = [min(wanted - size, most or wanted) for wanted, size in sizes]
-            sides = [(0, 0), *((width, 0) if self.is_left else (0, width) for width in widths)]
+            sides = [(0, 0)]  # no rows are added
+            for target, size in sizes:
+                width = min(target - size, most or target)
+                sides.append((width, 0) if self.is_left else (0, width))
             padded[name] = np.pad(fields[name], sides, constant_values=self.values[name])
         return padded
 
 
 def find_shapes(batches: Sequence[Fields]) -> dict[str, Shape]:
     """Return the largest shape of a row for each field in which it varies."""
-    shapes = {name: {one[name].shape[1:] for one in batches if name in one} for name in batches[0]}
+    shapes = {name: {fields[name].shape[1:] for fields in batches if name in fields} for name in batches[0]}
     return {name: tuple(map(max, zip(*seen, strict=True))) for name, seen in shapes.items() if len(seen) > 1}
 
 
 def observe_padding(batches: Sequence[Fields], shapes: Mapping[str, Shape], is_left: bool | None = None) -> Padding:
-    """Pad as the user's batches seem to be: with the value that repeats at an end, by default the end where it does."""
-    ends = {side: {name: _count_repeats(batches, name, side) for name in shapes} for side in (False, True)}
+    """Infer how the user's batches are padded: with the value that repeats most often at the end of a row.
+
+    Unless ``is_left`` specifies the side, it is the one with more repeats.
+    """
+    left = {name: _count_repeats(batches, name, is_left=True) for name in shapes}
+    right = {name: _count_repeats(batches, name, is_left=False) for name in shapes}
     if is_left is None:
-        is_left = sum(one.total() for one in ends[True].values()) > sum(one.total() for one in ends[False].values())
-    return Padding(
-        shapes, {name: max(seen, key=seen.__getitem__, default=0) for name, seen in ends[is_left].items()}, is_left
-    )
+        left_total = sum(counts.total() for counts in left.values())
+        right_total = sum(counts.total() for counts in right.values())
+        is_left = left_total > right_total
+    repeats = left if is_left else right
+    values = {name: max(counts, key=counts.__getitem__, default=0) for name, counts in repeats.items()}
+    return Padding(shapes, values, is_left)
 
 
 def _count_repeats(batches: Sequence[Fields], name: str, is_left: bool) -> Counter[float]:
-    """Count the values that fill the two outer positions of a row, unless those of all rows: one is not padded."""
-    seen = Counter[float]()
-    for array in (one[name] for one in batches[:OBSERVED] if one[name].size):
-        ends = (array[:, :2] if is_left else array[:, -2:]).reshape(len(array), -1)
-        values = ends[(ends == ends[:, :1]).all(axis=1), 0]
+    """Count the values that fill the two outer positions of a row.
+
+    A value that does so in every row of a batch is not padding, since the longest row has none.
+    """
+    counts = Counter[float]()
+    for fields in batches[:OBSERVED]:
+        array = fields[name]
+        if not array.size:
+            continue
+        outer = array[:, :2] if is_left else array[:, -2:]
+        ends = outer.reshape(len(array), -1)
+        is_uniform = (ends == ends[:, :1]).all(axis=1)
+        values = ends[is_uniform, 0]
         if name.endswith("attention_mask"):
-            seen.update(values[values == 0].tolist())
+            counts.update(values[values == 0].tolist())
         elif len(values) < len(array) or len(set(values)) > 1:
-            seen.update(values.tolist())
-    return seen
+            counts.update(values.tolist())
+    return counts
 
 
-def usual_value(name: str, array: Array, model: nn.Module) -> float:
-    """Return what pads a field of this name by convention."""
+def conventional_padding(name: str, array: Array, model: nn.Module) -> float:
+    """Return the value that pads a field of this name by convention."""
     if is_labels(name, array):
         return IGNORED
-    tokens = (getattr(getattr(one, "config", None), "pad_token_id", None) for one in model.modules())
-    return next((one for one in tokens if isinstance(one, int) and one >= 0), 0) if name.endswith("input_ids") else 0
+    if name.endswith("input_ids"):
+        for layer in model.modules():
+            token = getattr(getattr(layer, "config", None), "pad_token_id", None)
+            if isinstance(token, int) and token >= 0:
+                return token
+    return 0
 
 
 def is_labels(name: str, array: Array) -> bool:
-    """Return whether a field may hold classes, of which `IGNORED` is none."""
+    """Return whether a field may hold class labels, so that `IGNORED` can pad it."""
     return array.dtype.kind == "i" and array.ndim > 0 and (name == "y" or "label" in name or "target" in name)
 
 
 def choose_padding(batches: Sequence[Fields], shapes: Mapping[str, Shape], probe: Probe) -> Padding | None:
     """Return a padding that leaves loss and gradients unchanged, if there is one."""
-    usual = {name: usual_value(name, batches[0][name], probe.model) for name in shapes}
-    first = observe_padding(batches, shapes).is_left
-    candidates = [
-        one
-        for is_left in (first, not first)
-        for one in (Padding(shapes, usual, is_left), observe_padding(batches, shapes, is_left))
-    ]
+    conventional = {name: conventional_padding(name, batches[0][name], probe.model) for name in shapes}
+    seems_left = observe_padding(batches, shapes).is_left
+    candidates: list[Padding] = []
+    for is_left in (seems_left, not seems_left):
+        for candidate in (Padding(shapes, conventional, is_left), observe_padding(batches, shapes, is_left)):
+            if candidate not in candidates:
+                candidates.append(candidate)
 
     def rank(fields: Fields) -> tuple[int, bool, int]:
         """Prefer a small batch that is short in all fields, and has labels."""
-        is_unlabelled = any(is_labels(name, one) and (one == IGNORED).all() for name, one in fields.items())
-        return (
-            sum(fields[name].shape[1:] == shape for name, shape in shapes.items()),
-            is_unlabelled,
-            count_elements(fields),
-        )
+        is_unlabelled = any(is_labels(name, array) and (array == IGNORED).all() for name, array in fields.items())
+        full_fields = [name for name, shape in shapes.items() if fields[name].shape[1:] == shape]
+        return len(full_fields), is_unlabelled, count_elements(fields)
 
     batch = min(batches, key=rank)
-    half = count_rows(batch) // 2
-    few = take_rows(batch, [0, 1, half, half + 1]) if half > 2 and count_rows(batch) % 2 == 0 else batch  # keeps pairs
-    if (wanted := probe.measure(few)) is None and few is not batch:
-        few, wanted = batch, probe.measure(batch)
-    tried = (one for place, one in enumerate(candidates) if one not in candidates[:place])
-    return next((one for one in tried if agree(wanted, [(1, probe.measure(one.apply(few, PROBED_PADDING)))])), None)
+    probed = batch
+    half, remainder = divmod(count_rows(batch), 2)
+    if half > 2 and not remainder:
+        probed = take_rows(batch, [0, 1, half, half + 1])  # from both halves, which may hold pairs
+    expected = probe.measure(probed)
+    if expected is None and probed is not batch:
+        probed = batch
+        expected = probe.measure(batch)
+    for candidate in candidates:
+        outcome = probe.measure(candidate.apply(probed, PROBED_PADDING))
+        if agree(expected, [(1, outcome)]):
+            return candidate
+    return None
+
+
+usual_value = conventional_padding
+"""The name in releases up to 0.4.0."""

@@ -33,17 +33,23 @@ class Filling:
         """Return the batches of ``size`` rows whose weighted losses add up to that of ``fields``."""
         if self.is_ignored:
             return [(1.0, partial(_with_ignored, fields, size))]
-        rows, steps = np.arange(count_rows(fields)).reshape(self.blocks, -1), list[Step]()
-        count, slots, first = rows.shape[1], size // self.blocks, 0
+        rows = np.arange(count_rows(fields)).reshape(self.blocks, -1)
+        count = rows.shape[1]
+        slots = size // self.blocks
+        steps: list[Step] = []
+        first = 0
         while first < count:
+            # As many of the remaining rows as fill the slots when each is repeated equally often.
             taken = next(part for part in range(count - first, 0, -1) if slots % part == 0)
             chosen = rows[:, first : first + taken].repeat(slots // taken, axis=1).reshape(-1)
-            steps.append((taken / (slots if self.is_sum else count), partial(take_rows, fields, chosen)))
+            weight = taken / slots if self.is_sum else taken / count
+            steps.append((weight, partial(take_rows, fields, chosen)))
             first += taken
         return steps
 
 
 def _with_ignored(fields: Fields, size: int) -> Fields:
+    """Fill a batch with copies of its last row, whose labels the loss ignores."""
     rows = count_rows(fields)
     filled = take_rows(fields, np.minimum(np.arange(size), rows - 1))
     for name, array in filled.items():
@@ -57,22 +63,26 @@ def choose_filling(short: Fields, full: Fields, probe: Probe, may_weigh: bool) -
 
     Unless it ``may_weigh``, the result is one batch of weight 1.
     """
-    rows, size = count_rows(short), count_rows(full)
-    is_large = sum(one.numel() for one in probe.model.parameters()) >= LARGE_MODEL
-    wanted: dict[int, Outcome] = {}
+    rows = count_rows(short)
+    size = count_rows(full)
+    is_large = sum(parameter.numel() for parameter in probe.model.parameters()) >= LARGE_MODEL
+    expected_by_blocks: dict[int, Outcome] = {}
     for filling in _list_fillings(short, size):
         if not may_weigh and [weight for weight, _ in filling.apply(short, size)] != [1]:
             continue
-        batch, slots = short, size
+        batch = short
+        slots = size
         if is_large and size > PROBED_ROWS * filling.blocks:
-            kept = np.arange(size).reshape(filling.blocks, -1)[
-                :, : PROBED_ROWS - 1 if size % rows else PROBED_ROWS // 2
-            ]
-            batch, slots = take_rows(full, kept.reshape(-1)), PROBED_ROWS * filling.blocks
-        if filling.blocks not in wanted:
-            wanted[filling.blocks] = probe.measure(batch)
+            # A smaller batch stands in. Its rows divide its slots only if those of the short batch do.
+            rows_per_block = PROBED_ROWS - 1 if size % rows else PROBED_ROWS // 2
+            kept = np.arange(size).reshape(filling.blocks, -1)[:, :rows_per_block]
+            batch = take_rows(full, kept.reshape(-1))
+            slots = PROBED_ROWS * filling.blocks
+        if filling.blocks not in expected_by_blocks:
+            expected_by_blocks[filling.blocks] = probe.measure(batch)
+        expected = expected_by_blocks[filling.blocks]
         parts = ((weight, probe.measure(make())) for weight, make in filling.apply(batch, slots))
-        if wanted[filling.blocks] is not None and agree(wanted[filling.blocks], parts):
+        if expected is not None and agree(expected, parts):
             return filling
     return None
 
@@ -81,10 +91,15 @@ def _list_fillings(short: Fields, size: int) -> Iterator[Filling]:
     if any(is_labels(name, array) for name, array in short.items()):
         yield Filling(is_ignored=True)
     for blocks in (1, 2):
-        if count_rows(short) % blocks == size % blocks == 0:
-            yield from (Filling(is_sum=is_sum, blocks=blocks) for is_sum in (False, True))
+        if count_rows(short) % blocks == 0 and size % blocks == 0:
+            yield Filling(is_sum=False, blocks=blocks)
+            yield Filling(is_sum=True, blocks=blocks)
 
 
 def borrow_rows(short: Fields, full: Fields) -> Fields:
     """Fill a batch with the last rows of a full one, whose rows have the same shape."""
-    return {name: np.concatenate([one, full[name][len(one) :]]) if one.ndim else one for name, one in short.items()}
+    filled = dict(short)
+    for name, array in short.items():
+        if array.ndim:
+            filled[name] = np.concatenate([array, full[name][len(array) :]])
+    return filled

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -33,8 +33,10 @@ Outcome = np.ndarray | None
 """A loss followed by a sample of its gradients; None if the batch is rejected, or these are not finite."""
 SAMPLED = 4096
 """About how many elements of each gradient are compared."""
-LOSS_TOLERANCE, GRADIENT_TOLERANCE = 1e-4, 1e-3
-"""The relative differences that count as rounding."""
+LOSS_TOLERANCE = 1e-4
+"""The relative difference between losses that counts as rounding."""
+GRADIENT_TOLERANCE = 1e-3
+"""The relative distance between gradients that counts as rounding."""
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,7 @@ class Probe:
         """Run a batch forward and backward, with every random number the same."""
         if not self.has_weights:
             return np.zeros(1)
-        trained = [one for one in self.model.parameters() if one.requires_grad]
+        trained = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
         try:
             with torch.enable_grad(), SameDraws():
                 loss = self.loss(self.model, self.recording.as_given(fields)).reshape(())
@@ -63,10 +65,17 @@ class Probe:
 
 def sample_outcome(loss: Tensor, trained: Sequence[Tensor], gradients: Sequence[Tensor | None]) -> Outcome:
     """Return the outcome of a loss with these gradients of the ``trained`` parameters."""
-    known = (torch.zeros(own.shape) if one is None else one for own, one in zip(trained, gradients, strict=True))
-    flat = (one.detach().to_dense().reshape(-1) for one in (loss, *known))
-    found = torch.cat([one[:: len(one) // SAMPLED | 1] for one in flat]).double().numpy()
-    return found if np.isfinite(found).all() else None
+    samples = [_sample(loss)]
+    for parameter, gradient in zip(trained, gradients, strict=True):
+        samples.append(_sample(torch.zeros(parameter.shape) if gradient is None else gradient))
+    outcome = torch.cat(samples).double().numpy()
+    return outcome if np.isfinite(outcome).all() else None
+
+
+def _sample(tensor: Tensor) -> Tensor:
+    flat = tensor.detach().to_dense().reshape(-1)
+    stride = (len(flat) // SAMPLED) | 1  # odd, so that it does not stay in one column of a matrix of even width
+    return flat[::stride]
 
 
 def agree(wanted: Outcome, parts: Iterable[tuple[float, Outcome]]) -> bool:
@@ -76,9 +85,13 @@ def agree(wanted: Outcome, parts: Iterable[tuple[float, Outcome]]) -> bool:
         if part is None:
             return False
         total = total + weight * part
-    if wanted is None or abs(total[0] - wanted[0]) > LOSS_TOLERANCE * max(abs(wanted[0]), LOSS_TOLERANCE):
+    if wanted is None:
         return False
-    return bool(np.linalg.norm((total - wanted)[1:]) <= GRADIENT_TOLERANCE * np.linalg.norm(wanted[1:]))
+    loss_error = abs(total[0] - wanted[0])
+    if loss_error > LOSS_TOLERANCE * max(abs(wanted[0]), LOSS_TOLERANCE):
+        return False
+    gradient_error = np.linalg.norm((total - wanted)[1:])
+    return bool(gradient_error <= GRADIENT_TOLERANCE * np.linalg.norm(wanted[1:]))
 
 
 @contextmanager
@@ -86,12 +99,15 @@ def probing(
     recording: Recording, model: nn.Module, loss: BatchLoss, optimizer: torch.optim.Optimizer
 ) -> Iterator[Probe]:
     """Yield a probe of the model as the capture sees it. The user's objects are restored afterwards."""
-    with ExitStack() as stack:
-        stack.enter_context(on_cpu(model, loss))
-        has_weights = stack.enter_context(as_float32((model, optimizer), stack.enter_context(seeing_through())))
-        stack.enter_context(putting_back(Training(model, Objective(loss, (), ()), optimizer)))
-        for context in (training_mode(model), unheard(), warnings.catch_warnings(action="ignore")):
-            stack.enter_context(context)
+    with (
+        on_cpu(model, loss),
+        seeing_through() as unwrapping,
+        as_float32((model, optimizer), unwrapping) as has_weights,
+        putting_back(Training(model, Objective(loss, (), ()), optimizer)),
+        training_mode(model),
+        unheard(),
+        warnings.catch_warnings(action="ignore"),
+    ):
         yield Probe(model, loss, recording, has_weights)
 
 
@@ -104,4 +120,6 @@ class SameDraws(TorchDispatchMode):
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = func(*args, **(kwargs or {}))
         is_drawn = torch.Tag.nondeterministic_seeded in func.tags and isinstance(result, Tensor)
-        return result.fill_(0.5) if is_drawn and result.is_floating_point() else result
+        if is_drawn and result.is_floating_point():
+            return result.fill_(0.5)
+        return result

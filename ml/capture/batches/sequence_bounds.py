@@ -20,17 +20,17 @@ BOUNDS = ("cu_seq_lens_q", "cu_seq_lens_k", "max_length_q", "max_length_k", "seq
 
 
 def has_bounds(fields: Fields) -> bool:
-    """Return whether a batch has its sequences' bounds both as these fields and as positions."""
+    """Return whether a batch has its sequences' bounds both as `BOUNDS` fields and as positions."""
     return BOUNDS[0] in fields and POSITIONS in fields
 
 
 def drop_bounds(fields: Fields) -> Fields:
-    """Return a batch without these fields."""
+    """Return a batch without the `BOUNDS` fields."""
     return {name: array for name, array in fields.items() if name not in BOUNDS}
 
 
 def without_bounds(recording: Recording, probe: Probe) -> Recording:
-    """Return a recording without these fields. Raises `DataMalformed` if the loss or its gradients depend on them."""
+    """Return a recording without the `BOUNDS` fields. Raises `DataMalformed` if loss or gradients depend on them."""
     # Only a row of several sequences shows whether the model keeps them apart.
     sample = min((batch.fields for batch in recording.batches), key=_rank)
     if not agree(probe.measure(sample), [(1.0, probe.measure(drop_bounds(sample)))]):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, NoReturn
 from unittest import mock
@@ -41,7 +41,7 @@ class _Stopped(BaseException):
 
 @dataclass(frozen=True, slots=True)
 class _FirstPart(Objective):
-    """The loss that a step, which is ``loss``, derives first."""
+    """The loss on which the step, which is ``loss``, first calls ``backward()``."""
 
     def compute(self, model: Callable[..., Any], batch: Mapping[str, Tensor]) -> Tensor:
         def stop(loss: Tensor, *_: Any, **__: Any) -> NoReturn:
@@ -57,7 +57,7 @@ class _FirstPart(Objective):
         raise AssertionError("the step was seen to call backward()")
 
 
-class _Watch(TorchDispatchMode):
+class _StepObserver(TorchDispatchMode):
     """What a step does around its backward passes. Mutable while it runs."""
 
     def __init__(self, trained: list[Tensor]) -> None:
@@ -73,92 +73,107 @@ class _Watch(TorchDispatchMode):
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         is_scalar = bool(args) and isinstance(args[0], Tensor) and not args[0].ndim  # a total for the log
-        self.is_standard &= is_scalar or not func._schema.is_mutable
+        if not is_scalar and func._schema.is_mutable:
+            self.is_standard = False
         return func(*args, **(kwargs or {}))
 
     @contextmanager
     def watching(self, loop: Loop) -> Iterator[None]:
-        """Watch in this block, in which nothing is clipped or updated."""
-        backward, measure = torch.autograd.backward, clip_grad._get_total_norm
+        """Observe the step in this block, in which nothing is clipped or updated."""
+        real_backward = torch.autograd.backward
+        real_total_norm = clip_grad._get_total_norm
 
-        def derive(loss: Any, *arguments: Any, **named: Any) -> None:
-            backward(loss, *arguments, **named)
-            is_plain = isinstance(loss, Tensor) and not any(
-                one is not None and one is not False for one in (*arguments, *named.values())
-            )
+        def backward(loss: Any, *arguments: Any, **keywords: Any) -> None:
+            real_backward(loss, *arguments, **keywords)
+            has_options = any(value is not None and value is not False for value in (*arguments, *keywords.values()))
+            is_plain = isinstance(loss, Tensor) and not has_options
             self.losses.append(float(loss.detach()) if is_plain else math.nan)
-            self.gradients = [one.grad for one in self.trained]
+            self.gradients = [parameter.grad for parameter in self.trained]
             self.is_standard = not self.is_updated and self.clip_norm is None
 
-        def norm(tensors: Any, norm_type: float = 2.0, *arguments: Any) -> Tensor:
+        def total_norm(tensors: Any, norm_type: float = 2.0, *arguments: Any) -> Tensor:
             tensors = list(tensors)
-            wanted = {id(one) for one in self.gradients if one is not None}
-            self.is_standard &= norm_type == 2 and {*map(id, tensors)} == wanted and self.clip_norm is None
-            return measure(tensors, norm_type, *arguments)
+            gradient_ids = {id(gradient) for gradient in self.gradients if gradient is not None}
+            covers_all_gradients = set(map(id, tensors)) == gradient_ids
+            if norm_type != 2 or not covers_all_gradients or self.clip_norm is not None:
+                self.is_standard = False
+            return real_total_norm(tensors, norm_type, *arguments)
 
         def update(*_: Any, **__: Any) -> None:
-            self.is_standard &= all(
-                one.grad is before for one, before in zip(self.trained, self.gradients, strict=False)
-            )
+            pairs = zip(self.trained, self.gradients, strict=False)
+            if any(parameter.grad is not gradient for parameter, gradient in pairs):
+                self.is_standard = False
             self.is_updated = True
 
         def clip(_: Any, bound: float, *__: Any) -> None:
-            self.is_standard &= not self.is_updated
+            if self.is_updated:
+                self.is_standard = False
             self.clip_norm = float(bound)
 
-        with ExitStack() as stack:
-            stack.enter_context(mock.patch.object(torch.autograd, "backward", derive))
-            stack.enter_context(mock.patch.multiple(clip_grad, _get_total_norm=norm, _clip_grads_with_norm_=clip))
-            stack.enter_context(answering_steps(loop.optimizers, lambda _: update))
-            stack.enter_context(answering_steps(loop.parts.schedulers, lambda _: lambda *_: None))
-            stack.enter_context(self)
+        with (
+            mock.patch.object(torch.autograd, "backward", backward),
+            mock.patch.multiple(clip_grad, _get_total_norm=total_norm, _clip_grads_with_norm_=clip),
+            answering_steps(loop.optimizers, lambda _: update),
+            answering_steps(loop.parts.schedulers, lambda _: lambda *_: None),
+            self,
+        ):
             yield
 
 
 def split_step(loop: Loop, data: Dataset, batch_size: int) -> Training | None:
     """Return the training of one part of a step that has `Loop.backward_passes` parts; None if it is not the same."""
-    parts, optimizer = loop.backward_passes, loop.optimizers[0] if len(loop.optimizers) == 1 else None
-    if parts < 2 or batch_size % parts or optimizer is None or loop.updates(0) != 1 or loop.constants:
+    parts = loop.backward_passes
+    if parts < 2 or batch_size % parts or len(loop.optimizers) != 1 or loop.updates(0) != 1 or loop.constants:
         return None
+    optimizer = loop.optimizers[0]
     if optimizer._optimizer_step_pre_hooks or optimizer._optimizer_step_post_hooks:
         return None
 
     def run(batch: Mapping[str, Tensor]) -> Any:
-        given, named = loop.parts.arguments(batch)
-        return loop.function(*given, **named)
+        arguments, keywords = loop.parts.arguments(batch)
+        return loop.function(*arguments, **keywords)
 
     def repeated(batch: Mapping[str, Tensor]) -> Any:
         with mock.patch.object(optimizer, "zero_grad"):
-            return run({name: one.repeat(parts, *[1] * (one.ndim - 1)) for name, one in batch.items()})
+            return run({name: tensor.repeat(parts, *[1] * (tensor.ndim - 1)) for name, tensor in batch.items()})
 
     objective = _FirstPart(repeated, tuple(Argument(name, name) for name in data.fields), ())
-    trained = [one for group in optimizer.param_groups for one in group["params"] if one.requires_grad]
+    parameters = [parameter for group in optimizer.param_groups for parameter in group["params"]]
+    trained = [parameter for parameter in parameters if parameter.requires_grad]
     for seed in range(CHECKED_BATCHES):
         rows = np.random.default_rng(seed).integers(0, len(data), batch_size)
-        watch, batch = _Watch(trained), data.take(rows).fields
+        observer = _StepObserver(trained)
+        batch = data.take(rows).fields
         with putting_back(loop), training_mode(loop.model), SameDraws(), torch.enable_grad(), unheard():
-            with watch.watching(loop):
+            with observer.watching(loop):
                 run(as_tensors(batch))
-            if not watch.is_standard or len(watch.losses) != parts or math.isnan(sum(watch.losses)):
+            total_loss = sum(observer.losses)
+            if not observer.is_standard or len(observer.losses) != parts or math.isnan(total_loss):
                 return None
-            found = ((1.0, _derive(objective, loop, part, trained)) for part in _cut(batch, parts))
-            if not agree(sample_outcome(torch.tensor(sum(watch.losses)), trained, watch.gradients), found):
+            expected = sample_outcome(torch.tensor(total_loss), trained, observer.gradients)
+            outcomes = ((1.0, _measure_part(objective, loop, part, trained)) for part in _cut(batch, parts))
+            if not agree(expected, outcomes):
                 return None
     course = loop.courses[0]
-    return Training(loop.model, objective, optimizer, watch.clip_norm, course.rates, course.changing_momenta)
+    return Training(loop.model, objective, optimizer, observer.clip_norm, course.rates, course.changing_momenta)
 
 
 def unroll_roughly(split: Program, parts: int) -> Program:
-    """Return a little less than the step traced whole, to measure: the nodes before the update, once for each part."""
-    checked, passes = check_program(split), list[Node]()
-    updating = {value for value, source in enumerate(split.inputs) if source.kind == "scalar"}
+    """Return a program slightly smaller than the step traced whole, to be measured but never run.
+
+    It has the nodes that come before the update, once for each part.
+    """
+    checked = check_program(split)
+    passes: list[Node] = []
+    # The update is whatever depends on a scheduled scalar, such as the learning rate.
+    update_values = {value for value, source in enumerate(split.inputs) if source.kind == "scalar"}
     ends = (*checked.node_starts[1:], len(checked.values))
     for node, start, end in zip(split.nodes, checked.node_starts, ends, strict=False):
-        if updating.isdisjoint(node.inputs):
+        if update_values.isdisjoint(node.inputs):
             passes.append(node)
         else:
-            updating.update(range(start, end))
-    inputs = tuple(one for one in split.inputs if not one.name.startswith(ACCUMULATED))
+            update_values.update(range(start, end))
+    inputs = tuple(source for source in split.inputs if not source.name.startswith(ACCUMULATED))
     return replace(split, inputs=inputs, nodes=tuple(passes * parts), state=())
 
 
@@ -171,6 +186,6 @@ def _cut(batch: Batch, parts: int) -> Iterator[Batch]:
     return ({name: np.split(array, parts)[part] for name, array in batch.items()} for part in range(parts))
 
 
-def _derive(objective: Objective, loop: Loop, batch: Batch, trained: list[Tensor]) -> np.ndarray | None:
+def _measure_part(objective: Objective, loop: Loop, batch: Batch, trained: list[Tensor]) -> np.ndarray | None:
     loss = objective.compute(loop.model, as_tensors(batch))
     return sample_outcome(loss, trained, torch.autograd.grad(loss, trained, allow_unused=True))
