@@ -385,7 +385,21 @@ SINCE_0_2 = {
     ),
     "solvent.ml.capture.schedules": "solvent.ml.capture.optim.schedules solvent.ml.capture.task_file",
     "solvent.ml.capture.telling": "solvent.ml.capture.process solvent.ml.progress solvent.ml.capture.released",
-    "solvent.ml.submitter.train_call.user_objects": "solvent.ml.capture.frontends.objects solvent.ml.capture.released",
+    "solvent.ml.submitter.inputs.private_tasks": "solvent.ml.submitter.inputs.key_rotation",
+    "solvent.ml.submitter.inputs.start_state": (
+        "solvent.ml.submitter.inputs.schedule_parts solvent.ml.submitter.inputs.local_start"
+    ),
+    "solvent.ml.submitter.outputs.task_verify": "solvent.ml.submitter.outputs.verification",
+    "solvent.ml.submitter.train": "solvent.ml.submitter.train_call.stages",
+    "solvent.ml.submitter.train_call.call": "solvent.ml.submitter.compat.shuffled_calls",
+    "solvent.ml.submitter.train_call.deduplication": (
+        "solvent.ml.submitter.train_call.fingerprint solvent.ml.submitter.train_call.identity "
+        "solvent.ml.submitter.train_call.open_run solvent.ml.submitter.compat.request_text "
+        "solvent.ml.submitter.compat.shuffled_calls"
+    ),
+    "solvent.ml.submitter.train_call.user_objects": (
+        "solvent.ml.submitter.train_call.fingerprint solvent.ml.capture.frontends.objects solvent.ml.capture.released"
+    ),
 }
 """Module of 0.2.0 or later -> the modules that have its names now, separated by spaces.
 

@@ -1,16 +1,14 @@
 """`solvent.train`: train a model in one call, which can be repeated without paying twice.
 
-A training is identified by its model, loss, optimizer, schedule and data
-(`solvent.ml.submitter.train_call.deduplication`).
+This module checks the arguments and connects. `solvent.ml.submitter.train_call.stages` shows what happens then.
 """
 
 from __future__ import annotations
 
 import os
 import tempfile
-import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
@@ -19,30 +17,22 @@ from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.engine.cost_cap import Cap
-from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, NothingTrained, RunBusy
-from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.outputs.results import Trained
-from solvent.ml.submitter.request import USUAL, Request
-from solvent.ml.submitter.run import Run, connect
-from solvent.ml.submitter.train_call.confirmation import describe_cost
+from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.run import connect
 from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.moved import forward
 from solvent.runtime.errors import SolventError
-from solvent.terminal import print_line
 
 if TYPE_CHECKING:
     import torch
 
-    from solvent.ml.submitter.train_call.call import TrainingCall
+__getattr__ = forward(__name__)
 
-Given = ParamSpec("Given")
+Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 NOT_REFUSALS = (BudgetExceeded, NoResult, ChainRefused, RunBusy, ClientError)
 """The errors that come from the price or the network, whatever trainer and libraries the script uses."""
-UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
-AFRESH = (
-    "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
-    "advance=True continues them too."
-)
 
 
 class Variables(TypedDict, total=False):
@@ -61,11 +51,11 @@ class Variables(TypedDict, total=False):
     matmul: str
 
 
-def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result]:
+def without_traceback(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
     """Re-raise Solvent's own errors without their traceback through Solvent and PyTorch."""
 
     @wraps(function)
-    def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
+    def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
         try:
             return function(*args, **kwargs)
         except (SolventError, KeyboardInterrupt) as error:
@@ -74,18 +64,21 @@ def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result
     return call
 
 
-def _fitting_libraries(function: Callable[Given, Result]) -> Callable[Given, Result]:
-    """Make `train` take ``(trainer, model=module)`` as Lightning's ``fit`` does, though ``model`` is its first
-    parameter. Also make its refusals name the library's trainer, and the libraries of untested versions."""
+def _supporting_libraries(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+    """Make `train` take ``(trainer, model=module)`` as Lightning's ``fit`` does, and name libraries in its refusals.
+
+    A refusal names the library's trainer, and the libraries whose versions are untested.
+    """
 
     @wraps(function)
-    def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
+    def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
         warn_if_torch_is_untested()
         from solvent.ml.capture.frontends.library_versions import naming_untested_versions
         from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import naming_trainer
 
         positional: list[Any] = list(args)
-        if len(positional) == 1 and "model" in kwargs and hasattr(positional[0], "fit_loop"):
+        is_lightning_trainer = len(positional) == 1 and hasattr(positional[0], "fit_loop")
+        if is_lightning_trainer and "model" in kwargs:  # Python would bind the trainer to `model` too
             positional.append(kwargs.pop("model"))
         trainer = positional[0] if positional else kwargs.get("model")
         with naming_untested_versions(*NOT_REFUSALS), naming_trainer(trainer, *NOT_REFUSALS):
@@ -94,8 +87,8 @@ def _fitting_libraries(function: Callable[Given, Result]) -> Callable[Given, Res
     return call
 
 
-@in_one_sentence
-@_fitting_libraries
+@without_traceback
+@_supporting_libraries
 def train(  # noqa: PLR0913 - a training loop has so many parts
     model: Any,
     loss: Any = None,
@@ -112,7 +105,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     limit: float | str | None = None,
     name: str | None = None,
     account: Submitter | str | None = None,
-    request: Request = USUAL,
+    request: Request = DEFAULT_REQUEST,
     advance: bool = False,
     certify: str | os.PathLike[str] | None = None,
     **variables: Unpack[Variables],
@@ -155,11 +148,13 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
+    # These import PyTorch, which must come after the check of its version.
     from solvent.ml.capture.frontends.accelerated import unwrap_prepared
     from solvent.ml.capture.frontends.trainers import find_loop
     from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
     from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
     from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+    from solvent.ml.submitter.train_call.stages import train_model
     from solvent.ml.submitter.train_call.trainer_adapter import train_loop
 
     cap = Cap.parse(budget, limit)
@@ -171,73 +166,48 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         loop = find_loop(model, loss, optimizer, data, validation, steps=steps, epochs=epochs, keywords=keywords)
     except UnknownKeyword as error:
         raise InvalidRequest(str(error)) from None
-    if loop is None and keywords:
-        raise InvalidRequest(f"solvent.train has no argument `{next(iter(keywords))}`; help(solvent.train) lists them")
-    if loop is None and (optimizer is None or data is None):
+    if loop is None:
+        _validate_plain_call(model, optimizer, data, keywords)
+    settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
+    library_trainer = None if loop is None else model
+    certified = CertifiedFolder.of(certify, library_trainer)
+
+    with _connected(account) as (seed, client), tempfile.TemporaryDirectory(prefix="solvent-") as folder:
+        payer = Payer(seed, client, request, cap, name)
+        if loop is None:
+            call = TrainingCall(payer, model, Path(folder), advances=advance, certified=certified)
+            settings |= {"steps": steps, "epochs": epochs, "validation": validation}
+            train_model(call, loss, optimizer, data, settings, metrics or {})
+            return model
+
+        own_seed = loop.seed or None
+        call = TrainingCall(payer, loop.model, Path(folder), advances=True, own_seed=own_seed, certified=certified)
+        return train_loop(call, loop, settings | {"metrics": metrics})
+
+
+def _validate_plain_call(model: Any, optimizer: Any, data: Any, unknown_keywords: Collection[str]) -> None:
+    """Raise `InvalidRequest` if a call without a library's trainer has an unknown argument, or lacks one."""
+    if unknown_keywords:
+        keyword = next(iter(unknown_keywords))
+        raise InvalidRequest(f"solvent.train has no argument `{keyword}`; help(solvent.train) lists them")
+    if optimizer is None or data is None:
+        missing = "an optimizer" if optimizer is None else "data"
         raise InvalidRequest(
             "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
-            f"loader; it got a {type(model).__name__} without {'an optimizer' if optimizer is None else 'data'}"
+            f"loader; it got a {type(model).__name__} without {missing}"
         )
-    settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
-    certified = CertifiedFolder.of(certify, model if loop is not None else None)
-    with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
-        payer = Payer(*connection, request, cap, name)
-        if loop is not None:
-            call = TrainingCall(
-                payer, loop.model, Path(folder), advances=True, own_seed=loop.seed or None, certified=certified
-            )
-            result = train_loop(call, loop, settings | {"metrics": metrics})
-        else:
-            call = TrainingCall(payer, model, Path(folder), advance, certified=certified)
-            settings |= {"steps": steps, "epochs": epochs, "validation": validation}
-            _train_objects(call, (model, loss, optimizer, data), settings, metrics or {})
-            result = model
-        certified.finish(payer.client, call.model, call.origin, call.folder)
-    return result
-
-
-def _train_objects(
-    call: TrainingCall, objects: Sequence[Any], settings: Mapping[str, Any], metrics: Mapping[str, Callable[..., Any]]
-) -> None:
-    """Train (model, loss, optimizer, data) in one task, and print its cost and scores."""
-    from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
-
-    model, loss, optimizer, data = objects
-    objects = (model, loss, unwrap_prepared(optimizer), data)
-    # Beside a plain optimizer, such a loader is read as release 0.4.0 did, whose tasks must be found again.
-    prepared_loader = data if objects[2] is not optimizer else None
-    with keeping_epoch(prepared_loader):
-        setup = call.describe(objects, settings)
-        setup, run = call.open_released(setup, objects, settings) or (setup, call.open(setup, type(model).__name__))
-    trained, config = _follow(run), setup.config
-    call.load(trained, setup.trainer.optimizer, config.steps)
-    call.finish()
-    if call.advances:
-        call.advance(data, settings["scheduler"], config)
-        advance_epoch(prepared_loader, config.steps)
-    accuracy = trained.accuracy()
-    scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
-    if accuracy is None and (held_out := trained.loss()) is not None:
-        scores.append(f"loss {held_out:.4g}")
-    scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics).items()]
-    scored = f"; on {len(config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
-    print_line(f"{run.name!r} is trained and loaded. {describe_cost(run)}{scored}.")
-    if trained.name in call.origin.tasks and not call.advances:
-        warnings.warn(f"the model already held the result of {run.name!r}, {UNCHANGED}", NothingTrained, stacklevel=5)
-    elif call.origin.tasks and not call.advances:
-        print_line(AFRESH)
-
-
-def _follow(run: Run) -> Trained:
-    """Show a run's progress until it has its model."""
-    from solvent.ml.submitter.train_call.call import follow_round
-
-    return follow_round(run, 0, Display())
 
 
 @contextmanager
 def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]]:
     """Yield the payer's seed and a client. Raises `NodeUnreachable` or `InvalidRequest`."""
-    seed, client = (account.seed, account.client) if isinstance(account, Submitter) else connect(account, None)
-    with nullcontext() if isinstance(account, Submitter) else client:
+    if isinstance(account, Submitter):  # its client is the user's, and stays open
+        yield account.seed, account.client
+        return
+    seed, client = connect(account, None)
+    with client:
         yield seed, client
+
+
+in_one_sentence = without_traceback
+"""The name in releases up to 0.4.0."""

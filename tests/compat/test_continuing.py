@@ -144,7 +144,7 @@ def test_a_task_file_continues_in_parts_to_the_state_that_the_release_reaches(
 def test_commands_train_only_the_remaining_steps(
     words: tuple[str, ...], files: Path, notebook: Notebook, base: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("cli.task.estimate", "cli.task.run", "ml.submitter.inputs.start_state"):
+    for module in ("cli.task.estimate", "cli.task.run", "ml.submitter.inputs.local_start"):
         monkeypatch.setattr(f"solvent.{module}.Client", lambda url: nullcontext(notebook.client))
     result = CliRunner().invoke(command, [*words, str(files / "in_order.py"), "--continue", base.hex(), "--json"])
     assert result.exit_code == 0, result.output + str(result.exception)
@@ -204,7 +204,7 @@ def test_solvent_train_continues_and_pays_once(files: Path, notebook: Notebook, 
 
 def test_solvent_train_does_not_pay_again_where_0_4_0_restarted(files: Path, notebook: Notebook, base: bytes) -> None:
     with pytest.MonkeyPatch.context() as patches:
-        patches.setattr("solvent.ml.submitter.train_call.call.find_released_base", lambda *_: None)
+        patches.setattr("solvent.ml.submitter.compat.shuffled_calls.find_released_base", lambda *_: None)
         train(notebook, files / "in_order.py", base)
     train(notebook, files / "in_order.py", base)
     assert sorted(map(describe, notebook.tasks.values())) == [(0, 2, False), (0, 4, True)]

@@ -21,12 +21,12 @@ from solvent.cli.cache import command as cache
 from solvent.client import Client
 from solvent.machine.directories import data_path
 from solvent.ml.capture import compiler
-from solvent.ml.submitter import Request, Start, Submitter, train
+from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.request import make_offer
-from solvent.ml.submitter.train_call import user_objects
+from solvent.ml.submitter.train_call import fingerprint, stages
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights import mapped_blobs
@@ -211,13 +211,13 @@ def test_a_call_of_train_finds_the_task_that_a_release_submitted_in_float32(
             given = model.float() if is_release else model  # which is what a release did to it
             return solvent.train(given, loss, optimizer, names["DATA"](), steps=6, batch_size=8, limit=50, account=me)
 
-    def stop(run: solvent.Run) -> None:
+    def stop(run: solvent.Run, *_: object) -> None:
         raise KeyboardInterrupt(run.submit_round())
 
     with monkeypatch.context() as release:
-        release.setattr(train, "_follow", stop)
+        release.setattr(stages, "follow_round", stop)
         release.setattr(compiler, "choose_halves", lambda *_: {})
-        release.setattr(user_objects, "COMPILER", ())
+        release.setattr(fingerprint, "COMPILER", ())
         with pytest.raises(KeyboardInterrupt):
             call(is_release=True)
     assert {one.dtype for one in call(is_release=False).parameters()} == {torch.bfloat16}

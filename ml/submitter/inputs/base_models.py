@@ -22,7 +22,7 @@ from solvent.errors import FetchFailed, UrlRefused
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.inputs.task_files import Hosting
-from solvent.ml.submitter.pricing.market import Needs, find_knowing
+from solvent.ml.submitter.pricing.market import Needs, find_supporting
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
@@ -32,8 +32,10 @@ if TYPE_CHECKING:
     from solvent.ml.training.tensors import Tensors
     from solvent.ml.training.weights.base_files import Wanted
 
-PROBE_SECONDS, PROBE_LASTS = 20.0, 60
-"""The timeout of the request that tests a URL, and the seconds for which its answer is reused."""
+PROBE_SECONDS = 20.0
+"""The timeout of the request that tests a URL."""
+PROBE_LASTS = 60
+"""The seconds for which that request's answer is reused."""
 
 
 class Snapshot(NamedTuple):
@@ -54,54 +56,70 @@ class Reference(NamedTuple):
 def choose_reference(
     client: Client, bundle: Bundle, spec: TaskSpec, needs: Needs, hosting: Hosting, is_private: bool
 ) -> Reference:
-    """Decide whether a task that has these ``needs`` otherwise refers to its base model."""
+    """Decide whether a task refers to its base model or uploads it. ``needs`` are those of the task with an upload."""
     repository = bundle.repository
-    if repository is None or hosting.folder or hosting.start_urls or not (spec.base or bundle.start_layout):
+    is_hosted = hosting.folder or hosting.start_urls
+    if repository is None or is_hosted:
         return Reference()
-    if not bundle.has_weights:
+    has_start_state = spec.base or bundle.start_layout
+    if not has_start_state or not bundle.has_weights:
         return Reference()
 
     def uploaded(reason: str) -> Reference:
-        return Reference(note=f"The base model {repository}{' ' * bool(repository)}is uploaded: {reason}.")
+        subject = f"The base model {repository}" if repository else "The base model"
+        return Reference(note=f"{subject} is uploaded: {reason}.")
 
     if not repository:
         return uploaded("it was loaded from a local folder")
     if is_private:
         return uploaded("a private task names no URLs, and encrypts all its weights")
-    if reason := _find_obstacle(client, spec, needs):
-        return uploaded(reason)
-    if not (snapshots := list_snapshots(repository)):
+    obstacle = _find_obstacle(client, spec, needs)
+    if obstacle:
+        return uploaded(obstacle)
+    snapshots = list_snapshots(repository)
+    if not snapshots:
         return uploaded("the hub's local cache (HF_HUB_CACHE) has no safetensors files of it")
-    snapshot, what = snapshots[0], "its unchanged tensors"
-    if not spec.base:  # otherwise the start state may not exist yet
-        state, roots = bundle.start, bundle.start_roots
-        if (best := find_best(repository, state, roots)) is None:
+
+    if spec.base:  # the start state may not exist yet, so it cannot be compared with the hub's files
+        snapshot = snapshots[0]
+        share = "its unchanged tensors"
+    else:
+        state = bundle.start
+        roots = bundle.start_roots
+        best = find_best(repository, state, roots)
+        if best is None:
             return uploaded("the hub's files have none of its tensors, or are far larger than it")
+        snapshot, hosted_roots = best
         sizes = {roots[name]: array.nbytes for name, array in state.items()}
-        snapshot, size = best[0], sum(sizes[root] for root in best[1])
-        what = f"{size / 1e6:,.1f} of {sum(sizes.values()) / 1e6:,.1f} MB"
-    if reason := _probe(snapshot.url, hosting.reach, int(time.monotonic()) // PROBE_LASTS):
-        return uploaded(reason)
-    who = "workers and holders" if client.read(system.PARAMETERS).blobs.receipts else "workers"
-    note = f"The base model is {repository} at commit {snapshot.commit[:12]}: {who} fetch {what} from the hub."
+        hosted_size = sum(sizes[root] for root in hosted_roots)
+        share = f"{hosted_size / 1e6:,.1f} of {sum(sizes.values()) / 1e6:,.1f} MB"
+
+    period = int(time.monotonic()) // PROBE_LASTS
+    obstacle = _probe(snapshot.url, hosting.reach, period)
+    if obstacle:
+        return uploaded(obstacle)
+    fetchers = "workers and holders" if client.read(system.PARAMETERS).blobs.receipts else "workers"
+    note = f"The base model is {repository} at commit {snapshot.commit[:12]}: {fetchers} fetch {share} from the hub."
     return Reference(snapshot.url, f"{note} Only the rest is uploaded.")
 
 
 def _find_obstacle(client: Client, spec: TaskSpec, needs: Needs) -> str:
     """Explain why a network cannot take a reference, or would make the task wait for it. Empty if it can."""
-    since, version = tasks.OPTIONS_SINCE, client.read(system.RUNTIME_VERSION)
+    since = tasks.OPTIONS_SINCE
+    version = client.read(system.RUNTIME_VERSION)
     if version < since:
         return f"a reference needs runtime version {since}, and this network runs version {version}"
-    roles = (workers.SOLVER, 1, needs.solvers), (workers.VERIFIER, spec.verifiers, needs.verifiers)
-    for role, wanted, able in roles:
-        if len(find_knowing(client, role, since)) < wanted <= able:
+    roles = [(workers.SOLVER, 1, needs.solvers), (workers.VERIFIER, spec.verifiers, needs.verifiers)]
+    for role, needed, available in roles:
+        supporting = len(find_supporting(client, role, since))
+        if supporting < needed <= available:  # with too few workers anyway, an upload would not help
             return f"a reference needs {role}s that support runtime version {since}, and too few do"
     return ""
 
 
 @lru_cache(maxsize=16)
 def _probe(url: str, reach: Reach, _period: int) -> str:
-    """Explain why a worker could not fetch a URL; empty if it could."""
+    """Explain why a worker could not fetch a URL; empty if it could. A new ``_period`` bypasses the cache."""
     from huggingface_hub import constants
 
     from solvent.downloads.remote import HttpError
@@ -143,15 +161,17 @@ def list_snapshots(repository: str) -> list[Snapshot]:
         return []
     from huggingface_hub import constants, hf_hub_url
 
-    folder, main = Path(constants.HF_HUB_CACHE) / "--".join(("models", *repository.split("/"))), ""
+    folder = Path(constants.HF_HUB_CACHE) / f"models--{repository.replace('/', '--')}"
+    main_commit = ""
     with suppress(OSError):
-        main = (folder / "refs" / "main").read_text(encoding="ascii").strip()
-    found = [
-        Snapshot(hf_hub_url(repository, name, revision=commit.name), commit.name, files)
-        for commit in sorted(folder.glob("snapshots/*"), key=lambda path: (path.name != main, path.name))
-        for name, files in _list_checkpoints(commit)
-    ]
-    return [one for one in found if len(one.url) <= MAXIMUM_BASE_URL and one.url.isascii()]
+        main_commit = (folder / "refs" / "main").read_text(encoding="ascii").strip()
+    snapshots = []
+    for commit in sorted(folder.glob("snapshots/*"), key=lambda path: (path.name != main_commit, path.name)):
+        for name, files in _list_checkpoints(commit):
+            url = hf_hub_url(repository, name, revision=commit.name)
+            if len(url) <= MAXIMUM_BASE_URL and url.isascii():
+                snapshots.append(Snapshot(url, commit.name, files))
+    return snapshots
 
 
 def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
@@ -159,7 +179,8 @@ def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
     shards = set[Path]()
     for index in sorted(commit.rglob("model.safetensors.index.json")):
         with suppress(OSError, training.tensors.ArtifactError):
-            files = tuple(index.parent / name for name in training.weights.base_files.parse_index(index.read_bytes()))
+            names = training.weights.base_files.parse_index(index.read_bytes())
+            files = tuple(index.parent / name for name in names)
             shards.update(files)
             if all(file.is_file() for file in files):
                 yield index.relative_to(commit).as_posix(), files
@@ -170,15 +191,27 @@ def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
 
 def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple[Snapshot, frozenset[bytes]] | None:
     """Return the snapshot that has most bytes of a start state, and the ``roots`` that it has. None if none has any."""
-    layout, files = training.tensors.layout_of(state), training.weights.base_files
-    wanted = frozenset(files.Wanted.of(name, *kind, roots[name]) for name, kind in layout.items())
-    sizes, limit = {roots[name]: array.nbytes for name, array in state.items()}, files.compute_size_limit(layout)
-    found = [
-        (one, frozenset[bytes]().union(*(_search(file.resolve(), wanted) for file in one.files)))
-        for one in list_snapshots(repository)
-        if sum(file.stat().st_size for file in one.files) <= limit
-    ]
-    return max((one for one in found if one[1]), key=lambda one: sum(sizes[root] for root in one[1]), default=None)
+    base_files = training.weights.base_files
+    layout = training.tensors.layout_of(state)
+    wanted = frozenset(base_files.Wanted.of(name, *kind, roots[name]) for name, kind in layout.items())
+    sizes = {roots[name]: array.nbytes for name, array in state.items()}
+    size_limit = base_files.compute_size_limit(layout)
+
+    candidates = []
+    for snapshot in list_snapshots(repository):
+        if sum(file.stat().st_size for file in snapshot.files) > size_limit:
+            continue
+        hosted_roots: frozenset[bytes] = frozenset()
+        for file in snapshot.files:
+            hosted_roots |= _search(file.resolve(), wanted)
+        if hosted_roots:
+            candidates.append((snapshot, hosted_roots))
+
+    def count_hosted_bytes(candidate: tuple[Snapshot, frozenset[bytes]]) -> int:
+        _, hosted_roots = candidate
+        return sum(sizes[root] for root in hosted_roots)
+
+    return max(candidates, key=count_hosted_bytes, default=None)
 
 
 @lru_cache(maxsize=64)

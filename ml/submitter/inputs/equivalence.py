@@ -26,20 +26,26 @@ if TYPE_CHECKING:
     from solvent.runtime.vm.check import CheckedProgram
 
 FIRST_STEPS = 3
-"""Steps after which other losses show another training; later, rounding alone may drive them apart."""
-LOSS_TOLERANCE, SCALAR_TOLERANCE = 1e-2, 1e-5
-"""Relative differences that rounding does not explain."""
+"""The steps in which different losses prove another training. Later, rounding alone may drive them apart."""
+LOSS_TOLERANCE = 1e-2
+"""The largest relative difference of two such losses that rounding explains."""
+SCALAR_TOLERANCE = 1e-5
+"""The largest relative difference of two step scalars, such as learning rates, that rounding explains."""
 MOST_OPERATIONS = 50 * 10**9
 """The most scalar operations of a training that is replayed in full, which takes seconds."""
 
 
 class Verdict(Enum):
+    """Whether two tasks are the same training."""
+
     SAME = "same"
     DIFFERENT = "different"
     UNKNOWN = "unknown"
 
 
-class Run(NamedTuple):
+class Replay(NamedTuple):
+    """The loss of each step that was run, and the state after the last."""
+
     losses: list[float]
     state: Tensors
 
@@ -52,82 +58,116 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
     """
     new = new.with_halves(old.halves)
     try:
-        if _model_of(old) != _model_of(new) or _scalars_differ(old, new):
-            return Verdict.DIFFERENT
-        start, steps, trains = initialise(old, spec), new.record.steps, [_train_of(one) for one in (old, new)]
-        first = [_run(one, spec, start, min(FIRST_STEPS, steps)) for one in (old, new)]
-        if not np.allclose(first[0].losses, first[1].losses, rtol=LOSS_TOLERANCE, atol=1e-6, equal_nan=True):
-            return Verdict.UNKNOWN if any(map(_draws, trains)) else Verdict.DIFFERENT
-        if first[0].losses != first[1].losses or step_time(trains[0]) * steps > MOST_OPERATIONS:
-            return Verdict.UNKNOWN
-        ours, theirs = (_run(one, spec, start, steps) for one in (old, new))
+        return _compare_by_running(old, new, spec)
     except (OSError, ArtifactError):  # a file of the old one was deleted
         return Verdict.UNKNOWN
-    is_same = ours.losses == theirs.losses and _are_equal(ours.state, theirs.state, _model_of(old))
-    return Verdict.SAME if is_same else Verdict.UNKNOWN
+
+
+def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
+    model_types = _read_model_types(old)
+    if model_types != _read_model_types(new) or _scalars_differ(old, new):
+        return Verdict.DIFFERENT
+
+    # A few steps can show that the trainings differ.
+    start = initialise(old, spec)
+    steps = new.record.steps
+    old_program = _check_train_program(old)
+    new_program = _check_train_program(new)
+    old_losses = _run(old, spec, start, min(FIRST_STEPS, steps)).losses
+    new_losses = _run(new, spec, start, min(FIRST_STEPS, steps)).losses
+    if not np.allclose(old_losses, new_losses, rtol=LOSS_TOLERANCE, atol=1e-6, equal_nan=True):
+        if _uses_randomness(old_program) or _uses_randomness(new_program):
+            return Verdict.UNKNOWN
+        return Verdict.DIFFERENT
+
+    # Only all steps can show that they are the same.
+    if old_losses != new_losses or step_time(old_program) * steps > MOST_OPERATIONS:
+        return Verdict.UNKNOWN
+    old_replay = _run(old, spec, start, steps)
+    new_replay = _run(new, spec, start, steps)
+    if old_replay.losses == new_replay.losses and _are_equal(old_replay.state, new_replay.state, model_types):
+        return Verdict.SAME
+    return Verdict.UNKNOWN
 
 
 def starts_alike(old: Bundle, new: Bundle, spec: TaskSpec, random: Collection[str] = ()) -> bool:
-    """Return whether two bundles produce the same initial state from the seed of ``spec``, except for the model's
-    tensors that are ``random`` in both."""
+    """Return whether two bundles produce the same initial state from the seed of ``spec``.
+
+    :param random: the model's tensors that are random in both, and so are not compared.
+    """
     if old.halves != new.halves:
-        old, new = old.with_halves({}), new.with_halves({})
+        old = old.with_halves({})
+        new = new.with_halves({})
     try:
         if old.start_root == new.start_root and old.record.init == new.record.init:
             return True
-        ours, theirs = initialise(old, spec), initialise(new, spec)
+        old_state = initialise(old, spec)
+        new_state = initialise(new, spec)
     except ArtifactError:  # the old weights were pruned from the cache
         return new.start_root == spec.start
-    return _are_equal(ours, theirs, (ours.keys() & theirs.keys()) - {f"model.{name}" for name in random})
+    common = old_state.keys() & new_state.keys()
+    return _are_equal(old_state, new_state, common - {f"model.{name}" for name in random})
 
 
-def _train_of(bundle: Bundle) -> CheckedProgram:
+def initialise(bundle: Bundle, spec: TaskSpec) -> Tensors:
+    """Return a bundle's initial state, from the seed of ``spec``."""
+    inputs = _build_inputs(bundle, spec)
+    _, init_program = programs(bundle)
+    return Executor(init_program).run_step(bundle.start, inputs.job, 0, {}, inputs.scalars(0)).state
+
+
+def _check_train_program(bundle: Bundle) -> CheckedProgram:
     return check_program(decode_program(bundle.record.train))
 
 
-def _model_of(bundle: Bundle) -> dict[str, object]:
+def _read_model_types(bundle: Bundle) -> dict[str, object]:
     """Return the types of the model's tensors, by their names in the state."""
     names = {tensor.state for tensor in bundle.record.model_tensors}
-    return {name: kind for name, _, kind in _train_of(bundle).state if name in names}
+    return {name: kind for name, _, kind in _check_train_program(bundle).state if name in names}
 
 
 def _scalars_differ(old: Bundle, new: Bundle) -> bool:
     """Return whether the two tables of step scalars differ in a column that both have."""
+    old_columns = _read_scalar_columns(old)
+    new_columns = _read_scalar_columns(new)
+    return any(
+        not np.allclose(old_columns[name], new_columns[name], rtol=SCALAR_TOLERANCE, atol=0)
+        for name in old_columns.keys() & new_columns.keys()
+    )
 
-    def columns(bundle: Bundle) -> dict[str, np.ndarray]:
-        names = bundle.record.scalar_names
-        return dict(zip(names, np.frombuffer(bundle.scalars, "<f4").reshape(-1, len(names)).T, strict=True))
 
-    ours, theirs = columns(old), columns(new)
-    return not all(np.allclose(ours[name], theirs[name], SCALAR_TOLERANCE, 0) for name in ours.keys() & theirs.keys())
+def _read_scalar_columns(bundle: Bundle) -> dict[str, np.ndarray]:
+    names = bundle.record.scalar_names
+    table = np.frombuffer(bundle.scalars, "<f4").reshape(-1, len(names))
+    return dict(zip(names, table.T, strict=True))
 
 
-def _draws(train: CheckedProgram) -> bool:
+def _uses_randomness(train: CheckedProgram) -> bool:
     """Return whether a step uses random numbers, which another compiler may draw in another order."""
     keys = {value for value, source in enumerate(train.program.inputs) if source.kind == "key"}
     return any(keys.intersection(node.inputs) for node in train.program.nodes)
 
 
-def _inputs(bundle: Bundle, spec: TaskSpec) -> JobInputs:
-    job, inputs = local_job(bundle, _train_of(bundle), spec.seed)
-    job = codec.replace(job, data=codec.replace(job.data, order_seed=spec.data.order_seed))
-    return JobInputs(job, inputs.arrays, inputs.table)
+def _build_inputs(bundle: Bundle, spec: TaskSpec) -> JobInputs:
+    """Return the inputs of a local run of the bundle, with the seeds of ``spec``."""
+    job, inputs = local_job(bundle, _check_train_program(bundle), spec.seed)
+    data = codec.replace(job.data, order_seed=spec.data.order_seed)
+    return JobInputs(codec.replace(job, data=data), inputs.arrays, inputs.table)
 
 
-def initialise(bundle: Bundle, spec: TaskSpec) -> Tensors:
-    """Return a bundle's initial state, from the seed of ``spec``."""
-    inputs = _inputs(bundle, spec)
-    return Executor(programs(bundle)[1]).run_step(bundle.start, inputs.job, 0, {}, inputs.scalars(0)).state
-
-
-def _run(bundle: Bundle, spec: TaskSpec, start: Tensors, steps: int) -> Run:
+def _run(bundle: Bundle, spec: TaskSpec, start: Tensors, steps: int) -> Replay:
     """Run the first steps from ``start``. Missing optimizer state is zero."""
     losses: list[float] = []
     state = {name: start.get(name, zeros) for name, zeros in bundle.blank_state().items()}
-    executor, inputs = Executor(_train_of(bundle)), _inputs(bundle, spec)
-    state = run_segment(executor, inputs, state, lambda _, got: losses.append(float(got.get("loss", 0))), steps)
-    return Run(losses, state)
+    executor = Executor(_check_train_program(bundle))
+    inputs = _build_inputs(bundle, spec)
+    state = run_segment(executor, inputs, state, lambda _, outputs: losses.append(float(outputs.get("loss", 0))), steps)
+    return Replay(losses, state)
 
 
-def _are_equal(ours: Tensors, theirs: Tensors, names: Iterable[str]) -> bool:
-    return all(np.array_equal(ours[name], theirs[name]) for name in names)
+def _are_equal(first: Tensors, second: Tensors, names: Iterable[str]) -> bool:
+    return all(np.array_equal(first[name], second[name]) for name in names)
+
+
+Run = Replay
+"""The name in releases up to 0.4.0."""

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 
 MOST_RECORD_BYTES = 4 * MAX_PROGRAM_BYTES
 """The size limit of a bundle's record: three programs, and the hyperparameters."""
+ROOT = Path(__file__).parents[4]
+"""The folder that holds `solvent`: the checkout, or site-packages."""
 
 
 @dataclass(frozen=True)
@@ -60,17 +62,20 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     from solvent.downloads.remote import save_url
     from solvent.ml.training.saved_models.companions import MAX_COMPANION_BYTES
 
-    files, file_limit = training.bundle, training.tensor_files.file_limit
+    files = training.bundle
+    file_limit = training.tensor_files.file_limit
 
     def fetch(name: str, limit: int) -> None:
         with stage(f"downloading {name}"):
             save_url(file_url(url, name), folder / name, limit, reach)
 
+    # The record comes first, because it bounds the size of the other files.
     fetch(files.RECORD_FILE, MOST_RECORD_BYTES)
     record = open_compiled(folder).record
     for name, samples in ((files.DATA_FILE, record.samples), (files.TEST_FILE, record.test_samples)):
-        fetch(name, file_limit({one.name: (one.dtype, (samples, *one.shape)) for one in record.fields}))
-    fetch(files.SCALARS_FILE, 4 * record.steps * len(record.scalar_names))
+        layout = {field.name: (field.dtype, (samples, *field.shape)) for field in record.fields}
+        fetch(name, file_limit(layout))
+    fetch(files.SCALARS_FILE, 4 * record.steps * len(record.scalar_names))  # float32
     bundle = open_compiled(folder)
     if bundle.start_layout:
         fetch(files.START_FILE, file_limit(bundle.start_layout))
@@ -90,22 +95,20 @@ def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, 
     from solvent.downloads.remote import save_blob
 
     files = training.bundle
-    hosted = [(spec.data_blob, files.DATA_FILE), (spec.scalars_blob, files.SCALARS_FILE)] if hosting.folder else []
-    if hosting.folder and not spec.base and bundle.start_layout and bundle.is_start_as_stored:
-        hosted.append((spec.start, files.START_FILE))
     with TemporaryDirectory() as folder:
         for url in hosting.data_urls:
             size = bundle.data_file.stat().st_size
             save_blob((url,), spec.data_blob, Path(folder) / files.DATA_FILE, size, hosting.reach)
-    return (
-        *(Location(blob, file_url(hosting.folder, name)) for blob, name in hosted),
-        *(Location(spec.data_blob, url) for url in hosting.data_urls),
-        *(Location(spec.start, url) for url in hosting.start_urls),
-    )
 
-
-ROOT = Path(__file__).parents[4]
-"""What holds `solvent`: the checkout, or site-packages."""
+    locations = []
+    if hosting.folder:
+        locations.append(Location(spec.data_blob, file_url(hosting.folder, files.DATA_FILE)))
+        locations.append(Location(spec.scalars_blob, file_url(hosting.folder, files.SCALARS_FILE)))
+        if not spec.base and bundle.start_layout and bundle.is_start_as_stored:
+            locations.append(Location(spec.start, file_url(hosting.folder, files.START_FILE)))
+    locations += [Location(spec.data_blob, url) for url in hosting.data_urls]
+    locations += [Location(spec.start, url) for url in hosting.start_urls]
+    return tuple(locations)
 
 
 def tasks_folder() -> Path:
@@ -114,31 +117,59 @@ def tasks_folder() -> Path:
 
 
 def capture(  # noqa: PLR0913 - one for each option of the subprocess
-    file: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
-    archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (), is_released: bool = False,
-    as_script: bool = False, for_verification: bool = False,
-) -> Bundle:  # fmt: skip
-    """Compile a task file or archive (with its `Settings`, ``archive``) in a subprocess, for one of ``shards`` shards.
-    ``figures`` are overrides such as lr=0.001. If it ``is_released``, a loader is read as release 0.2.0 did. With
-    ``as_script``, random initial weights are kept where `solvent.train` keeps them. With ``for_verification``, a
-    trainer may stop early or pick its best checkpoint. Raises `CaptureFailed`."""
+    file: Path,
+    folder: Path,
+    steps: int | None = None,
+    batch_size: int | None = None,
+    archive: Mapping[str, Any] | None = None,
+    shards: int = 1,
+    figures: Sequence[str] = (),
+    is_released: bool = False,
+    as_script: bool = False,
+    for_verification: bool = False,
+) -> Bundle:
+    """Compile a task file or an archive into ``folder``, in a subprocess.
+
+    :param archive: the `Settings` of an archive.
+    :param shards: the number of shards that share the batches.
+    :param figures: overrides of the file's hyperparameters, such as ``lr=0.001``.
+    :param is_released: read a loader as release 0.2.0 did (`solvent.ml.submitter.compat.shuffled_loaders`).
+    :param as_script: keep random initial weights where `solvent.train` keeps them.
+    :param for_verification: accept a trainer that may stop early or pick its best checkpoint.
+    :raises CaptureFailed: with the compiler's reason.
+    """
     for library in ("torch", "numpy"):
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
     warn_if_torch_is_untested()  # here, because the child's output is shown only when it fails
-    command = [str(folder)]
-    command += ["--steps", str(steps)] if steps else []
-    command += ["--batch-size", str(batch_size)] if batch_size else []
-    command += ["--shards", str(shards)] if shards > 1 else []
-    command += [word for figure in figures for word in ("--set", figure)]
-    command += ["--released"] if is_released else []
-    command += ["--as-script"] if as_script else []
-    command += ["--for-verification"] if for_verification else []
-    said = {name: value for name, value in (archive or {}).items() if value is not None}
-    command += ["--archive", json.dumps(said)] if said else []
-    if (reason := run_capture(file, command)) is not None:
-        raise CaptureFailed(reason)
+
+    arguments = [str(folder)]
+    if steps:
+        arguments += ["--steps", str(steps)]
+    if batch_size:
+        arguments += ["--batch-size", str(batch_size)]
+    if shards > 1:
+        arguments += ["--shards", str(shards)]
+    for override in figures:
+        arguments += ["--set", override]
+    if is_released:
+        arguments.append("--released")
+    if as_script:
+        arguments.append("--as-script")
+    if for_verification:
+        arguments.append("--for-verification")
+    archive_settings = _drop_unset(archive)
+    if archive_settings:
+        arguments += ["--archive", json.dumps(archive_settings)]
+
+    failure = run_capture(file, arguments)
+    if failure is not None:
+        raise CaptureFailed(failure)
     return open_compiled(folder)
+
+
+def _drop_unset(settings: Mapping[str, Any] | None) -> dict[str, Any]:
+    return {name: value for name, value in (settings or {}).items() if value is not None}
 
 
 def is_url(source: Source) -> bool:
@@ -147,27 +178,35 @@ def is_url(source: Source) -> bool:
 
 
 def open_task(
-    source: Source, folder: Path, steps: int | None = None, batch_size: int | None = None,
-    archive: Mapping[str, Any] | None = None, reach: Reach = PUBLIC_ONLY,
-) -> Bundle:  # fmt: skip
+    source: Source,
+    folder: Path,
+    steps: int | None = None,
+    batch_size: int | None = None,
+    archive: Mapping[str, Any] | None = None,
+    reach: Reach = PUBLIC_ONLY,
+) -> Bundle:
     """Open a compiled task, or compile or download it into ``folder``. Raises `SolventError`."""
     if isinstance(source, str | Path) and not is_url(source) and not Path(source).is_dir():
         return capture(Path(source), folder, steps, batch_size, archive)
-    if steps or batch_size or any(value is not None for value in (archive or {}).values()):
+    if steps or batch_size or _drop_unset(archive):
         raise AlreadyCompiled("a compiled program is fixed; give its task file to change anything but `seed`")
     if not isinstance(source, str | Path):
         return source
-    return fetch_bundle(str(source), folder, reach) if is_url(source) else open_compiled(Path(source))
+    if is_url(source):
+        return fetch_bundle(str(source), folder, reach)
+    return open_compiled(Path(source))
 
 
 def compile_into(
-    source: Source | TrainingConfig, reach: Reach, steps: int | None, batch_size: int | None, folder: Path, shards: int,
+    source: Source | TrainingConfig,
+    reach: Reach,
+    steps: int | None,
+    batch_size: int | None,
+    folder: Path,
+    shards: int,
     overrides: Sequence[str],
-) -> Bundle:  # fmt: skip
-    """Compile a source into a run's folder, per shard and with overrides.
-
-    Raises `InvalidRequest`, or as `open_task`.
-    """
+) -> Bundle:
+    """Compile a source into a run's folder, with shards and overrides. Raises `InvalidRequest`, or as `open_task`."""
     if not isinstance(source, str | Path | training.bundle.Bundle):
         from solvent.ml.capture.compiler import compile_task
 
@@ -182,7 +221,8 @@ def compile_into(
         return capture(Path(source), folder, steps, batch_size, shards=shards, figures=overrides)
     bundle = open_task(source, folder, steps, batch_size, reach=reach)
     if bundle.folder != folder:
-        _copy_bundle(bundle, folder, "note.json", "fingerprint.json")
+        # The source may be an earlier task's folder, whose note and fingerprint do not describe this run.
+        _copy_bundle(bundle, folder, ignored=("note.json", "fingerprint.json"))
         write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
     return training.bundle.Bundle.open(folder)
 
@@ -206,30 +246,33 @@ def open_compiled(folder: Path, *_: object) -> Bundle:
     return training.bundle.Bundle.open(folder)
 
 
-def keep_bundle(bundle: Bundle, task: bytes) -> Bundle:
+def keep_bundle(bundle: Bundle, task_id: bytes) -> Bundle:
     """Copy a bundle to where `kept_bundle` looks for it."""
-    return open_compiled(_copy_bundle(bundle, tasks_folder() / task.hex()))
+    folder = tasks_folder() / task_id.hex()
+    _copy_bundle(bundle, folder)
+    return open_compiled(folder)
 
 
-def _copy_bundle(bundle: Bundle, folder: Path, *ignored: str) -> Path:
-    """Link what is in Solvent's own folders, where no file is written in place, and uploaded weights; copy the rest."""
-
-    def share(source: str, target: str) -> None:
-        Path(target).unlink(missing_ok=True)
-        if Path(source).is_relative_to(tasks_folder().parent) or Path(source).name == "start.safetensors":
-            with contextlib.suppress(OSError):  # the file system has no links
-                os.link(source, target)
-                return
-        shutil.copy2(source, target)
-
-    ignore = shutil.ignore_patterns(*ignored)
-    with stage("copying the task"):
-        return shutil.copytree(bundle.folder, folder, ignore=ignore, copy_function=share, dirs_exist_ok=True)
-
-
-def kept_bundle(task: bytes) -> Bundle | None:
+def kept_bundle(task_id: bytes) -> Bundle | None:
     """Return the bundle of a task that was submitted from this machine."""
     try:
-        return open_compiled(tasks_folder() / task.hex())
+        return open_compiled(tasks_folder() / task_id.hex())
     except training.tensors.ArtifactError:
         return None
+
+
+def _copy_bundle(bundle: Bundle, folder: Path, ignored: Sequence[str] = ()) -> None:
+    ignore = shutil.ignore_patterns(*ignored)
+    with stage("copying the task"):
+        shutil.copytree(bundle.folder, folder, ignore=ignore, copy_function=_link_or_copy, dirs_exist_ok=True)
+
+
+def _link_or_copy(source: str, target: str) -> None:
+    """Hard-link uploaded weights and the files of Solvent's own folders; copy any other file."""
+    Path(target).unlink(missing_ok=True)
+    is_own_file = Path(source).is_relative_to(tasks_folder().parent)  # no file there is written in place
+    if is_own_file or Path(source).name == "start.safetensors":
+        with contextlib.suppress(OSError):  # the file system has no links
+            os.link(source, target)
+            return
+    shutil.copy2(source, target)

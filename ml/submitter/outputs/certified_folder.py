@@ -23,7 +23,7 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.train_call.model_origin import Origin
-from solvent.ml.submitter.train_call.user_objects import digest_of
+from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.saved_models.companions import find_local_companions
 from solvent.ml.training.saved_models.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
@@ -122,7 +122,7 @@ class CertifiedFolder:
 
     def _find_final_task(self, client: Client, model: nn.Module) -> bytes | None:
         """Return the settled task whose weights the model holds. The call's own tasks come first, and need no node."""
-        weights = digest_of(model)
+        weights = digest_weights(model)
         for task_id in reversed(self.loaded_tasks):
             note = read_note(task_id)
             if note is not None and note.model == weights:

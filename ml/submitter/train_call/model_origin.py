@@ -17,19 +17,21 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.journal import Journal, list_runs
 from solvent.ml.submitter.engine.task_names import read_note, read_notes, write_note
 from solvent.ml.submitter.inputs.task_files import tasks_folder
-from solvent.ml.submitter.train_call.user_objects import digest_of
+from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
+from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import tasks
 
 OPTIMIZER_FILE = "optimizer.txt"
-"""Beside a task's note: the digest of the optimizer state that was loaded from it."""
+"""The file in a task's folder with the digest of the optimizer state that was loaded from the task."""
+SEED_MODULUS = 2**63
 _ADVANCED = WeakSet[nn.Module]()
 """The models that a call has advanced in this process. They train further even if the user has edited them since."""
 
 
 @dataclass(frozen=True)
 class Origin:
-    """The digest of a model's ``weights``, and the settled tasks that produced them, the latest first."""
+    """The digest of a model's ``weights``, and the settled ``tasks`` that produced them, the latest first."""
 
     weights: str
     tasks: tuple[bytes, ...]
@@ -38,20 +40,25 @@ class Origin:
 
     @classmethod
     def of(cls, client: Client, model: nn.Module) -> Origin:
-        """Look a model up among this machine's tasks. A development chain may have lost some."""
-        weights = digest_of(model)
-        found = ((task, client.read(tasks.TASKS, task)) for task, note in read_notes() if note.model == weights)
-        settled = tuple(task for task, record in found if record is not None and record.status == "settled")
-        return cls(weights, settled, bool(settled) or model in _ADVANCED)
+        """Look a model up among this machine's tasks."""
+        weights = digest_weights(model)
+        settled = []
+        for task_id, note in read_notes():
+            if note.model != weights:
+                continue
+            task = client.read(tasks.TASKS, task_id)  # a development chain may have lost it
+            if task is not None and task.status == tasks.TaskStatus.SETTLED:
+                settled.append(task_id)
+        return cls(weights, tuple(settled), is_trained=bool(settled) or model in _ADVANCED)
 
     @property
     def task(self) -> bytes | None:
         """The latest task that produced the weights."""
         return self.tasks[0] if self.tasks else None
 
-    def find_whole(self, optimizer: str) -> bytes | None:
-        """Return the task that also produced the optimizer state with this digest."""
-        return next((task for task in self.tasks if has_optimizer_state(task, optimizer)), None)
+    def find_full_state(self, optimizer_digest: str) -> bytes | None:
+        """Return the task that produced both the weights and the optimizer state with this digest."""
+        return next((task_id for task_id in self.tasks if has_optimizer_state(task_id, optimizer_digest)), None)
 
 
 def has_optimizer_state(task_id: bytes, digest: str) -> bool:
@@ -62,22 +69,29 @@ def has_optimizer_state(task_id: bytes, digest: str) -> bool:
         return False
 
 
-def remember_result(task: bytes, model: nn.Module, optimizer: str = "") -> None:
-    """Note that a model holds a task's result and, with the digest of its state, that the optimizer does too."""
-    if (note := read_note(task)) is not None:
-        write_note(task, replace(note, model=digest_of(model)))
-    if optimizer:
-        write_atomically(tasks_folder() / task.hex() / OPTIMIZER_FILE, optimizer.encode())
+def remember_result(task_id: bytes, model: nn.Module) -> None:
+    """Store the digest of the weights that were loaded from a task."""
+    note = read_note(task_id)
+    if note is not None:
+        write_note(task_id, replace(note, model=digest_weights(model)))
+
+
+def remember_optimizer_state(task_id: bytes, digest: str) -> None:
+    """Store the digest of the optimizer state that was loaded from a task."""
+    write_atomically(tasks_folder() / task_id.hex() / OPTIMIZER_FILE, digest.encode())
 
 
 def remember_advanced(model: nn.Module) -> None:
-    """Note that the next call with this model is another round."""
+    """Make the next call with this model another round."""
     _ADVANCED.add(model)
 
 
 @dataclass(frozen=True)
 class RecordingSeed:
-    """The seed under which a call's batches are recorded, and the ``key`` by which a repeated call finds it."""
+    """The seed under which a call's batches are recorded, and the ``key`` by which a repeated call finds it.
+
+    After a restart PyTorch has another seed. Shuffled with that, the same script would have other data, and pay again.
+    """
 
     key: str
     value: int
@@ -86,24 +100,27 @@ class RecordingSeed:
     """What a later round adds to the first round's seed."""
 
     @classmethod
-    def choose(cls, model: nn.Module, start: str, name: str | None, given: int | None) -> RecordingSeed:
-        """Return the ``given`` seed, else that of an earlier call, else PyTorch's. ``start`` tells rounds apart."""
-        shapes = [(key, tuple(one.shape)) for key, one in model.named_parameters()]
-        key = hashlib.blake2b(repr((shapes, start)).encode(), digest_size=16).hexdigest()
-        runs = [run for run in reversed(list_runs().values()) if run.extras.get("recording") == key]
-        if name is None:  # every such call takes the same seed, whatever was named in between
-            runs.sort(key=lambda run: bool(run.extras["named"]))
-        earlier = next((int(run.extras["seed"]) for run in runs if name is None or name in _list_names(run)), None)
-        offset = int(key, 16) if start else 0
-        if given is None and earlier is not None:
-            return cls(key, earlier, name is not None, offset)
-        first = torch.initial_seed() if given is None else given
-        return cls(key, (first + offset) % 2**63, name is not None, offset)
+    def choose(cls, model: nn.Module, start_weights: str, name: str | None, user_seed: int | None) -> RecordingSeed:
+        """Return the user's seed, else that of an earlier call, else PyTorch's.
+
+        :param start_weights: the digest of the weights that a later round starts from, or `FIRST_ROUND`.
+        """
+        shapes = [(tensor_name, tuple(tensor.shape)) for tensor_name, tensor in model.named_parameters()]
+        key = hashlib.blake2b(repr((shapes, start_weights)).encode(), digest_size=16).hexdigest()
+        offset = 0 if start_weights == FIRST_ROUND else int(key, 16)
+        earlier_seed = _find_earlier_seed(key, name)
+        if user_seed is not None:
+            value = (user_seed + offset) % SEED_MODULUS
+        elif earlier_seed is not None:
+            value = earlier_seed
+        else:
+            value = (torch.initial_seed() + offset) % SEED_MODULUS
+        return cls(key, value, is_named=name is not None, offset=offset)
 
     @property
     def first(self) -> int:
         """The seed of the first round."""
-        return (self.value - self.offset) % 2**63
+        return (self.value - self.offset) % SEED_MODULUS
 
     @property
     def extras(self) -> dict[str, str]:
@@ -111,5 +128,16 @@ class RecordingSeed:
         return {"recording": self.key, "seed": str(self.value), "named": "yes" if self.is_named else ""}
 
 
-def _list_names(run: Journal) -> list[str]:
-    return [run.name, *(f"0x{entry.task.hex()}" for entry in run.entries)]
+def _find_earlier_seed(key: str, name: str | None) -> int | None:
+    """Return the seed of the oldest run with this ``key``, and with this ``name`` if there is one."""
+    journals = [journal for journal in reversed(list_runs().values()) if journal.extras.get("recording") == key]
+    if name is None:  # unnamed runs first: every unnamed call takes the same seed, whatever was named in between
+        journals.sort(key=lambda journal: bool(journal.extras["named"]))
+    else:
+        journals = [journal for journal in journals if name in _list_names(journal)]
+    return int(journals[0].extras["seed"]) if journals else None
+
+
+def _list_names(journal: Journal) -> list[str]:
+    """Return what a user may call a run: its name, and the ids of its tasks."""
+    return [journal.name, *(f"0x{entry.task.hex()}" for entry in journal.entries)]

@@ -24,17 +24,20 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 
 def read_carried(model: nn.Module, optimizer: Optimizer) -> dict[str, Carried]:
     """Return the state of each trainable parameter that the optimizer has updated. SGD counts one update."""
-    found = {}
+    carried = {}
     for name, parameter in model.named_parameters():
-        kept = optimizer.state.get(parameter, {}) if parameter.requires_grad else {}
-        tensors = {ours: kept[theirs] for theirs, ours in KEPT.items() if kept.get(theirs) is not None}
-        if updates := int(kept.get("step", bool(tensors))):
-            found[name] = Carried(updates, tensors)
-    return found
+        if not parameter.requires_grad:
+            continue
+        state = optimizer.state.get(parameter, {})
+        tensors = {prefix: state[key] for key, prefix in KEPT.items() if state.get(key) is not None}
+        updates = int(state.get("step", 1 if tensors else 0))
+        if updates:
+            carried[name] = Carried(updates, tensors)
+    return carried
 
 
 def digest_carried(carried: Mapping[str, Carried]) -> str:
-    """Return a digest of an optimizer's state."""
+    """Return a digest of an optimizer's state. It is stored, so it must never change."""
     digest = hashlib.blake2b(digest_size=32)
     for name, (updates, tensors) in sorted(carried.items()):
         for prefix, tensor in sorted(tensors.items()):
@@ -46,7 +49,8 @@ def digest_carried(carried: Mapping[str, Carried]) -> str:
 @contextmanager
 def without_state(optimizer: Optimizer) -> Iterator[None]:
     """Make an optimizer start afresh in this block."""
-    state, optimizer.state = optimizer.state, defaultdict(dict)
+    state = optimizer.state
+    optimizer.state = defaultdict(dict)
     try:
         yield
     finally:
@@ -62,24 +66,31 @@ def load_optimizer(
     """
     assert trained.bundle is not None
     untouched = find_untouched(check_bytes(trained.bundle.record.train))
-    in_task = ((name, one) for name, one in model.named_parameters() if MODEL + name in trained.state)
-    names = {id(one): name for name, one in in_task if MODEL + name not in untouched}
+    names = {
+        id(parameter): name
+        for name, parameter in model.named_parameters()
+        if MODEL + name in trained.state and MODEL + name not in untouched
+    }
     for group in optimizer.param_groups:
-        for parameter in (one for one in group["params"] if id(one) in names):
-            name = names[id(parameter)]
-            kept = _probe_state(type(optimizer), group, parameter, carried.get(name, Carried()).updates + updates)
-            for key in kept.keys() & KEPT.keys():
-                kept[key] = torch.tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)
-            if "step" in kept and (group.get("fused") or group.get("capturable")):
-                kept["step"] = kept["step"].to(parameter.device)
-            optimizer.state.update({parameter: kept} if kept else {})
+        for parameter in group["params"]:
+            name = names.get(id(parameter))
+            if name is None:
+                continue
+            total_updates = carried.get(name, Carried()).updates + updates
+            state = _probe_state(type(optimizer), group, parameter, total_updates)
+            for key in state.keys() & KEPT.keys():
+                state[key] = torch.tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)
+            if "step" in state and (group.get("fused") or group.get("capturable")):
+                state["step"] = state["step"].to(parameter.device)
+            if state:  # plain SGD has none
+                optimizer.state[parameter] = state
 
 
-def _probe_state(kind: Any, group: Mapping[str, Any], parameter: Tensor, updates: int) -> dict[str, Tensor]:
-    """Return the state of a one-element parameter after so many updates: it has the right keys and counters."""
+def _probe_state(optimizer_class: Any, group: Mapping[str, Any], parameter: Tensor, updates: int) -> dict[str, Tensor]:
+    """Return the state of a one-element parameter after ``updates`` steps: it has PyTorch's keys and counters."""
     probe = nn.Parameter(torch.zeros((1,) * parameter.dim(), dtype=torch.float32, device="cpu"))
     options = {name: value for name, value in group.items() if name != "param_names"}
-    optimizer = kind([options | {"params": [probe]}])
+    optimizer = optimizer_class([options | {"params": [probe]}])
     probe.grad = torch.ones_like(probe)
     for _ in range(2):  # the first step creates the counters
         place_in_schedule(optimizer, updates - 1, None, None)
@@ -88,7 +99,7 @@ def _probe_state(kind: Any, group: Mapping[str, Any], parameter: Tensor, updates
 
 
 def advance_scheduler(scheduler: LRScheduler, updates: int, interval: Interval) -> None:
-    """Step a scheduler as a loop of so many updates does."""
+    """Step a scheduler as a loop of ``updates`` optimizer steps does."""
     scheduler.optimizer._opt_called = True  # type: ignore[attr-defined]  # or it warns that it is stepped first
     for number in range(1, updates + 1):
         if number % interval.steps < 1:

@@ -1,6 +1,7 @@
 """`solvent.train` for a ``Trainer`` or a ``LightningModule``: one task for each part of the library's own loop.
 
-The loop evaluates, saves, logs and stops early between the parts. A part is submitted only when the loop asks for it.
+The stages are those of `solvent.ml.submitter.train_call.stages`, but running and loading alternate: the loop evaluates,
+saves, logs and stops early between the parts. A part is submitted only when the loop asks for it.
 """
 
 from __future__ import annotations
@@ -22,10 +23,13 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
+from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.confirmation import describe_cost
+from solvent.ml.submitter.train_call.deduplication import identify_training
+from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_error, resetting_weights_on_error
-from solvent.ml.submitter.train_call.trainer_checkpoints import Position, open_resumed
-from solvent.ml.submitter.train_call.user_objects import Setup, digest_of
+from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
 
@@ -43,73 +47,128 @@ UNKNOWN_LOSS = (
 
 def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> Any:
     """Train as a library's loop does, and return what that returns. Raises as `solvent.train`."""
-    given = {name: value for name, value in settings.items() if value is not None}
-    if others := [name for name in given if name not in OF_THE_TASK]:
-        raise InvalidRequest(
-            f"`{others[0]}` is for a plain model; a trainer or a LightningModule has its own: remove it"
-        )
+    settings = {name: value for name, value in settings.items() if value is not None}
+    for name in settings:
+        if name not in OF_THE_TASK:
+            raise InvalidRequest(
+                f"`{name}` is for a plain model; a trainer or a LightningModule has its own: remove it"
+            )
+
     checkpoint = loop.find_checkpoint()
     if checkpoint is None:
-        setup = Setup(loop.record(call.seed.value, call.seed.first, **given))
-        return _replay(call, loop, Position(call.open(setup, loop.label, loop.stops)))
+        objects = UserObjects(loop.record(call.seed.value, call.seed.first, **settings))
+        run = _open_run(call, loop, objects)
+        result = _run_and_load(call, loop, Position(run))
+    else:
+        result = _train_from_checkpoint(call, loop, checkpoint, settings)
+    call.certify()
+    return result
+
+
+def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: Any, settings: Mapping[str, Any]) -> Any:
+    """Load a checkpoint, and continue the run that wrote it, or else start a run from it."""
     with resetting_weights_on_error(loop.model):
         optimizer_state = loop.load_checkpoint(checkpoint)
         if optimizer_state is None:
             print_line("The checkpoint is at the end of the training. It is loaded, and nothing is paid.")
             return loop.finish_without_updates()
         call = replace(call, has_checkpoint=True)  # this finds the origin of the loaded weights
+
         with resetting_optimizer_on_error(loop.optimizer):
-            return _replay(call, loop, open_resumed(call, loop, optimizer_state, given))
+            interrupted = InterruptedRuns(call, loop, settings)
+            loop.optimizer.load_state_dict(dict(optimizer_state))
+            objects = UserObjects(loop.record(call.seed.first, call.seed.first, **settings))
+            position = interrupted.resume()
+            if position is None:
+                position = Position(_open_run(call, loop, objects, **interrupted.extras))
+            return _run_and_load(call, loop, position)
 
 
-def _replay(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
-    """Run the loop on the results of the run's parts after ``start``, and return what the library returns."""
-    run = start.run
-    display, notes = Display(), set[str]()
-    ends, loaded = [0, *loop.stops], list[bytes]()
+def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **extras: str) -> Run:
+    """Compile, compare, identify and price the recorded loop."""
+    compiled = compile_training(call, objects)
+    requested = identify_training(call, objects, compiled, loop.label, loop.stops)
+    return open_run(call, requested, **extras)
 
-    def advance(until: int) -> Sequence[float]:
-        number = loop.stops.index(until)
-        if loop.monitored_loss and run.client.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
-            raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
-        trained = follow_round(run, start.parts + number, display)
-        call.load(trained, loop.optimizer, until)
-        loaded.append(trained.name)
-        steps = [0, *run.builder.bundle.update_ends][start.updates + ends[number] : start.updates + until + 1]
-        losses, is_whole = read_losses(run.client, trained.name, [step - steps[0] for step in steps[1:]])
-        if not is_whole and loop.monitored_loss:
-            raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
-        if not is_whole and SPARSE not in notes:
-            notes.add(SPARSE)
-            print_line(SPARSE)
-        return losses
 
+def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
+    """Run the library's loop on the results of the run's parts after ``start``, and return what the library returns."""
+    parts = _PartTrainer(call, loop, start)
     with _undoing_on_error(loop):
-        result = loop.replay(advance)
+        result = loop.replay(parts.train_until)
     call.finish()
-    _report(run, loop, loaded)
+    _report(start.run, loop, parts.loaded_tasks)
     return result
 
 
-def read_losses(client: Client, task: bytes, steps: Sequence[int]) -> tuple[list[float], bool]:
-    """Return the loss of each of a task's ``steps``, counted from 1, or else that of the nearest known step; NaN if
-    there is none. Also returns whether all are their own."""
-    known = dict[int, float]()
+class _PartTrainer:
+    """Trains the next part of a run whenever the library's loop needs it. Mutable."""
+
+    def __init__(self, call: TrainingCall, loop: LibraryLoop, start: Position) -> None:
+        self.loaded_tasks: list[bytes] = []
+        self._call = call
+        self._loop = loop
+        self._start = start
+        self._display = Display()
+        self._has_reported_sparse_losses = False
+
+    def train_until(self, stop: int) -> Sequence[float]:
+        """Load the result of the part that ends after ``stop`` updates, and return the loss of each of its updates."""
+        loop = self._loop
+        run = self._start.run
+        part = loop.stops.index(stop)
+        if loop.monitored_loss and run.client.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
+            raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
+
+        trained = follow_round(run, self._start.parts + part, self._display)
+        self._call.load(trained, loop.optimizer, stop)
+        self.loaded_tasks.append(trained.name)
+
+        losses, is_complete = read_losses(run.client, trained.name, self._list_update_ends(part))
+        if not is_complete and loop.monitored_loss:
+            raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
+        if not is_complete and not self._has_reported_sparse_losses:
+            self._has_reported_sparse_losses = True
+            print_line(SPARSE)
+        return losses
+
+    def _list_update_ends(self, part: int) -> list[int]:
+        """Return the steps of a part's task, counted from 1, with which its updates end."""
+        boundaries = [0, *self._loop.stops]
+        first_update = self._start.updates + boundaries[part]
+        last_update = self._start.updates + boundaries[part + 1]
+        steps_after = [0, *self._start.run.builder.bundle.update_ends]
+        return [step - steps_after[first_update] for step in steps_after[first_update + 1 : last_update + 1]]
+
+
+def read_losses(client: Client, task_id: bytes, steps: Sequence[int]) -> tuple[list[float], bool]:
+    """Return the loss of each of a task's ``steps``, counted from 1, and whether the network has all of them.
+
+    A step without a loss gets that of the nearest step with one, or NaN if there is none.
+    """
+    reported: dict[int, float] = {}
     with suppress(RpcFailed):  # a node without an index
-        known = patiently(client, lambda: fetch_losses(client, task))
-    order = sorted(known)
+        reported = patiently(client, lambda: fetch_losses(client, task_id))
+    reported_steps = sorted(reported)
 
-    def find_nearest(step: int) -> float:
-        at = bisect_left(order, step)
-        return known[min(order[max(at - 1, 0) : at + 1], key=lambda one: abs(one - step))] if order else math.nan
+    def find_nearest_loss(step: int) -> float:
+        if not reported_steps:
+            return math.nan
+        index = bisect_left(reported_steps, step)
+        neighbours = reported_steps[max(index - 1, 0) : index + 1]
+        nearest = min(neighbours, key=lambda neighbour: abs(neighbour - step))
+        return reported[nearest]
 
-    return [find_nearest(step) for step in steps], known.keys() >= set(steps)
+    is_complete = all(step in reported for step in steps)
+    return [find_nearest_loss(step) for step in steps], is_complete
 
 
 @contextmanager
 def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
-    """If this block fails, undo the parts that it has loaded. Or the repeated call would start from the latest part,
-    and pay for the rest of the training twice."""
+    """Undo the parts that this block has loaded, if it fails.
+
+    Otherwise the repeated call would start from the latest part, and pay for the rest of the training twice.
+    """
     undo = loop.prepare_undo()
     with resetting_weights_on_error(loop.model), resetting_optimizer_on_error(loop.optimizer):
         try:
@@ -119,11 +178,17 @@ def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
             raise
 
 
-def _report(run: Run, loop: LibraryLoop, loaded: Sequence[bytes]) -> None:
+def _report(run: Run, loop: LibraryLoop, loaded_tasks: Sequence[bytes]) -> None:
     """Print the cost, and which part the model holds if that is not the end of the training."""
-    early = f" It stopped after {len(loaded):,} of {len(loop.stops):,} parts." if loop.stops[len(loaded) :] else ""
-    print_line(f"{run.name!r} is trained and loaded. {describe_cost(run)}.{early}")
-    notes = [note for note in map(read_note, loaded) if note is not None]
-    if notes[1:] and notes[-1].model != (weights := digest_of(loop.model)):
-        for note in [one for one in notes if one.model == weights][-1:]:
-            print_line(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")
+    report = f"{run.name!r} is trained and loaded. {describe_cost(run)}."
+    if len(loaded_tasks) < len(loop.stops):
+        report += f" It stopped after {len(loaded_tasks):,} of {len(loop.stops):,} parts."
+    print_line(report)
+
+    notes = [note for note in map(read_note, loaded_tasks) if note is not None]
+    if len(notes) < 2:
+        return
+    weights = digest_weights(loop.model)
+    matching = [note for note in notes if note.model == weights]
+    if matching and notes[-1].model != weights:
+        print_line(f"The model is the best part's: `solvent task result` fetches it as {matching[-1].name!r}.")

@@ -1,4 +1,4 @@
-"""`solvent.train` from a trainer's checkpoint: the run that wrote it continues, or else a new run starts from it.
+"""`solvent.train` from a trainer's checkpoint: finding the run that wrote it, so that this run continues.
 
 A run continues if the checkpoint holds the weights and optimizer state after one of its parts, and the script still
 describes its training. The script is identified by what it would train *without* the checkpoint. What it trains from
@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -21,21 +20,23 @@ from solvent.ml.submitter.engine.journal import Journal, list_runs
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run, read_plan
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.deduplication import Fingerprint, read_fingerprint, reopen
+from solvent.ml.submitter.train_call.fingerprint import Fingerprint, read_fingerprint, take_fingerprint
 from solvent.ml.submitter.train_call.model_origin import has_optimizer_state
+from solvent.ml.submitter.train_call.open_run import reopen
 from solvent.ml.submitter.train_call.optimizer_state import digest_carried, read_carried, without_state
-from solvent.ml.submitter.train_call.user_objects import Setup, stand_ins
+from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
 
 SCRIPT = "script"
+"""The journal key of the digests of the script, in a run that began at a checkpoint."""
 SCRIPT_SEED = "script_seed"
-"""Entries in the journal of a run that began at a checkpoint: the digests of its script, and their seed."""
+"""The journal key of the seed under which that script was recorded."""
 
 
 @dataclass(frozen=True)
 class Position:
-    """Where a loop begins in a run: after so many of its ``parts`` and ``updates``."""
+    """Where a loop begins in a run: after this number of its ``parts`` and ``updates``."""
 
     run: Run
     parts: int = 0
@@ -43,7 +44,7 @@ class Position:
 
 
 @dataclass(frozen=True)
-class _Interrupted:
+class _Candidate:
     """A run whose first ``parts`` end in the checkpoint's weights, which are the result of ``task_id``."""
 
     folder: Path
@@ -59,35 +60,47 @@ class _Interrupted:
         """Return the digests of the run's script. A run that began without a checkpoint has its own fingerprint."""
         if SCRIPT in self.journal.extras:
             return set(self.journal.extras[SCRIPT].split())
-        fingerprint = read_fingerprint(self.journal.rounds[0].ranking[0].task)
+        first_task = self.journal.rounds[0].ranking[0].task
+        fingerprint = read_fingerprint(first_task)
         return _digest_script(fingerprint) if fingerprint else set()
 
 
-def open_resumed(
-    call: TrainingCall, loop: LibraryLoop, optimizer_state: Mapping[str, Any], settings: Mapping[str, Any]
-) -> Position:
-    """Load the checkpoint's ``optimizer_state``, record the rest of the training, and return its run.
+class InterruptedRuns:
+    """The runs that may have written a checkpoint.
 
-    The model already holds the checkpoint's weights. Raises as `TrainingCall.open`.
+    Create it once the model has the checkpoint's weights, and before the optimizer gets its state. It records the loop
+    without the checkpoint, so record the rest of the training afterwards.
     """
-    interrupted = list(_list_interrupted(call))
-    seeds = [run.script_seed for run in interrupted] or [call.seed.first]
-    scripts = {seed: _identify_script(call, loop, seed, settings) for seed in set(seeds)}
 
-    loop.optimizer.load_state_dict(dict(optimizer_state))
-    setup = Setup(loop.record(call.seed.first, call.seed.first, **settings))
-    call.carried = read_carried(unwrap(call.model), loop.optimizer)
-    state_digest = digest_carried(call.carried)
-    for run in interrupted:
-        is_same_script = not scripts[run.script_seed].isdisjoint(run.read_script())
-        is_same_training = is_same_script and has_optimizer_state(run.task_id, state_digest)
-        if is_same_training and (position := _continue(call, run, loop.stops)):
-            return position
-    extras = {SCRIPT: " ".join(sorted(scripts[seeds[0]])), SCRIPT_SEED: str(seeds[0])}
-    return Position(call.open(setup, loop.label, loop.stops, **extras))
+    def __init__(self, call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> None:
+        self._call = call
+        self._loop = loop
+        self._candidates = list(_list_candidates(call))
+        self._seeds = [candidate.script_seed for candidate in self._candidates] or [call.seed.first]
+        self._scripts = {seed: _identify_script(call, loop, seed, settings) for seed in set(self._seeds)}
+        """Seed -> the digests of the script that is running now, recorded under that seed."""
+
+    def resume(self) -> Position | None:
+        """Reopen the run that wrote the checkpoint, if any. The optimizer must have the checkpoint's state."""
+        call = self._call
+        call.carried = read_carried(unwrap(call.model), self._loop.optimizer)
+        optimizer_digest = digest_carried(call.carried)
+        for candidate in self._candidates:
+            is_same_script = not self._scripts[candidate.script_seed].isdisjoint(candidate.read_script())
+            if is_same_script and has_optimizer_state(candidate.task_id, optimizer_digest):
+                position = _reopen_at_checkpoint(call, candidate, self._loop.stops)
+                if position is not None:
+                    return position
+        return None
+
+    @property
+    def extras(self) -> dict[str, str]:
+        """The journal entries by which a new run from this checkpoint is found when it is interrupted in turn."""
+        seed = self._seeds[0]
+        return {SCRIPT: " ".join(sorted(self._scripts[seed])), SCRIPT_SEED: str(seed)}
 
 
-def _list_interrupted(call: TrainingCall) -> Iterator[_Interrupted]:
+def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
     """Yield the runs that have further parts after one that produced the model's weights, the latest first."""
     if call.seed.is_named:  # a name other than that of the weights' run asks for a new training
         return
@@ -97,8 +110,11 @@ def _list_interrupted(call: TrainingCall) -> Iterator[_Interrupted]:
             continue
         for parts, finished in enumerate(journal.rounds, 1):
             task_id = finished.ranking[0].task
-            if task_id in call.origin.tasks and isinstance(plan := read_plan(journal), Stops) and plan.steps[parts:]:
-                yield _Interrupted(folder, journal, parts, task_id)
+            if task_id not in call.origin.tasks:
+                continue
+            plan = read_plan(journal)
+            if isinstance(plan, Stops) and len(plan.steps) > parts:
+                yield _Candidate(folder, journal, parts, task_id)
 
 
 def _identify_script(call: TrainingCall, loop: LibraryLoop, seed: int, settings: Mapping[str, Any]) -> set[str]:
@@ -106,20 +122,22 @@ def _identify_script(call: TrainingCall, loop: LibraryLoop, seed: int, settings:
     checkpoint = loop.checkpoint
     loop.checkpoint = None
     try:
-        with suppress(SolventError), without_state(loop.optimizer):
+        with without_state(loop.optimizer):
             config = loop.record(seed, call.seed.first, **settings)
-            if len(loop.stops) > 1:
-                setup = Setup(replace(config, initial=stand_ins(unwrap(call.model))))
-                bundle = setup.compile_quietly(call.folder / f"script-{seed}")
-                payer = call.payer
-                return _digest_script(setup.take_fingerprint(account_of(payer.seed), payer.request, bundle, None))
+            if len(loop.stops) <= 1:
+                return set()
+            objects = UserObjects(config).with_initial(build_placeholder_init(unwrap(call.model)))
+            bundle = objects.compile_quietly(call.folder / f"script-{seed}")
+            account = account_of(call.payer.seed)
+            return _digest_script(take_fingerprint(objects, account, call.payer.request, bundle, initial=None))
+    except SolventError:
         return set()
     finally:
         loop.checkpoint = checkpoint
 
 
 def _digest_script(fingerprint: Fingerprint) -> set[str]:
-    """Return the digests of a training, of which one suffices to recognise it, as in `Call.compare`."""
+    """Return the digests of a training, of which one suffices to recognise it, as in `TrainingIdentity.compare`."""
     digests = {fingerprint.compiled}
     if fingerprint.operations:
         observed = f"{fingerprint.settings} {fingerprint.operations}"
@@ -127,17 +145,18 @@ def _digest_script(fingerprint: Fingerprint) -> set[str]:
     return digests
 
 
-def _continue(call: TrainingCall, interrupted: _Interrupted, stops: Sequence[int]) -> Position | None:
+def _reopen_at_checkpoint(call: TrainingCall, candidate: _Candidate, stops: Sequence[int]) -> Position | None:
     """Reopen a run, if its remaining parts end at the ``stops`` of the resumed loop."""
-    run = Run.open(interrupted.folder, call.payer.seed, call.payer.client)
+    run = Run.open(candidate.folder, call.payer.seed, call.payer.client)
     assert isinstance(run.plan, Stops)
-    ends = [run.builder.bundle.update_ends.index(step) + 1 for step in run.plan.steps]
-    updates = ends[interrupted.parts - 1]
-    if [end - updates for end in ends[interrupted.parts :]] != list(stops):
+    run_stops = [run.builder.bundle.update_ends.index(step) + 1 for step in run.plan.steps]  # in updates
+    updates_done = run_stops[candidate.parts - 1]
+    remaining_stops = [stop - updates_done for stop in run_stops[candidate.parts :]]
+    if remaining_stops != list(stops):
         return None
     call.certified.validate_owner([entry.task for entry in run.journal.entries], call.origin, call.advances)
     print_line(
-        f"The checkpoint is from {run.name!r}, after {interrupted.parts:,} of {len(ends):,} parts. That run continues "
-        "on the batches that it recorded."
+        f"The checkpoint is from {run.name!r}, after {candidate.parts:,} of {len(run_stops):,} parts. That run "
+        "continues on the batches that it recorded."
     )
-    return Position(reopen(run, call.payer.cap), interrupted.parts, updates)
+    return Position(reopen(run, call.payer.cap), candidate.parts, updates_done)

@@ -190,7 +190,7 @@ def test_a_run_that_goes_on_from_its_state_ends_where_one_run_would(bundle: Bund
 def test_a_run_here_starts_from_a_task_or_a_state_and_ends_where_the_next_task_would(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.ml.submitter.inputs.start_state.Client", lambda url: nullcontext(market.chain))
+    monkeypatch.setattr("solvent.ml.submitter.inputs.local_start.Client", lambda url: nullcontext(market.chain))
     base, state = task_id(settle(market, bundle, Start(until=4)).spec), tmp_path / "state"
     state.write_bytes(encode_tensors(market.final_state(base)))
     order = hash_tagged(b"solvent:local", (5).to_bytes(8, "little"))  # of the samples, in a run with --seed 5

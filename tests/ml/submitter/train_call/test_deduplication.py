@@ -14,14 +14,16 @@ from torch import Tensor, nn, optim
 
 import solvent
 from solvent.ml.capture import compiler
-from solvent.ml.submitter import Hosting, Request, Start, Submitter, train
+from solvent.ml.submitter import Hosting, Request, Start, Submitter
+from solvent.ml.submitter.compat.request_text import describe_terms
 from solvent.ml.submitter.engine.task_names import NOTE_FILE, read_note
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs import equivalence
-from solvent.ml.submitter.inputs.start_state import resumes
+from solvent.ml.submitter.inputs.schedule_parts import resumes
 from solvent.ml.submitter.inputs.task_files import kept_bundle, tasks_folder
-from solvent.ml.submitter.train_call import user_objects
-from solvent.ml.submitter.train_call.deduplication import FINGERPRINT_FILE, describe_terms, read_fingerprint, spec_in
+from solvent.ml.submitter.train_call import fingerprint, stages, user_objects
+from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE, read_fingerprint
+from solvent.ml.submitter.train_call.identity import decode_spec
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler
 
@@ -66,7 +68,7 @@ def payer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Submitter]:
 def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Submit:
     """Calls `solvent.train` on a machine that remembers nothing yet; gives the task that the call would wait for."""
 
-    def follow(run: solvent.Run) -> NoReturn:
+    def follow(run: solvent.Run, *_: object) -> NoReturn:
         raise Followed(*run.submit_round())
 
     def call(given: Notebook = Notebook(), **keywords: Any) -> bytes:
@@ -80,7 +82,7 @@ def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         return followed.value.args[0]
 
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    monkeypatch.setattr(train, "_follow", follow)
+    monkeypatch.setattr(stages, "follow_round", follow)
     return call
 
 
@@ -96,7 +98,7 @@ def round_otherwise(monkeypatch: pytest.MonkeyPatch) -> None:
         "compile_task",
         lambda config, folder: compiler.compile_task(replace(config, quick_gelu=True), folder),
     )
-    monkeypatch.setattr(user_objects, "COMPILER", ("ml/capture/passes/quick_gelu.py",))
+    monkeypatch.setattr(fingerprint, "COMPILER", ("ml/capture/passes/quick_gelu.py",))
 
 
 def test_terms_have_the_text_of_the_release_until_a_new_field_is_given() -> None:
@@ -165,7 +167,7 @@ def test_every_change_of_the_user_is_another_task(submit: Submit, monkeypatch: p
     """Each call has a compiler of its own, so that only the fingerprint can tell them apart."""
     tasks = []
     for number, (notebook, keywords) in enumerate(CHANGES):
-        monkeypatch.setattr(user_objects, "COMPILER", ("ml/capture/file.py",) * number)
+        monkeypatch.setattr(fingerprint, "COMPILER", ("ml/capture/file.py",) * number)
         tasks.append(submit(notebook, **keywords))
     assert len(set(tasks)) == len(CHANGES)
     change_compiler(monkeypatch)
@@ -236,7 +238,7 @@ def test_a_schedule_is_resumed_after_a_change_of_the_compiler(submit: Submit, mo
     first = submit(request=Request(start=Start(until=4)))
     change_compiler(monkeypatch)
     same, other = (kept_bundle(submit(notebook)) for notebook in (Notebook(), Notebook(between=lambda x: 9 * x)))
-    spec = spec_in(read_note(first))
+    spec = decode_spec(read_note(first))
     assert same.record.train != kept_bundle(first).record.train
     assert resumes(same, first, spec)
     assert not resumes(other, first, spec)

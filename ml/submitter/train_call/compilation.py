@@ -1,0 +1,89 @@
+"""Compiling a call of `solvent.train` for the start that uploads the least, and comparing it with PyTorch."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from solvent.ml.capture.optim.initial_state import Carried, carrying
+from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
+from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start
+from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.optimizer_state import digest_carried, read_carried, without_state
+from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
+from solvent.ml.training.bundle import Bundle
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.programs import check_bytes
+
+
+class CompiledTraining(NamedTuple):
+    """A call's programs and data, the state that they ``start`` from, and the digest of the optimizer's part of it."""
+
+    bundle: Bundle
+    start: Start
+    optimizer_digest: str
+
+
+def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraining:
+    """Compile the training and compare it with PyTorch. It also reads the optimizer's state into ``call.carried``."""
+    if call.advances and objects.config.mapped:
+        raise InvalidRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
+    call.carried = read_carried(unwrap(call.model), objects.trainer.optimizer) if call.advances else {}
+    optimizer_digest = digest_carried(call.carried)
+    full_state_task = call.origin.find_full_state(optimizer_digest) if call.advances else None
+
+    user_init = {}
+    if not call.continues_training:  # the user's `initial` must not draw trained weights again
+        user_init = dict(objects.config.initial or {})
+    inheriting = objects.with_initial(build_placeholder_init(unwrap(call.model)) | user_init)
+    uploading = objects.with_initial(user_init or None)
+    requested_start = call.payer.request.start
+
+    # A task has both the weights and the optimizer state: continue it, and upload nothing.
+    if full_state_task is not None:
+        start = Start(continues=full_state_task, first_step=0)
+        bundle = _compile_continuation(call, inheriting, start)
+        if bundle is not None:
+            return CompiledTraining(bundle, start, optimizer_digest)
+
+    # The optimizer has a state that no task can provide: upload it with the weights.
+    if call.carried:
+        _compare_with_pytorch(call, uploading)
+        bundle = _compile_with_state(call, uploading, call.carried)
+        return CompiledTraining(bundle, requested_start, optimizer_digest)
+
+    # A task has the weights: take them from there.
+    if call.origin.task is not None:
+        start = Start(fine_tunes=call.origin.task) if requested_start == FRESH else requested_start
+        return CompiledTraining(inheriting.compile(call.folder), start, optimizer_digest)
+
+    # The network does not know the model.
+    return CompiledTraining(uploading.compile(call.folder), requested_start, optimizer_digest)
+
+
+def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start) -> Bundle | None:
+    """Compile the training to continue a task's full state; None if that does not fit, as after unfreezing a layer."""
+    client = call.payer.client
+    update_counts = {name: Carried(state.updates) for name, state in call.carried.items()}
+    bundle = _compile_with_state(call, objects, update_counts)
+    try:
+        fitted = choose_start(client, bundle, start)
+        previous_program = client.read(tasks.TASKS, start.base).spec.program
+        if check_bytes(fitted.record.train).root != previous_program:  # the same program is not compared again
+            _compare_with_pytorch(call, objects)
+    except IncompatibleStart:
+        return None
+    return bundle
+
+
+def _compile_with_state(call: TrainingCall, objects: UserObjects, carried: Mapping[str, Carried]) -> Bundle:
+    with carrying(carried), without_state(objects.trainer.optimizer):
+        return objects.compile_quietly(call.folder)
+
+
+def _compare_with_pytorch(call: TrainingCall, objects: UserObjects) -> None:
+    """Compare the program with PyTorch from a fresh optimizer. Carried state changes only the program's inputs."""
+    if objects.config.compare:
+        with without_state(objects.trainer.optimizer):
+            objects.compile(call.folder / "compared")

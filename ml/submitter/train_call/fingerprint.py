@@ -1,0 +1,200 @@
+"""The digests by which `solvent.train` recognises a training that it has paid for.
+
+They depend on what the user gave, so they outlast new fields of `Request` and changes of the compiler. They are stored:
+**if a byte of what is hashed here changes, scripts that have paid may pay again.**
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from dataclasses import asdict, dataclass
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from solvent.ml.capture.init.initializers import list_fresh
+from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
+from solvent.ml.capture.trace.eager import Training, putting_back
+from solvent.ml.capture.trace.operation_digest import digest_operations
+from solvent.ml.capture.validate.short_batches import list_shorter
+from solvent.ml.progress import stage
+from solvent.ml.submitter.compat.request_text import describe_terms
+from solvent.ml.submitter.engine.task_names import read_record
+from solvent.ml.submitter.inputs.task_files import ROOT, tasks_folder
+from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.datasets.data import Dataset
+from solvent.runtime.pallets.tasks.programs import check_bytes
+
+FINGERPRINT_FILE = "fingerprint.json"
+"""A file of its own next to the task's note, since 0.2.0 ignores a note with more fields."""
+DIRECT = ("clip_norm", "features", "mapped", "quick_gelu", "int8")
+"""Settings that a fingerprint holds by name. The others count by their effect on steps, weights, rates or samples."""
+COMPILER = ("ml/capture/**/*.py", "ml/samples/*.py", "runtime/vm/*.py")
+"""The sources that decide which program the user's code becomes."""
+TRACER = (
+    "ml/capture/validate/coercion.py",
+    "ml/capture/trace/objective.py",
+    "ml/capture/trace/wrappers.py",
+    "ml/capture/trace/operation_digest.py",
+)
+"""The sources that decide what `digest_operations` sees of the user's code."""
+
+FIRST_ROUND = ""
+"""The `Fingerprint.origin` of a training that continues no other."""
+SINGLE_TASK = ""
+"""The `Fingerprint.stops` of a training in one task."""
+UNKNOWN_WEIGHTS = ""
+"""The `Fingerprint.weights` of a task whose initial weights no call with a fingerprint has seen."""
+
+
+@dataclass(frozen=True)
+class Fingerprint:
+    """Digests of one call of `solvent.train`. The fields' names are stored."""
+
+    settings: str
+    """Account, terms, samples, the model's shapes, optimizer, schedule, and keywords that are not at their default."""
+    operations: str
+    """What model and loss compute (`digest_operations`); empty if one batch does not show it."""
+    weights: str
+    """The initial weights. They are kept apart: a model that is built again after a restart has others."""
+    tracer: str
+    """What observed the operations: PyTorch's version, and the sources that hand a batch to the model."""
+    compiler: str
+    """The compiler's sources and PyTorch's version."""
+    compiled: str
+    """`digest_compiled` of what that compiler made of the call."""
+    origin: str = FIRST_ROUND
+    """The weights and the optimizer state that a later round of a loop starts from."""
+    stops: str = SINGLE_TASK
+    """The steps at which the training's tasks end, except the last."""
+    fresh: str = ""
+    """The tensors that have their layer's default initialisation, if the model has frozen ones (`list_fresh`)."""
+    is_released: bool = False
+    """Whether the call's loader was read as 0.2.0 did (`solvent.ml.submitter.compat.shuffled_calls`)."""
+
+
+def read_fingerprint(task_id: bytes) -> Fingerprint | None:
+    """Return the fingerprint of a task that `solvent.train` submitted from this machine. 0.2.0 wrote none."""
+    return read_record(tasks_folder() / task_id.hex() / FINGERPRINT_FILE, Fingerprint)
+
+
+def write_fingerprint(folder: Path, fingerprint: Fingerprint) -> None:
+    write_atomically(folder / FINGERPRINT_FILE, json.dumps(asdict(fingerprint)).encode())
+
+
+def take_fingerprint(
+    objects: UserObjects, account: bytes, request: Request, bundle: Bundle, initial: Any
+) -> Fingerprint:
+    """Return the digests of a training, which compiled to ``bundle``. ``initial`` is the user's keyword."""
+    model = objects.trainer.model
+    with stage("fingerprinting the training"):
+        with objects.as_captured():
+            samples, _ = objects.fit_data()
+            training = objects.build_training(samples)
+            batch = _choose_observed_batch(objects, bundle, samples)
+            operations = digest_operations(training, batch.fields)
+            settings = _describe_settings(objects, training)
+            weights = digest_weights(model)
+            has_frozen = not all(parameter.requires_grad for parameter in model.parameters())
+            fresh = list_fresh(training.model) if has_frozen else []
+        if "FEATURES" in settings:  # the samples are made by weights that stay local
+            settings["features"] = bundle.record.data_root.hex()
+        distributions = sorted(dict(initial or {}).items())
+        return Fingerprint(
+            settings=_digest([account.hex(), describe_terms(request), settings]),
+            operations=operations,
+            weights=_digest([weights, repr(distributions)]),
+            tracer=digest_sources(*TRACER),
+            compiler=digest_sources(*COMPILER),
+            compiled=digest_compiled(account, request, bundle),
+            fresh=" ".join(fresh),
+        )
+
+
+def _choose_observed_batch(objects: UserObjects, bundle: Bundle, samples: Dataset) -> Dataset:
+    """Return the batch on which the model's operations are observed: a shorter one if there is one, else the first."""
+    config = objects.config
+    if not config.features and not config.mapped:
+        program = check_bytes(bundle.record.train)
+        shorter = next(iter(list_shorter(program, samples, config.batch_size)), None)
+        if shorter is not None:
+            rows, shorter_samples = shorter
+            return shorter_samples.take(slice(rows))
+    return samples.take(slice(config.batch_size))
+
+
+def _describe_settings(objects: UserObjects, training: Training) -> dict[str, Any]:
+    """Describe the user's arguments, except code, weights and default values."""
+    config = objects.config
+    schedule: Any = learning_rates(config.learning_rates, config.steps)
+    if objects.trainer.schedulers:
+        with putting_back(training):
+            schedule = read_schedule(objects.trainer.schedulers, training.optimizer, config.steps, config.interval)
+    settings = {
+        "samples": [config.train.root.hex(), list(config.train.fields), dict(config.train.types)],
+        "length": [config.steps, config.batch_size],
+        "tensors": {name: [tensor.shape, str(tensor.dtype)] for name, tensor in training.tensors.items()},
+        "optimizer": _describe_optimizer(training),
+        "schedule": schedule,
+    }
+    if config.arrangement and config.arrangement.steps:
+        recorded = config.arrangement.steps
+        settings["recording"] = [recorded.updates, recorded.weights, config.momenta]
+    for name in DIRECT:
+        value = getattr(config, name)
+        if value:  # a new setting changes nothing until it is used
+            settings[name.upper()] = value
+    return settings
+
+
+def _describe_optimizer(training: Training) -> list[Any]:
+    """Describe an optimizer: its class, and each group's parameters and non-default options."""
+    optimizer_class: Any = type(training.optimizer)
+    defaults = optimizer_class([torch.zeros(1, 1)]).defaults
+    names = {id(tensor): name for name, tensor in training.tensors.items() if tensor.requires_grad}
+    groups = []
+    for group in training.optimizer.param_groups:
+        options = {
+            option: value
+            for option, value in group.items()
+            if option not in defaults or _digest(value) != _digest(defaults[option])
+        }
+        options["params"] = sorted(names[id(parameter)] for parameter in group["params"] if id(parameter) in names)
+        groups.append(options)
+    return [optimizer_class.__name__, groups]
+
+
+def digest_compiled(account: bytes, request: Request, bundle: Bundle) -> str:
+    """Return the digest of a compiled training without its initial weights and their format, as in `Note.training`."""
+    record = bundle.with_halves({}).record
+    terms = str((record.batch_size, record.steps, describe_terms(request))).encode()
+    digest = hashlib.blake2b(account, digest_size=32)
+    for part in (record.train, record.data_root, terms, bundle.scalars):
+        digest.update(hashlib.blake2b(part).digest())
+    return digest.hexdigest()
+
+
+@cache
+def digest_sources(*patterns: str) -> str:
+    """Return a digest of PyTorch's version and of some of Solvent's source files."""
+    digest = hashlib.blake2b(torch.__version__.encode(), digest_size=32)
+    for pattern in patterns:
+        for path in sorted((ROOT / "solvent").glob(pattern)):
+            digest.update(path.read_bytes())
+    return digest.hexdigest()
+
+
+def _digest(value: Any) -> str:
+    """Hash JSON values, arrays and tensors. Any other object is hashed by its ``repr``."""
+    text = json.dumps(value, sort_keys=True, default=_to_json)
+    return hashlib.blake2b(text.encode(), digest_size=32).hexdigest()
+
+
+def _to_json(value: Any) -> Any:
+    return value.tolist() if hasattr(value, "tolist") else repr(value)

@@ -1,0 +1,140 @@
+"""Deciding whether one earlier task is the training that a call of `solvent.train` asks for.
+
+Digests decide where they can. If another release of Solvent or PyTorch compiled the task and they cannot, both programs
+are run. Tasks of 0.2.0 have no fingerprint, only the `digest_compiled` in their note.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from solvent.ml.submitter.engine.task_names import Note
+from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, starts_alike
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.plan import Single, Stops
+from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.run import SINGLE
+from solvent.ml.submitter.train_call.fingerprint import (
+    FIRST_ROUND,
+    SINGLE_TASK,
+    Fingerprint,
+    digest_compiled,
+    read_fingerprint,
+)
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.weights.start_weights import describe_weights
+from solvent.runtime.codec import decode
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
+
+
+def decode_spec(note: Note) -> TaskSpec:
+    """Return the spec that `solvent.train` submitted, from the task's note."""
+    spec: TaskSpec = decode(bytes.fromhex(note.spec), TaskSpec)
+    return spec
+
+
+@dataclass(frozen=True)
+class TrainingIdentity:
+    """What identifies a training: the public key that pays, the request as the user gave it, and what was compiled."""
+
+    account: bytes
+    request: Request
+    bundle: Bundle
+    fingerprint: Fingerprint
+    plan: Single | Stops = SINGLE
+
+    def compare(self, task_id: bytes, note: Note) -> Verdict:
+        """Decide from digests whether an earlier task is this training, ignoring its initial weights."""
+        if not note.spec or not self._has_same_steps(decode_spec(note)):
+            return Verdict.DIFFERENT
+        ours = self.fingerprint
+        theirs = read_fingerprint(task_id)
+        if theirs is None:
+            return self._compare_without_fingerprint(note)
+        if ours.origin != theirs.origin or ours.stops != theirs.stops:
+            return Verdict.DIFFERENT
+        if ours.compiled in (note.training, theirs.compiled):
+            return Verdict.SAME
+
+        # The programs differ. Either the user has changed something, or the compiler has changed.
+        if ours.settings != theirs.settings:
+            return Verdict.DIFFERENT
+        are_both_observed = bool(ours.operations and theirs.operations)
+        if are_both_observed and ours.operations == theirs.operations:
+            return Verdict.SAME
+        if ours.compiler == theirs.compiler:
+            return Verdict.DIFFERENT
+        if are_both_observed and ours.tracer == theirs.tracer:
+            return Verdict.DIFFERENT
+        return Verdict.UNKNOWN
+
+    def _compare_without_fingerprint(self, note: Note) -> Verdict:
+        """Compare with a task of 0.2.0, which had neither rounds nor parts."""
+        if self.fingerprint.origin != FIRST_ROUND or self.fingerprint.stops != SINGLE_TASK:
+            return Verdict.DIFFERENT
+        return Verdict.SAME if self.fingerprint.compiled == note.training else Verdict.UNKNOWN
+
+    def _has_same_steps(self, spec: TaskSpec) -> bool:
+        """Return whether a task trains the requested steps, or their first part, from the requested base if any."""
+        start = self.request.start
+        schedule_steps = self.bundle.record.steps
+        end_step = start.until or schedule_steps
+        if isinstance(self.plan, Stops):
+            end_step = self.plan.steps[0]
+        if spec.scalar_rows != schedule_steps or spec.first_step + spec.steps != end_step:
+            return False
+        if start.before is None:
+            return True
+
+        wants_full_state = start.continues is not None
+        takes_full_state = not spec.init_program
+        if start.before != spec.base or wants_full_state != takes_full_state:
+            return False
+        return start.first_step is None or start.first_step == spec.first_step
+
+    def replay(self, task_id: bytes, note: Note) -> Verdict:
+        """Compare an earlier task's program with this one by running both, for when `compare` cannot decide."""
+        spec = decode_spec(note)
+        record = self.bundle.record
+        earlier_bundle = kept_bundle(task_id)
+        if spec.data.root != record.data_root or spec.data.batch_size != record.batch_size:
+            return Verdict.DIFFERENT
+        if earlier_bundle is None:
+            return Verdict.UNKNOWN
+        if digest_compiled(self.account, self.request, earlier_bundle) != note.training:
+            return Verdict.DIFFERENT  # another account, or other terms
+        verdict = compare_programs(earlier_bundle, self.bundle, spec)
+        if verdict is Verdict.SAME and spec.base:  # the task began with another state than the replay
+            return Verdict.UNKNOWN
+        return verdict
+
+    def begins_as(self, task_id: bytes, note: Note, base: bytes) -> bool:
+        """Return whether the model has the initial or final weights of an earlier task of this training.
+
+        :param base: the task whose state the call would start from; empty if there is none.
+        """
+        theirs = read_fingerprint(task_id)
+        earlier_bundle = kept_bundle(task_id)
+        spec = decode_spec(note)
+        if base == task_id:  # the model holds that task's result
+            return True
+        if theirs is not None and theirs.weights == self.fingerprint.weights:
+            return True
+        if base != spec.base:
+            return False
+        if earlier_bundle is None:
+            return True
+
+        # Tensors that are initialized at random both times differ after a restart, and that is no other training.
+        random_before = set(describe_weights(check_bytes(earlier_bundle.record.init)).drawn)
+        if theirs is not None:
+            random_before.update(theirs.fresh.split())
+        random_in_both = random_before.intersection(self.fingerprint.fresh.split())
+        return starts_alike(earlier_bundle, self.bundle, spec, random_in_both)
+
+
+Call = TrainingIdentity
+"""The name in releases up to 0.4.0."""
+spec_in = decode_spec
+"""The name in releases up to 0.4.0."""

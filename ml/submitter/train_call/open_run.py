@@ -1,0 +1,154 @@
+"""The run of a call of `solvent.train`: that of an earlier call, or a new one whose price the user accepts.
+
+What happens depends on what became of the task that an earlier call sent for the same training:
+
+* There is none, or it has failed, expired or been cancelled: a new run is priced.
+* It is on chain and its journal is here: that run is reopened.
+* It is on chain without a journal: a new run adopts it, and only further parts are priced.
+* It is not on chain, because the call was interrupted while sending it: a new run is priced, and sends the same spec
+  again. That has the same task id, which the chain accepts only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from operator import attrgetter
+
+from solvent.ml.submitter.compat.interrupted_calls import keep_first_format
+from solvent.ml.submitter.engine.cost_cap import Cap
+from solvent.ml.submitter.engine.journal import Journal, find_run
+from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.ml.submitter.engine.task_names import is_public
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
+from solvent.ml.submitter.inputs.task_files import as_compiled, tasks_folder
+from solvent.ml.submitter.plan import Stops
+from solvent.ml.submitter.run import SINGLE, Run, read_plan
+from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+from solvent.ml.submitter.train_call.confirmation import confirm_price
+from solvent.ml.submitter.train_call.deduplication import EarlierTask, RequestedTraining, read_live_task
+from solvent.ml.submitter.train_call.fingerprint import (
+    SINGLE_TASK,
+    UNKNOWN_WEIGHTS,
+    read_fingerprint,
+    write_fingerprint,
+)
+from solvent.ml.submitter.train_call.identity import decode_spec
+from solvent.runtime.pallets import tasks
+from solvent.terminal import print_line
+
+WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
+"""The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""
+
+
+def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) -> Run:
+    """Return an earlier call's run, or start one if the price is accepted. A new run's journal keeps the ``extras``.
+
+    :raises BudgetExceeded: if the price is above the call's cap, or the user declines it.
+    :raises InvalidRequest: if it is unclear whether an earlier task is this training.
+    """
+    payer = call.payer
+    plan = requested.identity.plan
+    if requested.objects.config.arrangement:  # a repeated call records its batches under the same seed
+        extras |= call.seed.extras
+    earlier = requested.earlier_task
+    call.certified.validate_owner([earlier.task_id] if earlier else [], call.origin, call.advances)
+
+    task = read_live_task(payer.client, earlier.task_id) if earlier else None
+    if earlier is None or task is None:
+        run = _create_run(payer, requested)
+        _price_and_start(run, payer, requested, extras)
+        return run
+
+    _reuse_task(requested, earlier, task.status)
+    folder = find_run(earlier.task_id)
+    if folder and read_plan(Journal.read(folder)) == plan:
+        return reopen(Run.open(folder, payer.seed, payer.client), payer.cap)
+
+    # A release without runs submitted the task, or its journal was deleted.
+    run = _create_run(payer, requested)
+    run.adopt(earlier.task_id, take_snapshot(payer.client, earlier.task_id).task.spec)
+    if plan == SINGLE:  # its only task is paid
+        run.start(payer.cap.budget or 0, covers_fees=payer.cap.budget is not None, **extras)
+    else:
+        _price_and_start(run, payer, requested, extras)
+    return run
+
+
+def reopen(run: Run, cap: Cap) -> Run:
+    """Prepare an earlier call's run to continue within this call's cap. Lost parts are submitted again."""
+    has_parts = isinstance(run.plan, Stops)
+    if has_parts:
+        run.retry()
+    # For a single task, `limit` bounds only the escrow, which is paid by now.
+    if has_parts or cap.budget is not None:
+        with run.editing() as journal:
+            cap.apply_to(journal)
+    return run
+
+
+def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) -> None:
+    """Report that a paid task is this training, and store today's fingerprint with it.
+
+    :raises InvalidRequest: if its result was loaded before, and the model now has weights unrelated to it.
+    """
+    name = earlier.note.name
+    was_loaded = bool(earlier.note.model)
+    if was_loaded and not earlier.begins_alike and not requested.is_named:
+        raise InvalidRequest(
+            f"{name!r} was this training, from other initial weights: name={name!r} loads its result, "
+            "and another `name` trains again from the current weights"
+        )
+    fingerprint = requested.identity.fingerprint
+    subject = "" if fingerprint.stops == SINGLE_TASK else "its first part "
+    print_line(f"{name!r} was submitted before, and {subject}is {status}: task 0x{earlier.task_id.hex()}.")
+    if not earlier.begins_alike:
+        print_line("It started from other initial weights; another `name` trains again from the current ones.")
+
+    # With today's digests, the next call recognises the task without running programs or asking the user.
+    holds_its_result = requested.request.start.base == earlier.task_id
+    if holds_its_result or not earlier.begins_alike:  # the model's weights are not the task's initial ones
+        stored = read_fingerprint(earlier.task_id)
+        fingerprint = replace(fingerprint, weights=stored.weights if stored else UNKNOWN_WEIGHTS)
+    write_fingerprint(tasks_folder() / earlier.task_id.hex(), fingerprint)
+
+
+def _create_run(payer: Payer, requested: RequestedTraining) -> Run:
+    """Create a run of the compiled training. Until it starts it has no journal, and leaves nothing to resume."""
+    identity = requested.identity
+    source = as_compiled(keep_first_format(requested))
+    run = Run.create(payer.seed, payer.client, source, identity.plan, requested.request, requested.name)
+    # `Run.create` adds a number to a name that is taken, but a later call looks for this very name.
+    if requested.earlier_task is not None:
+        run.journal.name = requested.earlier_task.note.name
+    elif requested.is_named:
+        run.journal.name = requested.name
+    write_fingerprint(run.builder.bundle.folder, identity.fingerprint)  # each task's folder gets a copy
+    return run
+
+
+def _price_and_start(run: Run, payer: Payer, requested: RequestedTraining, extras: Mapping[str, str]) -> None:
+    """Show the price and, once it is accepted, write the run's journal. Nothing is paid yet."""
+    first_spec = run.quote.rounds[0][0].offer.spec
+    public_name = _choose_public_name(run, requested)
+    allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
+    limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist)
+
+    earlier = requested.earlier_task
+    if earlier is not None and payer.client.read(tasks.TASKS, earlier.task_id) is None:
+        # The interrupted call's task may still arrive. A new spec would have another id, and both would be paid.
+        sent_spec = decode_spec(earlier.note)
+        if WORK(sent_spec) == WORK(first_spec):
+            run.adopt(earlier.task_id, sent_spec)
+    run.start(limit, covers_fees, training=requested.identity.fingerprint.compiled, public=public_name, **extras)
+
+
+def _choose_public_name(run: Run, requested: RequestedTraining) -> str:
+    """Return the name that the tasks get on chain; empty if the user gave none, or the chain would not take it."""
+    last_round = len(run.quote.rounds) - 1
+    last_job = run.quote.rounds[last_round][0].job
+    longest_name = requested.name + run.builder.name(last_job, last_round)
+    if requested.is_named and is_public(run.client, longest_name):
+        return requested.name
+    return ""

@@ -1,0 +1,109 @@
+"""The way of a model through `solvent.train`, stage by stage. Start reading at `train_model`.
+
+A script may be killed at any line and run again. It then goes through the same stages, recognises its training, and
+continues where the first call stopped. A library's trainer takes the same stages in `trainer_adapter`.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
+from solvent.ml.submitter.compat.shuffled_calls import find_shuffled_training
+from solvent.ml.submitter.errors import NothingTrained
+from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
+from solvent.ml.submitter.train_call.compilation import compile_training
+from solvent.ml.submitter.train_call.confirmation import describe_cost
+from solvent.ml.submitter.train_call.deduplication import identify_training
+from solvent.ml.submitter.train_call.open_run import open_run
+from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.terminal import print_line
+
+Metrics = Mapping[str, Callable[..., Any]]
+
+UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
+AFRESH = (
+    "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
+    "advance=True continues them too."
+)
+USER_STACK_LEVEL = 6
+"""From `_report_repetition` to the user's line: `train_model`, `solvent.train` and its two decorators lie between."""
+
+
+def train_model(
+    call: TrainingCall, loss: Any, optimizer: Any, data: Any, settings: Mapping[str, Any], metrics: Metrics
+) -> None:
+    """Train the call's model in one task, and load the result into it. Raises as `solvent.train`."""
+    plain_optimizer = unwrap_prepared(optimizer)
+    # Accelerate's loader counts epochs. With a plain optimizer it is read as in 0.4.0, whose tasks must be found again.
+    prepared_loader = data if plain_optimizer is not optimizer else None
+    arguments = (call.model, loss, plain_optimizer, data)
+
+    with keeping_epoch(prepared_loader):
+        # 1. Describe. A repeated call records the same batches, because it finds the first call's seed.
+        objects = call.describe(arguments, settings)
+
+        requested = find_shuffled_training(call, objects, arguments, settings)  # only for tasks of release 0.2.0
+        if requested is None:
+            # 2. Compile, and compare a few steps with PyTorch. A refusal costs nothing, and leaves only a temporary
+            # folder.
+            compiled = compile_training(call, objects)
+
+            # 3. Identify. The fingerprint is what a repeated call has in common with the first one.
+            requested = identify_training(call, objects, compiled, default_name=type(call.model).__name__)
+        objects = requested.objects
+
+        # 4. Price. If an earlier call has paid for this training, its run is reopened instead. A new run writes its
+        # journal once the price is accepted, and has paid nothing yet.
+        run = open_run(call, requested)
+
+    # 5. Run. This is the only stage that pays. The task's id and fingerprint are on disk before it is sent, so after
+    # a crash stage 4 finds the task and does not submit another.
+    trained = follow_round(run, 0, Display())
+
+    # 6. Load. The weights change only now, so a call that was interrupted before starts from the same ones again.
+    call.load(trained, objects.trainer.optimizer, objects.config.steps)
+    call.finish()
+    if call.advances:
+        call.advance(data, settings["scheduler"], objects.config)
+        advance_epoch(prepared_loader, objects.config.steps)
+    _report_result(run, trained, objects, metrics)
+    _report_repetition(call, run, trained)
+
+    # 7. Certify. This costs nothing, so it can be repeated if it fails.
+    call.certify()
+
+
+def _report_result(run: Run, trained: Trained, objects: UserObjects, metrics: Metrics) -> None:
+    """Print what the training cost, and how the model scores on the held-out samples."""
+    scores = []
+    accuracy = trained.accuracy()
+    if accuracy is not None:
+        scores.append(f"accuracy {accuracy:.1%}")
+    else:
+        loss = trained.loss()
+        if loss is not None:
+            scores.append(f"loss {loss:.4g}")
+    for name, value in objects.measure(metrics).items():
+        scores.append(f"{name} {value:.4g}")
+
+    report = f"{run.name!r} is trained and loaded. {describe_cost(run)}"
+    if scores:
+        report += f"; on {len(objects.config.test):,} held-out samples: {', '.join(scores)}"
+    print_line(f"{report}.")
+
+
+def _report_repetition(call: TrainingCall, run: Run, trained: Trained) -> None:
+    """Point out ``advance`` if a call without it got a model that was trained before."""
+    if call.advances:
+        return
+    if trained.name in call.origin.tasks:
+        message = f"the model already held the result of {run.name!r}, {UNCHANGED}"
+        warnings.warn(message, NothingTrained, stacklevel=USER_STACK_LEVEL)
+    elif call.origin.tasks:
+        print_line(AFRESH)
