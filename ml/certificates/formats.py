@@ -19,7 +19,15 @@ from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
 from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, TOKENIZER_CONFIG, is_configuration
 from solvent.certificates.stamps import VERSION_STAMPS, drop_stamps
-from solvent.formats.model_format import ADAPTER_FILE, ADAPTER_NAME, MODEL_CONFIG, PLAIN, ModelFormat, with_format
+from solvent.formats.model_format import (
+    ADAPTER_FILE,
+    ADAPTER_NAME,
+    ALTERED_MODEL,
+    MODEL_CONFIG,
+    PLAIN,
+    ModelFormat,
+    with_format,
+)
 from solvent.ml.training.bundle import COMPANIONS, Bundle
 from solvent.runtime.pallets.tasks import TaskSpec
 
@@ -174,6 +182,8 @@ def _compare_unfixed(verified: Verified, expected: ModelFormat) -> str:
     """A submitter may leave out of its format what the model needs, and release 0.4.0 listed nothing."""
     fixed = verified.weights.model_format
     absent = sorted({*expected.unfixed} - {*fixed.unfixed, *fixed.files, *fixed.companions, *verified.uncovered})
+    if ALTERED_MODEL in absent:
+        return "The task file changes its model in a way that is not saved, so the folder loads as another model."
     return f"The task file's model needs files that the task did not fix: {show_some(absent)}." if absent else ""
 
 
@@ -181,16 +191,17 @@ def _require_same_settings(name: str, certified_text: bytes, expected_text: byte
     certified = parse_json(certified_text, name)
     expected = parse_json(expected_text, f"the task file's {name}")
     # Text is compared, because order and type count: PEFT takes the first pattern that matches, and 1 is not true.
-    if json.dumps(drop_stamps(certified)) == json.dumps(drop_stamps(expected)):
+    if json.dumps(drop_stamps(name, certified)) == json.dumps(drop_stamps(name, expected)):
         return
     cause = f"{quote(name)} is not the task file's configuration"
     if isinstance(certified, dict) and isinstance(expected, dict):
-        if differing := sorted({key for key, _ in _list_settings(certified) ^ _list_settings(expected)}):
+        differing = sorted({key for key, _ in _list_settings(name, certified) ^ _list_settings(name, expected)})
+        if differing:
             cause += f": it differs in {show_some(differing)}"
         if any(certified.get(key) != expected.get(key) for key in VERSION_STAMPS):
             cause += ". It names another version of its library; compare again with that version"
     raise InvalidCertificate(cause)
 
 
-def _list_settings(settings: dict[str, Any]) -> set[tuple[str, str]]:
-    return {(key, json.dumps(value)) for key, value in drop_stamps(settings).items()}
+def _list_settings(name: str, settings: dict[str, Any]) -> set[tuple[str, str]]:
+    return {(key, json.dumps(value)) for key, value in drop_stamps(name, settings).items()}

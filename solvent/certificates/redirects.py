@@ -30,6 +30,8 @@ SPECIAL_TOKENS_FILE = "special_tokens_map.json"
 """Transformers takes any entry of this file as a setting of the tokenizer."""
 BASE_KEY = "base_model_name_or_path"
 
+MAX_KEY_LENGTH = 1024
+"""A key is matched again for each entry of its list, so a longer one could keep the check busy for hours."""
 TEXT_KEY = re.compile(
     r"""
       \w*_tokens? | added_tokens_decoder | mask_token_sent | never_split | skiplist_words | word_weights
@@ -111,6 +113,9 @@ def _find_locations(settings: dict[str, Any], is_tokenizer: bool) -> Iterator[st
     pending = [(key, value, is_tokenizer) for key, value in settings.items()]
     while pending:
         key, value, is_argument = pending.pop()
+        if len(key) > MAX_KEY_LENGTH:
+            yield key
+            continue
         is_table = key in TABLE_KEYS and not isinstance(value, str)
         if not value or isinstance(value, int | float) or is_table or TEXT_KEY.fullmatch(key):
             continue

@@ -8,6 +8,13 @@ from typing import Any
 SENTENCE_STAMP = "__version__"
 VERSION_STAMPS = ("transformers_version", "peft_version", SENTENCE_STAMP)
 """The keys under which Transformers, PEFT and Sentence Transformers note their own versions."""
+STAMP_OF_FILE = {
+    "config.json": "transformers_version",
+    "generation_config.json": "transformers_version",
+    "adapter_config.json": "peft_version",
+    "config_sentence_transformers.json": SENTENCE_STAMP,
+}
+"""The stamp that each file has. In another file it is an argument of a constructor, which may refuse it."""
 VERSION = (
     r"\d{1,9}(\.\d{1,9}){0,9}((a|b|rc)\d{1,9})?(\.post\d{1,9})?(\.dev\d{1,9})?(\+[a-z\d]{1,40}(\.[a-z\d]{1,40})*)?"
 )
@@ -30,16 +37,16 @@ def _is_well_formed(key: str, stamp: Any) -> bool:
     return isinstance(stamp, str) and bool(re.fullmatch(VERSION + commit, stamp, re.ASCII))
 
 
-def drop_stamps(settings: Any) -> Any:
-    """Remove the stamps of a file, and of the configurations of a composite model's parts.
+def drop_stamps(path: str, settings: Any) -> Any:
+    """Remove the stamp of the file at ``path``, and those of the configurations of a composite model's parts.
 
     Anywhere else such a key is a setting: among a tokenizer's special tokens, it would add one.
     """
-    if not isinstance(settings, dict):
+    if path not in STAMP_OF_FILE or not isinstance(settings, dict):
         return settings
     kept = {}
     for key, value in settings.items():
-        if key not in VERSION_STAMPS:
+        if key != STAMP_OF_FILE[path]:
             is_part = isinstance(value, dict) and "model_type" in value
-            kept[key] = drop_stamps(value) if is_part else value
+            kept[key] = drop_stamps(path, value) if is_part else value
     return kept

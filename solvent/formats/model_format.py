@@ -33,6 +33,8 @@ MAX_ENCODED, MAX_JSON = 64 * 1024, 4 * 1024 * 1024
 MAX_COMPANIONS = 64
 MAX_UNFIXED = 128
 """The most unfixed files that a format names. Any one of them keeps a folder from being verified."""
+ALTERED_MODEL = "model_changes.py"
+"""The unfixed file of a model that its library would rebuild differently. It stands for the code that altered it."""
 COMPANION_PATH = re.compile(
     r"(?:\w[\w-]{0,63}/){0,2}\w[\w.-]{0,63}\.(?:json|txt|jinja|model|spm|tiktoken|codes|bpe|tokenizer)", re.ASCII
 )

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from solvent.certificates.redirects import find_redirects, has_vocabulary_path
-from solvent.certificates.stamps import find_malformed_stamps
+from solvent.certificates.stamps import drop_stamps, find_malformed_stamps
 
 POOLING = "sentence_transformers.models.Pooling"
 
@@ -44,6 +44,17 @@ POOLING = "sentence_transformers.models.Pooling"
 )
 def test_only_settings_that_are_known_to_be_harmless_pass(name: str, settings: object, keys: list[str]) -> None:
     assert find_redirects(name, settings) == keys
+
+
+def test_a_long_key_is_refused_before_its_entries_are_read() -> None:
+    key = "a" * 2**20
+    assert find_redirects("config.json", {key: ["text"] * 100_000}) == [key]
+
+
+def test_a_stamp_is_ignored_only_in_the_file_of_its_library() -> None:
+    stamps = {"transformers_version": "5.0.0", "peft_version": "0.22.0"}
+    assert drop_stamps("config.json", stamps) == {"peft_version": "0.22.0"}
+    assert drop_stamps("1_Pooling/config.json", stamps) == stamps
 
 
 def test_a_path_in_place_of_a_vocabulary_is_found_however_it_is_spelled() -> None:
