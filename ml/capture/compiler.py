@@ -29,6 +29,7 @@ from solvent.ml.capture.passes.int8 import check_int8, describe_saving, with_int
 from solvent.ml.capture.passes.local_layers import Rest
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
+from solvent.ml.capture.reloading import check_reloading
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import leaving_room
@@ -141,6 +142,8 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         updated = {name for state, name in captured.model_tensors.items() if state not in untouched}
         model_format = describe_format(training.model, names, updated)
         model_format = fix_companions(training.model, config.processor, names, model_format, folder / COMPANIONS)
+        model_format, warning = check_reloading(training.model, config.processor, model_format, folder / COMPANIONS)
+        notes.append(warning)
         record = save_format(folder, record, model_format)
         save_hyperparameters(folder, describe_hyperparameters(config, training) if shards == 1 else {})
         save_bundle(folder, record, train.fields, test.fields, scalars, start)

@@ -38,8 +38,8 @@ from solvent.runtime.vm.job import DataSource
 
 OTHER_BASE = "the task file's base model is not the one that training started from"
 UNALTERED_MODEL = (
-    "The task file's model is what its own configuration describes: after building it, the file replaces no layer and "
-    "changes no setting. This check compares the folder with what that model saves, and does not load it."
+    "The task file does not patch a library's code, nor a model's private attributes. The check that a model loads as "
+    "it was built compares layers, settings and tensors, and a tokenizer's output for a few texts."
 )
 
 

@@ -42,7 +42,15 @@ from solvent.certificates.statement import (
 from solvent.certificates.trust import anchor_offline, renew, validate_origin
 from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, verify_weights
 from solvent.client import Client
-from solvent.formats.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_CONFIG, MODEL_FILE, PLAIN, ModelFormat
+from solvent.formats.model_format import (
+    ADAPTER_FILE,
+    ALTERED_MODEL,
+    CONFIG_FILES,
+    MODEL_CONFIG,
+    MODEL_FILE,
+    PLAIN,
+    ModelFormat,
+)
 from solvent.runtime.commitments import tensor_root
 
 FIRST_MODULE = re.compile(r"(model\.)?0\.(auto_)?model\.")
@@ -51,6 +59,11 @@ FIRST_EMBEDDING = re.compile(FIRST_MODULE.pattern + r"(embeddings\.word_embeddin
 """What tells a Sentence Transformer's plain ``state_dict`` from that of any other ``Sequential``."""
 TRANSFORMER_SETTINGS = "sentence_bert_config.json"
 """The file of a Transformer module. A `Router` keeps that module in a subfolder, and looks for its weights there."""
+LOADS_DIFFERENTLY = (
+    "The library loads this folder as another model than the one that was trained: the submitter's code changed a "
+    "layer, a setting, the tokenizer or an adapter's base in a way that is not saved. Get that code from the "
+    f"submitter, and accept it with --allow {ALTERED_MODEL}."
+)
 
 
 @dataclass(frozen=True)
@@ -244,7 +257,8 @@ def _list_doubts(
     # Removing a file that the task did not fix must not turn a folder into a verified one.
     absent = sorted({*_list_needed(certified, weights)} - {*fixed, *uncovered})
     for name in absent:
-        yield name, f"The task fixed no {quote(name)}, and the folder has none. A loader may need it for this model."
+        doubt = f"The task fixed no {quote(name)}, and the folder has none. A loader may need it for this model."
+        yield name, LOADS_DIFFERENTLY if name == ALTERED_MODEL else doubt
 
     base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
     name = posixpath.normpath(base)

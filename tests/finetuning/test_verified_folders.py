@@ -22,6 +22,9 @@ import solvent
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
 from solvent.certificates.findings import STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
+from solvent.certificates.verifying import LOADS_DIFFERENTLY
+from solvent.formats.model_format import ALTERED_MODEL
+from solvent.ml.capture import compiler
 from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates.inputs import UNALTERED_MODEL
 from solvent.ml.submitter.inputs import task_files
@@ -383,6 +386,20 @@ def test_a_dishonest_configuration_fails_against_the_innocent_task_file(
     document = verify(gallery.notebook.site, folder, "--task", innocent, "--replay", "all")
     assert document["verdict"] == "failed"
     assert f"differs in `{key}`" in document["error"]
+
+
+def test_a_model_that_loads_as_another_is_not_confirmed_even_if_its_submitter_hides_that(
+    gallery: CertifiedFolders, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = gallery.notebook.site
+    text = TASKS["transformers"].replace("    return", "    model.model.norm.variance_epsilon = 1.0\n    return")
+    honest = certify(gallery.notebook, text, tmp_path / "honest")
+    assert verify(site, honest)["unconfirmed"] == [LOADS_DIFFERENTLY]
+    assert verify(site, honest, "--allow", ALTERED_MODEL)["ok"]
+    with monkeypatch.context() as patches:
+        patches.setattr(compiler, "check_reloading", lambda _model, _processor, model_format, _: (model_format, ""))
+        hidden = certify(gallery.notebook, text, tmp_path / "hidden")
+    assert "loads as another model" in verify(site, hidden, "--task", hidden.with_suffix(".py"))["unconfirmed"][0]
 
 
 def test_a_trainer_that_picks_its_best_part_is_confirmed(gallery: CertifiedFolders, tmp_path: Path) -> None:

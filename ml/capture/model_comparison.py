@@ -1,0 +1,130 @@
+"""Compare a model or a tokenizer with the one that a loader rebuilt from its files.
+
+Models are compared by their layers, not by their outputs: before training, an adapter or a new head may have no effect
+on those. Every difference counts, unless it is known not to change the outputs in evaluation mode.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.saving import UNSAVED
+
+TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")
+"""The packages whose hooks and wrappers only serve training, such as those of gradient checkpointing."""
+TRAINING_ONLY = re.compile(r"_.*|training|gradient_checkpointing|.*drop(out|_?path|_prob|_rate).*|layerdrop")
+"""The attributes that are private, or that evaluation does not read."""
+STALE_COPIES = ("name_or_path", "padding_idx", "vocab_size", "num_labels", "loss_type", "is_gradient_checkpointing")
+"""What a Transformers model copies from its configuration when it is built, and does not use for its outputs."""
+OPTIONS_OF_USE = re.compile(r"trust_remote_code|backend|module_kwargs|unpad_inputs|track_media_counts|.*name_or_path")
+"""The attributes of a Sentence Transformer that say how it was loaded, or how a trainer uses it."""
+PROBE_TEXTS = (
+    "The Quick brown fox doesn't JUMP over 12345.67 lazy dogs!",
+    "  two  spaces,\ta tab\nand a new line ",
+    "Café naïve Straße ﬁ １２ 中文 Привет \U0001f600",
+    "snake_case(camelCase) <b>a-b</b> https://example.org/a?b=c",
+)
+PROBE_TOKENS = 256
+"""How many entries of a tokenizer's vocabulary are encoded too, so that a small vocabulary is probed as well."""
+
+
+def compare_layers(model: nn.Module, loaded: nn.Module) -> Iterator[str]:
+    """Yield how the layers of a loaded model differ from the original's, apart from the tensors' values."""
+    layers = dict(_list_layers(model))
+    loaded_layers = dict(_list_layers(loaded))
+    for name in sorted(layers.keys() ^ loaded_layers.keys()):
+        yield f"only one of them has the layer {name}"
+    for name, layer in layers.items():
+        if name in loaded_layers:
+            yield from _compare_layer(name or type(model).__name__, layer, loaded_layers[name])
+
+
+def _list_layers(module: nn.Module, name: str = "") -> Iterator[tuple[str, nn.Module]]:
+    """Yield a module and its descendants, without those that evaluation skips."""
+    if isinstance(module, nn.Identity | nn.Dropout):
+        return
+    yield name, module
+    for key, child in module._modules.items():
+        if child is not None and key not in vars(module).get(UNSAVED, ()):
+            yield from _list_layers(child, f"{name}.{key}" if name else key)
+
+
+def _compare_layer(name: str, layer: nn.Module, loaded: nn.Module) -> Iterator[str]:
+    if type(layer) is not type(loaded):
+        yield f"{name} is a {type(layer).__name__}, and loads as a {type(loaded).__name__}"
+        return
+    functions = [*layer._forward_pre_hooks.values(), *layer._forward_hooks.values(), vars(layer).get("forward")]
+    if any(function is not None and not _is_trusted(function) for function in functions):
+        yield f"{name} has a hook, or a forward method of its own"
+    for key, loaded_value in vars(loaded).items():
+        value = vars(layer).get(key, loaded_value)
+        if _is_setting(value) and _is_setting(loaded_value) and value != loaded_value and _is_read(layer, key):
+            yield f"{name}.{key} is {value!r}, and loads as {loaded_value!r}"
+    if _list_shapes(layer) != _list_shapes(loaded):
+        yield f"{name} has other tensors or shapes"
+
+
+def _is_trusted(function: Any) -> bool:
+    function = getattr(function, "func", function)  # a partial
+    return str(getattr(function, "__module__", "")).partition(".")[0] in TRUSTED_PACKAGES
+
+
+def _is_setting(value: Any) -> bool:
+    """Return whether a value is plain data or a function of a module, which ``==`` compares reliably."""
+    if isinstance(value, dict):
+        return all(map(_is_setting, value.values()))
+    if isinstance(value, list | tuple):
+        return all(map(_is_setting, value))
+    is_function = callable(value) and getattr(value, "__qualname__", "<").isidentifier()
+    return is_function or isinstance(value, int | float | str | None)
+
+
+def _is_read(layer: nn.Module, key: str) -> bool:
+    """Return whether an attribute may change a layer's outputs in evaluation mode."""
+    if TRAINING_ONLY.fullmatch(key) or OPTIONS_OF_USE.fullmatch(key):
+        return False
+    is_container = isinstance(layer, nn.Embedding) or hasattr(type(layer), "config_class")
+    return not (is_container and key in STALE_COPIES)
+
+
+def _list_shapes(layer: nn.Module) -> dict[str, torch.Size]:
+    tensors = {**layer._parameters, **layer._buffers}
+    return {key: tensor.shape for key, tensor in tensors.items() if tensor is not None}
+
+
+def have_same_values(tensor: Tensor, loaded: Tensor) -> bool:
+    """Return whether two tensors are equal in the coarser of their dtypes. A meta tensor has no values that differ."""
+    if tensor.is_meta or loaded.is_meta:
+        return True
+    tensor = tensor.detach().cpu()
+    loaded = loaded.detach().cpu()
+    if not tensor.is_floating_point():
+        return torch.equal(tensor, loaded)
+    dtype = min(tensor.dtype, loaded.dtype, key=lambda dtype: dtype.itemsize)
+    return torch.equal(tensor.to(dtype), loaded.to(dtype))
+
+
+def compare_tokenizers(tokenizer: Any, loaded: Any) -> Iterator[str]:
+    """Yield the texts that a loaded tokenizer encodes in another way than the original."""
+    tokenizer = copy.deepcopy(tokenizer)  # a call changes its truncation and padding
+    vocabulary = tokenizer.get_vocab()
+    if vocabulary != loaded.get_vocab():
+        yield "the tokenizer loads with another vocabulary"
+    tokens = sorted(vocabulary)
+    words = " ".join(tokens[:: max(1, len(tokens) // PROBE_TOKENS)])
+    for texts in (*zip(PROBE_TEXTS), PROBE_TEXTS[:2], (words,), (words.upper(),), (words.replace(" ", ""),)):
+        if _encode(tokenizer, texts) != _encode(loaded, texts):
+            yield f"the tokenizer loads as a {type(loaded).__name__} that encodes {texts[0][:40]!r} differently"
+
+
+def _encode(tokenizer: Any, texts: tuple[str, ...]) -> object:
+    try:
+        return dict(tokenizer(*texts))
+    except Exception:  # such as for an unknown word, if there is no token for those
+        return None

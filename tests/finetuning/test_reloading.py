@@ -1,0 +1,124 @@
+"""A format is marked exactly if the model's library would load its folder as another model."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import tokenizers
+import torch
+import transformers
+from peft import LoraConfig, get_peft_model
+from sentence_transformers import SentenceTransformer
+from sentence_transformers.sentence_transformer.modules import Dense
+from torch import nn
+from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification
+
+from solvent.formats.model_format import ALTERED_MODEL
+from solvent.ml.capture.reloading import check_reloading
+from tests.finetuning import tiny
+from tests.finetuning.test_complete_folders import fix
+
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+
+
+def load_llama(**options: Any) -> Any:
+    tiny.build_llama().save_pretrained("llama")
+    return AutoModelForCausalLM.from_pretrained("llama", **options)
+
+
+def load_classifier(base: Any, **options: Any) -> Any:
+    base.save_pretrained("base")
+    return AutoModelForSequenceClassification.from_pretrained("base", **options)
+
+
+def load_encoder(activation: nn.Module) -> Any:
+    tiny.build_bert("BertModel").save_pretrained("bert")
+    tiny.build_tokenizer().save_pretrained("bert")
+    return SentenceTransformer("bert").append(Dense(64, 8, activation_function=activation))
+
+
+def adapt(model: Any, **options: Any) -> Any:
+    return get_peft_model(model, LoraConfig(r=2, **options))
+
+
+def assign(model: Any, path: str, value: Any) -> Any:
+    """Set the attribute at a dotted path, and return the model."""
+    *parents, name = path.split(".")
+    owner = model
+    for parent in parents:
+        owner = getattr(owner, parent)
+    setattr(owner, name, value)
+    return model
+
+
+def prepare_for_training() -> Any:
+    model = assign(load_llama(), "config.pad_token_id", 2)
+    model.gradient_checkpointing_enable()
+    model.resize_token_embeddings(70)
+    return model
+
+
+def tie_head() -> Any:
+    model = load_llama()
+    return assign(model, "lm_head.weight", model.model.embed_tokens.weight)
+
+
+def add_hook() -> Any:
+    model = load_llama()
+    model.lm_head.register_forward_hook(lambda _layer, _inputs, logits: 2 * logits)
+    return model
+
+
+def check(model: Any, tokenizer: Any = None) -> str:
+    generator_state = torch.get_rng_state()
+    model_format, warning = check_reloading(model, tokenizer, fix(model, tokenizer, "files"), Path("files"))
+    assert torch.equal(torch.get_rng_state(), generator_state)
+    assert model_format is not None
+    assert model_format.unfixed == ([ALTERED_MODEL] if warning else [])
+    return warning
+
+
+SAME: dict[str, Callable[[], Any]] = {
+    "prepared for training": prepare_for_training,
+    "half precision": lambda: load_llama().bfloat16(),
+    "a new head": lambda: load_classifier(tiny.build_bert("BertForMaskedLM"), num_labels=3),
+    "an adapter with a head": lambda: adapt(load_classifier(tiny.build_llama(), num_labels=3), task_type="SEQ_CLS"),
+    "an adapter on a larger vocabulary": lambda: adapt(prepare_for_training()),
+    "an adapter on an unnamed base": lambda: adapt(tiny.build_llama(), use_dora=True),
+    "an adapter that repeats its change of the base": lambda: adapt(load_llama(), init_lora_weights="pissa"),
+    "a sentence model": lambda: load_encoder(nn.Tanh()),
+}
+DIFFERENT: dict[str, Callable[[], Any]] = {
+    "layer classifier.0": lambda: assign(tiny.build_bert(), "classifier", nn.Sequential(nn.Linear(64, 2))),
+    "layer bert.encoder.layer.0": lambda: assign(tiny.build_bert(), "bert.encoder.layer", nn.ModuleList()),
+    "loads as a ReLU": lambda: assign(load_llama(), "config.hidden_act", "relu"),
+    "variance_epsilon": lambda: assign(load_llama(), "config.rms_norm_eps", 0.1),
+    "inv_freq": lambda: assign(load_llama(), "model.rotary_emb.inv_freq", torch.ones(16)),
+    "does not take lm_head.weight": tie_head,
+    "has a hook": add_hook,
+    "pooler.dense": lambda: adapt(load_classifier(tiny.build_bert("BertForMaskedLM")), task_type="SEQ_CLS"),
+    "pad_token_id=2": lambda: adapt(load_classifier(tiny.build_llama(), pad_token_id=2), task_type="SEQ_CLS"),
+    "q_proj.base_layer.weight": lambda: adapt(adapt(load_llama(), init_lora_weights=False).merge_and_unload()),
+    "negative_slope": lambda: load_encoder(nn.LeakyReLU(0.5)),
+}
+
+
+@pytest.mark.parametrize("case", SAME)
+def test_a_model_that_loads_as_it_is_stays_unmarked(case: str) -> None:
+    assert check(SAME[case](), tiny.build_tokenizer()) == ""
+
+
+@pytest.mark.parametrize("cause", DIFFERENT)
+def test_a_model_that_loads_as_another_is_marked_with_the_cause(cause: str) -> None:
+    assert cause in check(DIFFERENT[cause]())
+
+
+def test_a_tokenizer_whose_class_rebuilds_it_differently_is_marked() -> None:
+    words = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", "quick"]
+    tokenizer = transformers.BertTokenizer({word: index for index, word in enumerate(words)}, do_lower_case=False)
+    assert check(tiny.build_bert(), tokenizer) == ""
+    tokenizer.backend_tokenizer.normalizer = tokenizers.normalizers.Lowercase()
+    assert "encodes" in check(tiny.build_bert(), tokenizer)
