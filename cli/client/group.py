@@ -83,7 +83,7 @@ def rekey(group: str, suri: str, url: str) -> None:
 
 def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_audits: bool = False) -> int:
     """Rotate the keys of tasks that a former member can read, and return how many such tasks there are."""
-    from solvent.ml.submitter.inputs.private_tasks import change_keys, find_exposed, is_audited_by
+    from solvent.ml.submitter.inputs.key_rotation import change_keys, find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
         found = list(find_exposed(client, group, account_of(seed)))

@@ -18,14 +18,8 @@ from solvent.ml.privacy.keys import open_keys, public_keys, seed_behind
 from solvent.ml.submitter.engine.snapshots import follow
 from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.private_tasks import (
-    Chosen,
-    KeyWatch,
-    change_keys,
-    kept_keys,
-    keys_folder,
-    restore_keys,
-)
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch, change_keys
+from solvent.ml.submitter.inputs.private_tasks import Allowlist, kept_keys, keys_folder, restore_keys
 from solvent.ml.submitter.outputs.results import fetch_final_state
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
@@ -65,7 +59,7 @@ def bundle_of(market: Market, tiny: Tiny) -> Bundle:
 
 def submit_for(market: Market, tiny: Tiny, state: Tensors | None = None) -> bytes:
     """Put a task on the market for those who are chosen alone."""
-    client, chosen = cast(Client, market.chain), Chosen("", tuple(map(account, CHOSEN)))
+    client, chosen = cast(Client, market.chain), Allowlist("", tuple(map(account, CHOSEN)))
     return submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), state, chosen)
 
 
@@ -177,11 +171,11 @@ def test_who_has_left_reads_nothing_that_is_stored_from_then_on(market: Market) 
         fetch_final_state(client, name)
 
 
-def form_group(market: Market) -> Chosen:
+def form_group(market: Market) -> Allowlist:
     """The chosen workers as a group of somebody else's."""
     for call in (groups.Create("ward"), *(groups.Admit("ward", account(who)) for who in CHOSEN)):
         assert market.chain.submit(seed("//Solver2"), "groups", call).ok
-    return Chosen("ward", tuple(map(account, CHOSEN)))
+    return Allowlist("ward", tuple(map(account, CHOSEN)))
 
 
 def leave_group(market: Market, who: str) -> None:
@@ -267,7 +261,9 @@ class Forging(SolverStrategy):
 def test_who_cannot_pay_uploads_no_samples(market: Market) -> None:
     client, tiny = cast(Client, market.chain), tiny_task()
     with pytest.raises(InsufficientBalance, match="the task's escrow needs"):
-        seal_samples(client, seed("//Nobody"), bundle_of(market, tiny), tiny.spec, Chosen("", (account("//Solver1"),)))
+        seal_samples(
+            client, seed("//Nobody"), bundle_of(market, tiny), tiny.spec, Allowlist("", (account("//Solver1"),))
+        )
     assert market.chain.blobs == {}
 
 

@@ -16,7 +16,8 @@ from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
-from solvent.ml.submitter.inputs.private_tasks import change_keys, find_chosen, readable_blobs
+from solvent.ml.submitter.inputs.key_rotation import change_keys
+from solvent.ml.submitter.inputs.private_tasks import readable_blobs, resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import capture, keep_bundle
 from solvent.ml.submitter.outputs.results import fetch_final_state
@@ -82,7 +83,7 @@ def submit(market: Market, given: Bundle, readers: tuple[str, ...] = FOR_ALL, au
     # In some orders of the samples a cheat's error is rounded away.
     data = codec.replace(offer.spec.data, order_seed=bytes(32))
     spec = codec.replace(offer.spec, salt=READS_PARTIAL + bytes(24), data=data)
-    return submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state, find_chosen(client, readers))
+    return submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state, resolve_allowlist(client, readers))
 
 
 def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:

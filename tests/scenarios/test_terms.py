@@ -9,7 +9,7 @@ import pytest
 
 from solvent.cli.worker.status import read_standings
 from solvent.client import Client
-from solvent.ml.submitter.inputs.private_tasks import Chosen, find_lacking
+from solvent.ml.submitter.inputs.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.ml.workers.common.session import HasLeft
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
@@ -78,7 +78,9 @@ def test_terms_are_stated_once_and_explain_why_a_task_went_to_others(market: Mar
 def test_a_submitter_is_told_who_has_not_opted_in(market: Market, private: bool) -> None:
     join(market, Offer(10, BOND, private=private))
     market.workers["//Verifier1"].turn()
-    told = find_lacking(cast(Client, market.chain), Chosen("", (account(WHO), account("//Verifier1"))), 1)
+    told = explain_allowlist_shortage(
+        cast(Client, market.chain), Allowlist("", (account(WHO), account("//Verifier1"))), 1
+    )
     assert told == "" if private else f"Not opted in to private tasks: {to_ss58(account(WHO))}; ask them" in told
 
 

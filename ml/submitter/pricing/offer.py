@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from solvent.client import Client
 from solvent.connection.outdated_runtime import warn_of_outdated_runtime
 from solvent.ml.submitter.inputs.base_models import choose_reference
-from solvent.ml.submitter.inputs.private_tasks import find_chosen
+from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest, list_alternatives, split_audit
 from solvent.ml.submitter.pricing.block_space import require_block_space
@@ -118,7 +118,7 @@ def offer_as_is(
 
 
 def _build_pools(client: Client, bundle: Bundle, request: Request, census: Census) -> Pools:
-    allowlist = find_chosen(client, request.readers)
+    allowlist = resolve_allowlist(client, request.readers)
     return Pools(client, bundle, census, allowlist.accounts if allowlist else None)
 
 

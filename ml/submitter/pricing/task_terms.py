@@ -11,7 +11,7 @@ from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import Part, choose_part
+from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part
 from solvent.ml.submitter.pricing.audit_sizing import divide_audit
 from solvent.ml.submitter.pricing.costs import market_of, price
 from solvent.ml.submitter.pricing.market import default_price_limit

@@ -20,7 +20,8 @@ from solvent.cli.task.report import describe_part
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import IncompatibleStart
-from solvent.ml.submitter.inputs.start_state import Start, choose_part, choose_start, fetch_start
+from solvent.ml.submitter.inputs.schedule_parts import choose_part
+from solvent.ml.submitter.inputs.start_state import Start, choose_start, fetch_start
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.request import Request, spec_of
 from solvent.ml.training.bundle import Bundle

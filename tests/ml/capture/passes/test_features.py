@@ -15,7 +15,7 @@ from solvent.ml.capture.file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.engine.builder import make_builder
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import stays_at_home
+from solvent.ml.submitter.inputs.private_tasks import keeps_samples_local
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts
@@ -77,7 +77,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
         assert np.allclose(backbone.eval()(torch.tensor(x)).numpy(), seen, atol=1e-5)
     accuracy = bundle.accuracy(state)
     (bundle.folder / HOME_FILE).unlink()
-    assert stays_at_home(bundle)
+    assert keeps_samples_local(bundle)
     assert not bundle.is_whole
     with pytest.raises(ArtifactError, match=r"ran locally, .* in home\.safetensors"):
         Trained(bytes(32), state, bundle).model()
