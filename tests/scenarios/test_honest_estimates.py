@@ -55,9 +55,9 @@ def open_market(
         market.check()
 
 
-def estimate(market: PalletMarket, plan: TaskPlan) -> tuple[Order, Promise]:
+def estimate(market: PalletMarket, plan: TaskPlan, states_interval: bool = True) -> tuple[Order, Promise]:
     market.play(lambda: False, 5)  # workers register and declare their versions
-    return order_as_client(market, SUBMITTER, plan)
+    return order_as_client(market, SUBMITTER, plan, states_interval)
 
 
 def send(market: PalletMarket, order: Order) -> bytes:
@@ -157,6 +157,39 @@ def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repea
         market.leave(*colluding)
         market.play(lambda: False, 25)
         assert proofs.SHORTAGES.contains(market.state, order.task) == (detection == 0)
+
+
+@VERSIONS
+def test_a_value_is_deterred_for_a_solver_that_trains_nothing_and_hopes_for_its_accomplice(version: int) -> None:
+    plan = SMALL._replace(full_audit=True, audits=1, deterred=50 * TOKEN)
+    with open_market(version, price=SMALL.limit) as market:
+        market.solver(SOLVER)
+        order, promise = estimate(market, plan)
+        priced = market.task(send(market, order)).estimate
+        assert promise.assurance.deterred >= 50 * TOKEN
+        assert promise.assurance.deterred + priced.solver_fee <= (priced.solver_fee + priced.solver_lock // 2) * 4 // 5
+
+
+def test_small_bonds_that_could_join_the_pool_lower_the_chance_of_its_last_share() -> None:
+    plan = SMALL._replace(full_audit=True, audits=1, verifiers=3)
+    with open_market(DRAFT, (), price=SMALL.limit) as market:
+        for name in VERIFIERS[:8]:
+            market.verifier(name, bond=10 * DEFAULT_BOND)
+        assert estimate(market, plan)[1].assurance.detection == 0.8 * PARTS
+        for name in VERIFIERS[8:]:
+            market.verifier(name, price=2 * SMALL.limit, bond=DEFAULT_BOND)
+        # A fifth of 92,000 SOLV, among the 60,000 that two large bonds leave. It is not 0.23, as with equal bonds.
+        assert estimate(market, plan)[1].assurance.detection == pytest.approx((1 - 18.4 / 60 * 78 / 80) * PARTS, abs=1)
+
+
+def test_segments_are_not_shortened_if_a_solver_has_no_room_for_more_checkpoints() -> None:
+    with open_market(DRAFT) as market:
+        market.solver(SOLVER)
+        assert estimate(market, FULL, states_interval=False)[0].spec.checkpoint_interval == 2
+        market.set_conduct(SOLVER, away=True)
+        assert market.step([(SOLVER, workers.SetLimits(workers.SOLVER, 2**40, 16 * 2**20))])[0].ok
+        spec = estimate(market, FULL, states_interval=False)[0].spec
+        assert (spec.verifiers, spec.checkpoint_interval) == (2, FULL.interval)
 
 
 def test_a_sampled_audit_is_split_without_replaying_less() -> None:
@@ -296,13 +329,13 @@ def test_a_task_settles_while_failing_demands_fill_the_blocks() -> None:
         assert market.task(task).status == "settled"
 
 
-def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool) -> int:
+def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool, states_interval: bool = False) -> int:
     """Return all that leaves the submitter's account for an honest task, transaction fees and holders included."""
     with open_market(version, (), "mainnet", plan.limit) as market:
         market.solver(SOLVER)
         for name in VERIFIERS[:3]:
             market.verifier(name, bond=bond)
-        order, _ = estimate(market, plan)
+        order, _ = estimate(market, plan, states_interval)
         before = market.wealth(SUBMITTER)
         market.run_to_status(send(market, order if by_client else market.order(SUBMITTER, plan)), "settled")
         return before - market.wealth(SUBMITTER)
@@ -314,9 +347,10 @@ def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool) -> in
         (SMALL, DEFAULT_BOND),
         (FULL, 2 * DEFAULT_BOND),
         (TaskPlan(fee=500 * TOKEN), DEFAULT_BOND),
-        (FULL._replace(segments=48, interval=1, audits=3), DEFAULT_BOND),
+        (FULL, DEFAULT_BOND),
+        (FULL._replace(fee=200 * TOKEN, interval=6), DEFAULT_BOND),
     ],
-    ids=["sampled", "full", "sampled and split", "full and split"],
+    ids=["sampled", "full", "sampled and split", "full and split", "full and split in three"],
 )
 def test_an_honest_task_costs_within_two_percent_of_version_4(plan: TaskPlan, bond: int) -> None:
     """The baseline is the task as release 0.4.0 submits it, with one verifier whose bond is large enough."""
@@ -324,8 +358,8 @@ def test_an_honest_task_costs_within_two_percent_of_version_4(plan: TaskPlan, bo
     assert measure_cost(DRAFT, plan, bond, by_client=True) == pytest.approx(released, rel=0.02)
 
 
-def test_splitting_a_full_audit_of_few_segments_costs_what_a_second_verifier_did_on_version_4() -> None:
+def test_splitting_a_full_audit_of_fixed_segments_costs_what_a_second_verifier_did_on_version_4() -> None:
     """Each verifier is checked on at least one segment, whose jackpot fee is a large part of such a task's price."""
-    split = measure_cost(DRAFT, FULL, DEFAULT_BOND, by_client=True)
+    split = measure_cost(DRAFT, FULL, DEFAULT_BOND, by_client=True, states_interval=True)
     assert split == pytest.approx(measure_cost(4, FULL._replace(verifiers=2), DEFAULT_BOND, by_client=False), rel=0.001)
     assert 1.11 < split / measure_cost(4, FULL, 3 * DEFAULT_BOND, by_client=False) < 1.12

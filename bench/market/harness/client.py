@@ -19,10 +19,13 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 
 
-def order_as_client(market: PalletMarket, name: str, plan: TaskPlan) -> tuple[Order, Promise]:
+def order_as_client(
+    market: PalletMarket, name: str, plan: TaskPlan, states_interval: bool = True
+) -> tuple[Order, Promise]:
     """Return the order that the shipped client makes of a plan, and what its estimate promises.
 
-    The order may have more verifiers and a higher price limit than the plan.
+    The order may have more verifiers and a higher price limit than the plan. Unless the user ``states_interval``,
+    it may also have shorter segments.
     Raises `InvalidRequest` as the client does.
     """
     client = cast(Client, market.connection(name))
@@ -30,6 +33,7 @@ def order_as_client(market: PalletMarket, name: str, plan: TaskPlan) -> tuple[Or
     plain = _find_programs(asked)
     request = Request(
         mode=plan.mode,
+        checkpoint_interval=plan.interval if states_interval else None,
         audits=plan.audits,
         assurance=tasks.FULL if plan.full_audit else tasks.SAMPLED,
         readers=tuple(to_ss58(account(reader)) for reader in plan.readers),
@@ -39,6 +43,7 @@ def order_as_client(market: PalletMarket, name: str, plan: TaskPlan) -> tuple[Or
 
     spec = offer.spec
     sized = plan._replace(audits=spec.audits, verifiers=spec.verifiers, price_limit=spec.price_limit, fee=0)
+    sized = sized._replace(segments=spec.steps // spec.checkpoint_interval, interval=spec.checkpoint_interval)
     order = market.order(name, sized)
     assert order.spec == spec, "the client has changed a term that a plan cannot state"
     submission = order.calls[0]

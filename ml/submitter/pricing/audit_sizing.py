@@ -22,6 +22,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Estimate, Options, TaskSpec
+from solvent.runtime.pallets.tasks.assurance import compute_deterred_value, compute_deterring_stake
 from solvent.runtime.pallets.tasks.pricing import (
     MAXIMUM_AMOUNT,
     MAXIMUM_VALUE,
@@ -204,9 +205,10 @@ def _price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options, cat
     fee = estimate.solver_fee
     coverage = coverage_of(spec, options)
     pool_market = replace(market, catch_chance=catch_chance)
-    stake = deterring_stake(options.deterred, fee, *coverage, pool_market)
-    if catch_chance < market.catch_chance:
-        # The chain sizes the stake as if all verifiers could be drawn. So it is told a value that needs as much.
+    stake = compute_deterring_stake(options.deterred, fee, coverage, pool_market)
+    if stake > max(deterring_stake(options.deterred, fee, *coverage, market), estimate.solver_lock):
+        # The chain sizes the stake as if all verifiers could be drawn, and none colluded. So it is told a value that
+        # needs as much.
         stated_value = max(deterred_gain(stake, fee, *coverage, market) + 1, options.deterred)
         options = replace(options, deterred=min(stated_value, MAXIMUM_AMOUNT))
         stake = deterring_stake(stated_value, fee, *coverage, market)
@@ -251,7 +253,9 @@ def _explain_refusal(value: int, choices: list[Choice], least_staked: Choice, st
         if choice.estimate.solver_lock <= stake_limit:
             stake = min(stake_limit, choice.allowed)
             coverage = coverage_of(choice.spec, choice.options)
-            deterrable = max(deterrable, deterred_gain(stake, choice.estimate.solver_fee, *coverage, choice.market))
+            deterrable = max(
+                deterrable, compute_deterred_value(stake, choice.estimate.solver_fee, coverage, choice.market)
+            )
 
     needs = f"`value` {show_amount(value, 'up')} needs a stake of {show_amount(least_staked.stake, 'up')}"
     remedy = f"Lower `value` to {show_amount(deterrable, 'down')}, or " if deterrable else "Instead, "

@@ -14,8 +14,9 @@ from solvent.runtime import codec
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Assurance, Estimate, Options, TaskSpec
+from solvent.runtime.pallets.tasks.assurance import compute_deterred_value
 from solvent.runtime.pallets.tasks.pricing import coverage_of
-from solvent.runtime.pallets.tasks.stakes import detection_of_one, deterred_gain
+from solvent.runtime.pallets.tasks.stakes import detection_of_one
 
 
 class Risk(NamedTuple):
@@ -180,7 +181,7 @@ def make_promise(
         if not detection or spec.mode == tasks.TOLERANT:
             return Risk(detection, 0)
         market = codec.replace(pools.market, catch_chance=catch_chance)
-        return Risk(detection, deterred_gain(loss, estimate.solver_fee, segments, audits, verifiers, market))
+        return Risk(detection, compute_deterred_value(loss, estimate.solver_fee, (segments, audits, verifiers), market))
 
     allowlist_risk = None
     if pools.allowlist is not None:

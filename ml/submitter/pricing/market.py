@@ -152,6 +152,12 @@ def wants_recomputation(client: Client, bundle: Bundle, spec: TaskSpec) -> bool:
     return not init or find_schedule(check_bytes(init)) is not None
 
 
+def measure_footprint(client: Client, bundle: Bundle, spec: TaskSpec, options: Options) -> tasks.Footprint:
+    """Return the memory and disk that a task takes."""
+    _, footprint = _find_version_and_footprint(client, bundle, spec, options)
+    return footprint
+
+
 def _find_version_and_footprint(
     client: Client, bundle: Bundle, spec: TaskSpec, options: Options
 ) -> tuple[int, tasks.Footprint]:

@@ -14,6 +14,7 @@ from solvent.ml.submitter.pricing.block_space import require_block_space
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
 from solvent.ml.submitter.pricing.detection_guarantee import Promise
 from solvent.ml.submitter.pricing.market import Needs, find_int8_saving, needs_of, wants_recomputation
+from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
 from solvent.ml.submitter.pricing.task_terms import options_for, spec_of
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.ml.submitter.pricing.worker_snapshot import Census, take_census
@@ -85,6 +86,13 @@ def offer_with_options(
 ) -> Offer:
     """Size a task's audits and its solver's stake for the workers of a ``census``, and price it."""
     pools = _build_pools(client, bundle, request, census)
+
+    def split(unsplit: TaskSpec, audit_options: Options) -> TaskSpec:
+        divided = split_audit(pools, unsplit, audit_options)
+        if request.checkpoint_interval is not None:
+            return divided
+        return shorten_segments(client, bundle, pools, unsplit, divided, audit_options)
+
     # The price limit decides who could be drawn, so it is settled first.
     spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0))
     if options.deterred:
@@ -93,10 +101,10 @@ def offer_with_options(
         )
         alternatives = []
         for audited_spec, audit_options in unsplit:
-            alternatives.append((split_audit(pools, audited_spec, audit_options), audit_options))
+            alternatives.append((split(audited_spec, audit_options), audit_options))
         spec, options = choose_cheapest(client, bundle, alternatives, pools)
     else:
-        spec = split_audit(pools, spec, options)
+        spec = split(spec, options)
     spec, estimate = price_covering_fees(client, bundle, spec, options)
 
     needs = needs_of(client, bundle, spec, estimate, options, pools)

@@ -98,7 +98,12 @@ def cheapest_interval(bundle: Bundle, steps: int) -> int:
     best_segments = math.isqrt(replay_cost // checkpoint_cost)
     segments = min(max(best_segments, 10), 100)
     interval = max(-(-steps // segments), MINIMUM_EXACT_INTERVAL)
-    while steps > interval and steps % interval == 1:  # the last segment would have one step
+    return avoid_single_step(interval, steps)
+
+
+def avoid_single_step(interval: int, steps: int) -> int:
+    """Return the shortest checkpoint interval from ``interval`` on that leaves the last segment more than one step."""
+    while steps > interval and steps % interval == 1:
         interval += 1
     return interval
 

@@ -7,6 +7,7 @@ stake may be in a task's pool, and then weighs the more, the narrower the pool i
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
 
-def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws: int) -> int:
+def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws: int, smallest: int) -> int:
     """Return the least chance, in parts, that a drawn verifier is honest, whichever of the ``draws`` it is.
 
     Verifiers are drawn by stake without replacement. So the last one is honest less often than the first if the honest
@@ -35,12 +36,13 @@ def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws
     :param bonds: the pool's bonds, the largest first.
     :param stake: their sum, or less, for whatever part of the pool has that much.
     :param bad_stake: the stake that is careless or colludes, in units times parts.
+    :param smallest: the smallest bond of any verifier. One outside the pool may join it before the draw.
     """
     earlier_draws = draws - 1
     least_left = stake - sum(bonds[:earlier_draws])
     if least_left <= 0:
         return 0
-    most_left = stake - earlier_draws * bonds[-1]
+    most_left = stake - earlier_draws * smallest
     bad_chance = -(-bad_stake * most_left // (stake * least_left))
     return max(PARTS - bad_chance, 0)
 
@@ -56,14 +58,14 @@ class Pools:
         self._programs = bundle.record.train, bundle.record.init
         self._submitter = census.submitter or None
         self._state = build_state(client, census)
-        self._estimates: dict[tuple[int, int, Options], tasks.PoolEstimate | None] = {}
+        self._estimates: dict[tuple[int, int, int, Options], tasks.PoolEstimate | None] = {}
 
     def estimate(self, spec: TaskSpec, options: Options) -> tasks.PoolEstimate | None:
         """Return the verifiers that could be drawn; None before runtime version 4, whose draws can be steered."""
         if self.rules < tasks.OPTIONS_SINCE:
             return None
         options = replace(options, deterred=0, value=0)  # these change only the solver's stake
-        key = spec.price_limit, count_audited(spec, self.market, options), options
+        key = spec.price_limit, spec.checkpoint_interval, count_audited(spec, self.market, options), options
         if key not in self._estimates:
             submission = encode(spec), *self._programs
             self._estimates[key] = pool_as_of(self._state, submission, options, self._submitter, self.allowlist)
@@ -85,10 +87,14 @@ class Pools:
             return 0
         # A verifier that cannot demand a withheld checkpoint catches no more than a careless one.
         bad_stake = self._compute_bad_stake(pool, chosen) + estimate.undeclared * PARTS
-        if options.full_audit and spec.verifiers > pool.verifiers:  # any of them may take the shares that are left
-            return compute_catch_chance(estimate.bonds[-1:], estimate.bonds[-1], bad_stake, 1)
-        draws = min(spec.verifiers, pool.verifiers)
-        return compute_catch_chance(estimate.bonds, stake, bad_stake, draws)
+        # Every share of a full audit needs its verifier. A sampled audit is only helped by further ones.
+        draws = spec.verifiers if options.full_audit else min(spec.verifiers, pool.verifiers)
+        return compute_catch_chance(estimate.bonds, stake, bad_stake, draws, self._smallest_bond)
+
+    @cached_property
+    def _smallest_bond(self) -> int:
+        verifiers = workers.roster(self._state, workers.VERIFIER)
+        return min(workers.require_worker(self._state, account, workers.VERIFIER).bond for account in verifiers)
 
     def compute_floor(self, estimate: tasks.PoolEstimate) -> int:
         """Return the stake that a task requires of its pool; 0 if the chain takes no requirements."""
@@ -109,6 +115,12 @@ class Pools:
         if chosen:
             stake -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
         return stake * (PARTS - self.market.catch_chance)
+
+    def count_solvers(self, needed: workers.Limits) -> int:
+        """Return how many solvers offer this much memory and disk, or state no limits."""
+        solvers = workers.roster(self._state, workers.SOLVER)
+        offers = (workers.LIMITS.get(self._state, (account, workers.SOLVER)) for account in solvers)
+        return sum(limits is None or limits.covers(needed) for limits in offers)
 
     def can_require_slashable(
         self, spec: TaskSpec, options: Options, lock: Reservation, needed: workers.Limits

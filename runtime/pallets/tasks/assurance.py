@@ -7,7 +7,7 @@ from solvent.runtime.codec import U32, U63, Record
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets.tasks.pricing import Estimate, coverage_of
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec
-from solvent.runtime.pallets.tasks.stakes import detection_of_one, deterred_gain
+from solvent.runtime.pallets.tasks.stakes import detection_of_one, deterred_gain, deterring_stake
 
 SAMPLED, FULL = "sampled", "full"
 
@@ -25,12 +25,28 @@ class Assurance(Record):
     text: str
 
 
+def compute_deterred_value(stake: int, price: int, coverage: tuple[int, int, int], market: MarketParameters) -> int:
+    """Return the largest value of tampering that loses on average, also where verifiers collude.
+
+    `deterred_gain` takes each replay for a chance of its own. But a verifier that colludes passes all its segments, so
+    a solver that trains nothing is caught only as often as in a task of one segment.
+    """
+    _, _, verifiers = coverage
+    return min(deterred_gain(stake, price, *coverage, market), deterred_gain(stake, price, 1, 1, verifiers, market))
+
+
+def compute_deterring_stake(value: int, price: int, coverage: tuple[int, int, int], market: MarketParameters) -> int:
+    """Return the least stake whose `compute_deterred_value` is ``value`` or more."""
+    _, _, verifiers = coverage
+    return max(deterring_stake(value, price, *coverage, market), deterring_stake(value, price, 1, 1, verifiers, market))
+
+
 def assurance_of(
     spec: TaskSpec, estimate: Estimate, market: MarketParameters, options: Options = NO_OPTIONS
 ) -> Assurance:
     """Return the assurance of a task with this price."""
     coverage, stake = coverage_of(spec, options), estimate.solver_lock
-    deterred = 0 if spec.mode == TOLERANT else deterred_gain(stake, estimate.solver_fee, *coverage, market)
+    deterred = 0 if spec.mode == TOLERANT else compute_deterred_value(stake, estimate.solver_fee, coverage, market)
     figures = detection_of_one(*coverage, PARTS), stake, deterred
     return Assurance(FULL if options.full_audit else SAMPLED, *figures, describe_assurance(spec.mode, *figures))
 

@@ -64,8 +64,8 @@ def test_a_higher_value_buys_more_stake_then_more_audits_then_a_full_audit(me: S
     plain = me.price(bundle, Request(**HUNDRED))
     least = plain.assurance.deterred / TOKEN
     offers = [me.price(bundle, Request(value=least * times, **HUNDRED)) for times in (10, 200, 1_000)]
-    for offer in offers:
-        assert offer.assurance.deterred >= offer.options.deterred
+    for offer, times in zip(offers, (10, 200, 1_000), strict=True):
+        assert offer.assurance.deterred >= Request(value=least * times).deterred
     staked, audited, full = offers
     assert (staked.estimate.escrow, staked.spec.audits) == (plain.estimate.escrow, 3)
     assert (audited.spec.audits > 3, audited.assurance.level, full.assurance.level) == (True, "sampled", "full")
@@ -152,4 +152,4 @@ def test_every_task_of_a_run_has_the_assurance(
     assert "caught with probability 100%" in " ".join(done.stdout.split())
     options = [me.client.read(tasks.OPTIONS, one.name) for one in me.tasks() if one.name not in before]
     assert len(options) > 1
-    assert {(one.full_audit, one.deterred) for one in options} == {(True, 20 * TOKEN)}
+    assert all(stated.full_audit and stated.deterred >= 20 * TOKEN for stated in options)

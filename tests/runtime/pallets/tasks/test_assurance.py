@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
+from fractions import Fraction
+from math import comb
 from random import Random
 from typing import Any
 
@@ -52,6 +54,19 @@ def test_the_chance_and_the_deterred_value_agree_with_simulated_draws(
         gains.append(assurance.deterred + estimate.solver_fee / segments - risked)
     assert assurance.deterred >= 500 * TOKEN
     assert sum(gains) / TRIALS < 0.03 * assurance.deterred, "at most break-even, within the error of the mean"
+
+
+@pytest.mark.parametrize("fields", [{"full_audit": True, "audits": 1}, {"audits": 9}, {"audits": 8, "verifiers": 2}])
+def test_no_number_of_false_segments_pays_at_the_stated_value_if_a_fifth_passes_everything(
+    fields: dict[str, Any],
+) -> None:
+    spec, estimate, assurance = quote(segments=10, **fields)
+    audits = 10 if assurance.level == tasks.FULL else spec.audits
+    for false in range(1, 11):
+        drawn = 1 - Fraction(comb(10 - false, audits), comb(10, audits))
+        caught = 1 - (1 - drawn * Fraction(4, 5)) ** spec.verifiers
+        saved = Fraction(false * estimate.solver_fee, 10)
+        assert assurance.deterred + saved <= caught * (estimate.solver_fee + Fraction(assurance.loss, 2))
 
 
 def test_one_sentence_gives_the_chance_the_loss_and_the_value() -> None:
