@@ -30,10 +30,18 @@ __getattr__ = forward(__name__)
 
 
 def capture_file(  # noqa: PLR0913 - one for each option of the program
-    path: Path, folder: Path, steps: int | None = None, batch_size: int | None = None, settings: Settings | None = None,
-    shards: int = 1, figures: Mapping[str, Any] | None = None, on_warning: Callable[[str], None] | None = None,
-    is_released: bool = False, as_script: bool = False, for_verification: bool = False,
-) -> None:  # fmt: skip
+    path: Path,
+    folder: Path,
+    steps: int | None = None,
+    batch_size: int | None = None,
+    settings: Settings | None = None,
+    shards: int = 1,
+    figures: Mapping[str, Any] | None = None,
+    on_warning: Callable[[str], None] | None = None,
+    is_released: bool = False,
+    as_script: bool = False,
+    for_verification: bool = False,
+) -> None:
     """Run a task file, capture its model, and write the bundle to ``folder``.
 
     ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
@@ -60,9 +68,14 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
 
 
 def capture_names(
-    names: Mapping[str, Any], beside: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
-    shards: int = 1, read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
-) -> None:  # fmt: skip
+    names: Mapping[str, Any],
+    beside: Path,
+    folder: Path,
+    steps: int | None = None,
+    batch_size: int | None = None,
+    shards: int = 1,
+    read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
+) -> None:
     """Write the bundle of a task file's settings, as `from_settings` reads them. Raises as `capture_file` does."""
     with seeing_through():
         compile_task(from_settings(names, beside, steps, batch_size, read_built), folder, shards)

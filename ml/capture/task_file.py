@@ -53,9 +53,14 @@ NO_DATA_WARNING = (
 
 @naming_untested_versions()
 def from_task_file(
-    path: Path, warn: Callable[[str], None], steps: int | None = None, batch_size: int | None = None,
-    constants: Mapping[str, Any] | None = None, is_released: bool = False, for_verification: bool = False,
-) -> TrainingConfig:  # fmt: skip
+    path: Path,
+    warn: Callable[[str], None],
+    steps: int | None = None,
+    batch_size: int | None = None,
+    constants: Mapping[str, Any] | None = None,
+    is_released: bool = False,
+    for_verification: bool = False,
+) -> TrainingConfig:
     """Run a task file, load its data and build its model. ``steps``, ``batch_size`` and ``constants`` replace the
     file's own; ``is_released`` is as in `from_settings`, and ``for_verification`` as in `from_loop`. Raises
     `TaskFileError`, and whatever the file raises."""
@@ -87,11 +92,16 @@ def _from_trainer(
     if loop is None:
         return None
     config = from_loop(
-        loop, file.read_built(loop.model, []), warn, for_verification,
-        initial=names.get("INITIAL"), source_file=names.get("__file__"),
-        quick_gelu=is_set(names, "QUICK_GELU"), compare=bool(names.get("COMPARE", True)),
+        loop,
+        file.read_built(loop.model, []),
+        warn,
+        for_verification,
+        initial=names.get("INITIAL"),
+        source_file=names.get("__file__"),
+        quick_gelu=is_set(names, "QUICK_GELU"),
+        compare=bool(names.get("COMPARE", True)),
         matmul=names.get("SOLVENT_MATMUL", "float32"),
-    )  # fmt: skip
+    )
     if batch_size or steps not in (None, config.steps):
         raise TaskFileError(
             f"the trainer decides the batch size and the number of steps ({config.steps}): pass it the file's "
@@ -101,9 +111,13 @@ def _from_trainer(
 
 
 def from_settings(
-    names: Mapping[str, Any], beside: Path, steps: int | None = None, batch_size: int | None = None,
-    read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None, is_released: bool = False,
-) -> TrainingConfig:  # fmt: skip
+    names: Mapping[str, Any],
+    beside: Path,
+    steps: int | None = None,
+    batch_size: int | None = None,
+    read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
+    is_released: bool = False,
+) -> TrainingConfig:
     """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
     completes the settings from what ``build`` returns and the fields of the data. If the training ``is_released``,
     the loader's samples are shuffled instead of recorded, as release 0.2.0 did, and not compared with PyTorch."""

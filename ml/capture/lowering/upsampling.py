@@ -64,9 +64,13 @@ def _step(size: int, new: int, scales: Sequence[float | None], axis: int) -> flo
 
 NEAREST = ("upsample_nearest1d", "upsample_nearest3d", *(f"_upsample_nearest_exact{rank}d" for rank in (1, 2, 3)))
 SMOOTH = (
-    "upsample_linear1d", "upsample_bilinear2d", "upsample_bicubic2d", "upsample_trilinear3d",
-    "_upsample_bilinear2d_aa", "_upsample_bicubic2d_aa",
-)  # fmt: skip
+    "upsample_linear1d",
+    "upsample_bilinear2d",
+    "upsample_bicubic2d",
+    "upsample_trilinear3d",
+    "_upsample_bilinear2d_aa",
+    "_upsample_bicubic2d_aa",
+)
 
 
 @lowers(*(f"aten.{name}.default" for name in (*NEAREST, *SMOOTH)))

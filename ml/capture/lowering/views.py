@@ -42,9 +42,16 @@ def permute(builder: Builder, node: Application) -> Ref:
 
 
 @lowers(
-    "aten.view.default", "aten._unsafe_view.default", "aten.reshape.default", "aten.squeeze.dim", "aten.squeeze.dims",
-    "aten.squeeze.default", "aten.unsqueeze.default", "aten.flatten.using_ints", "aten.unflatten.int",
-)  # fmt: skip
+    "aten.view.default",
+    "aten._unsafe_view.default",
+    "aten.reshape.default",
+    "aten.squeeze.dim",
+    "aten.squeeze.dims",
+    "aten.squeeze.default",
+    "aten.unsqueeze.default",
+    "aten.flatten.using_ints",
+    "aten.unflatten.int",
+)
 def reshape(builder: Builder, node: Application) -> Ref:
     return builder.reshape(first(node), node.shape)
 
@@ -88,9 +95,12 @@ def pick(builder: Builder, node: Application) -> Ref:
 
 
 @lowers(
-    "aten.split.Tensor", "aten.unsafe_split.Tensor", "aten.split_with_sizes.default", "aten.chunk.default",
+    "aten.split.Tensor",
+    "aten.unsafe_split.Tensor",
+    "aten.split_with_sizes.default",
+    "aten.chunk.default",
     "aten.unbind.int",
-)  # fmt: skip
+)
 def split(builder: Builder, node: Application) -> tuple[Ref, ...]:
     source = first(node)
     shape = builder.shape(source)

@@ -76,9 +76,14 @@ def list_accumulators(settings: Optimizer) -> dict[str, Shape]:
 
 
 def emit_update(
-    builder: Builder, settings: Optimizer, inputs: dict[str, Ref], loss: Ref, gradients: Mapping[str, Ref],
-    untouched: Container[str], uses: Mapping[str, Ref],
-) -> tuple[Ref, dict[str, int]]:  # fmt: skip
+    builder: Builder,
+    settings: Optimizer,
+    inputs: dict[str, Ref],
+    loss: Ref,
+    gradients: Mapping[str, Ref],
+    untouched: Container[str],
+    uses: Mapping[str, Ref],
+) -> tuple[Ref, dict[str, int]]:
     """Emit a step's part of an update. Returns the loss to report, and the next state by name.
 
     ``inputs`` has the state and the step scalars. ``uses`` says whether this batch used each conditional parameter.

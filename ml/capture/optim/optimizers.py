@@ -183,9 +183,13 @@ def _courses(optimizer: torch.optim.Optimizer, steps: int, rates: Rates | None) 
 
 
 def _read_group(
-    kind: type[torch.optim.Optimizer], options: dict[str, Any], course: np.ndarray, columns: Columns, in_a_step: int,
+    kind: type[torch.optim.Optimizer],
+    options: dict[str, Any],
+    course: np.ndarray,
+    columns: Columns,
+    in_a_step: int,
     done: int,
-) -> list[Group]:  # fmt: skip
+) -> list[Group]:
     """A group with its columns, which it shares with groups that have the same numbers: once for each update in a
     step. Its parameters have had ``done`` updates before."""
     definition, momentum = DEFINITIONS[kind], momentum_of(options)

@@ -123,9 +123,12 @@ def run_schedules(
 
 
 def _record(
-    schedulers: Sequence[Any], optimizers: Sequence[torch.optim.Optimizer], order: Sequence[Any], steps: int,
+    schedulers: Sequence[Any],
+    optimizers: Sequence[torch.optim.Optimizer],
+    order: Sequence[Any],
+    steps: int,
     interval: Fraction,
-) -> list[Course]:  # fmt: skip
+) -> list[Course]:
     courses = [Course([], []) for _ in optimizers]
     found = {id(optimizer): course for optimizer, course in zip(optimizers, courses, strict=True)}
     before = [_fixed(optimizer) for optimizer in optimizers]

@@ -17,15 +17,28 @@ from solvent.runtime.vm.types import TensorType
 
 Shape = tuple[int, ...]
 _ON_FLOATS = {
-    "add": Opcode.ADD_F32, "sub": Opcode.SUB_F32, "mul": Opcode.MUL_F32, "div": Opcode.DIV_F32,
-    "maximum": Opcode.MAX_F32, "minimum": Opcode.MIN_F32, "equal": Opcode.EQUAL_F32, "less": Opcode.LESS_F32,
-    "less_equal": Opcode.LESS_EQUAL_F32, "neg": Opcode.NEG_F32, "abs": Opcode.ABS_F32, "sqrt": Opcode.SQRT_F32,
-    "exp": Opcode.EXP_F32, "log": Opcode.LOG_F32,
-}  # fmt: skip
+    "add": Opcode.ADD_F32,
+    "sub": Opcode.SUB_F32,
+    "mul": Opcode.MUL_F32,
+    "div": Opcode.DIV_F32,
+    "maximum": Opcode.MAX_F32,
+    "minimum": Opcode.MIN_F32,
+    "equal": Opcode.EQUAL_F32,
+    "less": Opcode.LESS_F32,
+    "less_equal": Opcode.LESS_EQUAL_F32,
+    "neg": Opcode.NEG_F32,
+    "abs": Opcode.ABS_F32,
+    "sqrt": Opcode.SQRT_F32,
+    "exp": Opcode.EXP_F32,
+    "log": Opcode.LOG_F32,
+}
 _ON_INTEGERS = {
-    "add": Opcode.ADD_I32, "sub": Opcode.SUB_I32, "mul": Opcode.MUL_I32, "equal": Opcode.EQUAL_I32,
+    "add": Opcode.ADD_I32,
+    "sub": Opcode.SUB_I32,
+    "mul": Opcode.MUL_I32,
+    "equal": Opcode.EQUAL_I32,
     "less": Opcode.LESS_I32,
-}  # fmt: skip
+}
 BROADCASTING = frozenset(_ON_FLOATS) | {"select", "map"}
 """Operators whose operands broadcast against each other."""
 

@@ -28,11 +28,15 @@ class Question(NamedTuple):
 
 
 BOUNDS = {
-    ("max", "gt"): (torch.gt, True), ("max", "ge"): (torch.ge, True),
-    ("max", "lt"): (torch.ge, False), ("max", "le"): (torch.gt, False),
-    ("min", "lt"): (torch.lt, True), ("min", "le"): (torch.le, True),
-    ("min", "gt"): (torch.le, False), ("min", "ge"): (torch.lt, False),
-}  # fmt: skip
+    ("max", "gt"): (torch.gt, True),
+    ("max", "ge"): (torch.ge, True),
+    ("max", "lt"): (torch.ge, False),
+    ("max", "le"): (torch.gt, False),
+    ("min", "lt"): (torch.lt, True),
+    ("min", "le"): (torch.le, True),
+    ("min", "gt"): (torch.le, False),
+    ("min", "ge"): (torch.lt, False),
+}
 """What a comparison of the largest or the smallest number asks of all: whether it holds for some, or for none."""
 
 

@@ -34,11 +34,21 @@ Draws = Sequence[np.ndarray]
 """A step's random numbers: what each `uniform` node of the program gives, in the order in which PyTorch draws."""
 KEPT = {
     "momentum_buffer": "momentum",
-    "exp_avg": "mean", "grad_avg": "mean",
-    "exp_avg_sq": "square", "square_avg": "square", "max_exp_avg_sq": "largest", "exp_inf": "largest",
-    "sum": "sum", "acc_delta": "moved", "ax": "average", "prev": "gradient", "step_size": "size",
-    "variance": "square", "row_var": "rows", "col_var": "columns",
-}  # fmt: skip
+    "exp_avg": "mean",
+    "grad_avg": "mean",
+    "exp_avg_sq": "square",
+    "square_avg": "square",
+    "max_exp_avg_sq": "largest",
+    "exp_inf": "largest",
+    "sum": "sum",
+    "acc_delta": "moved",
+    "ax": "average",
+    "prev": "gradient",
+    "step_size": "size",
+    "variance": "square",
+    "row_var": "rows",
+    "col_var": "columns",
+}
 """Optimizer state: PyTorch's name for each tensor, and its prefix in a program's state."""
 
 

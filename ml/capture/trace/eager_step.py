@@ -83,8 +83,11 @@ class Loop(Trainable):
     @property
     def rates(self) -> Rates | None:  # type: ignore[override]
         """Return the highest learning rate of each step."""
-        rates = [np.max(np.array(course.rates), axis=1).reshape(-1, self.updates(place))
-                 for place, course in enumerate(self.courses) if course.rates]  # fmt: skip
+        rates = [
+            np.max(np.array(course.rates), axis=1).reshape(-1, self.updates(place))
+            for place, course in enumerate(self.courses)
+            if course.rates
+        ]
         return [float(max(row.max() for row in rows)) for rows in zip(*rates, strict=True)] if rates else None
 
     def updates(self, optimizer: int) -> int:
@@ -220,9 +223,17 @@ def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> L
     momenta = training.momenta or [tuple(momentum_of(group) for group in groups)] * steps
     types = {name: torch.from_numpy(array[:0]).dtype for name, array in data.items()}
     parts = Parts(
-        given=(model, optimizer), places=("model", "optimizer"), model=model, models=(model,), optimizers=(optimizer,),
-        schedulers=(), names={ALL_FIELDS: ALL_FIELDS}, data=tuple(data), types=types, prepare=None,
-    )  # fmt: skip
+        given=(model, optimizer),
+        places=("model", "optimizer"),
+        model=model,
+        models=(model,),
+        optimizers=(optimizer,),
+        schedulers=(),
+        names={ALL_FIELDS: ALL_FIELDS},
+        data=tuple(data),
+        types=types,
+        prepare=None,
+    )
     course = Course([_as_row(row) for row in rates], [tuple(row) for row in momenta])
     return Loop(parts, step, (optimizer,), (course,), within=tuple(training.objects))
 

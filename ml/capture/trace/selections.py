@@ -31,23 +31,43 @@ ONE_BY_ONE = frozenset(_ELEMENTWISE.split())
 """Element-wise functions by PyTorch's names, without leading or trailing underscores."""
 LOSSES = frozenset(
     (
-        "mse_loss", "l1_loss", "smooth_l1_loss", "huber_loss", "binary_cross_entropy",
-        "binary_cross_entropy_with_logits", "kl_div", "poisson_nll_loss", "soft_margin_loss",
+        "mse_loss",
+        "l1_loss",
+        "smooth_l1_loss",
+        "huber_loss",
+        "binary_cross_entropy",
+        "binary_cross_entropy_with_logits",
+        "kl_div",
+        "poisson_nll_loss",
+        "soft_margin_loss",
     )
-)  # fmt: skip
+)
 """Element-wise losses."""
 OF_ROWS = {
-    "linear": 2, "matmul": 2, "conv1d": 3, "conv2d": 4, "max_pool2d": 4, "avg_pool2d": 4, "adaptive_avg_pool2d": 4,
-    "group_norm": 2, "scaled_dot_product_attention": 3, "one_hot": 1, "embedding": 1,
-}  # fmt: skip
+    "linear": 2,
+    "matmul": 2,
+    "conv1d": 3,
+    "conv2d": 4,
+    "max_pool2d": 4,
+    "avg_pool2d": 4,
+    "adaptive_avg_pool2d": 4,
+    "group_norm": 2,
+    "scaled_dot_product_attention": 3,
+    "one_hot": 1,
+    "embedding": 1,
+}
 """Row-wise functions, with the minimum rank of their argument."""
 ALONG: dict[str, tuple[int, Any]] = {
     **dict.fromkeys(("softmax", "log_softmax", "logsumexp", "sum", "mean", "prod", "var", "std", "any"), (1, None)),
     **dict.fromkeys(("all", "amax", "amin", "max", "min", "argmax", "argmin", "cumsum", "unsqueeze"), (1, None)),
     "squeeze": (1, None),
-    **dict.fromkeys(("flatten", "cat", "stack"), (1, 0)), **dict.fromkeys(("chunk", "split"), (2, 0)),
-    **dict.fromkeys(("normalize", "cosine_similarity"), (2, 1)), "glu": (1, -1), "norm": (2, None), "topk": (2, -1),
-}  # fmt: skip
+    **dict.fromkeys(("flatten", "cat", "stack"), (1, 0)),
+    **dict.fromkeys(("chunk", "split"), (2, 0)),
+    **dict.fromkeys(("normalize", "cosine_similarity"), (2, 1)),
+    "glu": (1, -1),
+    "norm": (2, None),
+    "topk": (2, -1),
+}
 """Functions along dimensions, with the position and the default of that argument."""
 
 

@@ -68,9 +68,24 @@ def as_traced(one: Any, outside: Mapping[int, Tensor] | None = None) -> Any:
 
 
 for _name in (
-    "add", "radd", "sub", "rsub", "mul", "rmul", "truediv", "rtruediv", "pow", "neg", "abs",
-    "lt", "le", "gt", "ge", "eq", "ne",
-):  # fmt: skip
+    "add",
+    "radd",
+    "sub",
+    "rsub",
+    "mul",
+    "rmul",
+    "truediv",
+    "rtruediv",
+    "pow",
+    "neg",
+    "abs",
+    "lt",
+    "le",
+    "gt",
+    "ge",
+    "eq",
+    "ne",
+):
     setattr(Unread, f"__{_name}__", _calculating(f"__{_name}__"))
 
 

@@ -176,9 +176,14 @@ def _trace(
         decompositions = decompositions | dict.fromkeys(unchanged, lambda tensor: tensor)
     # mkldnn has recurrent layers of its own; without it they are traced step by step.
     with (
-        _quiet(), _keeping_garbage(), keeping_whole_stacks(), asking_every_expert(), without_branches(),
-        by_definition(), torch.backends.mkldnn.flags(enabled=False),
-    ):  # fmt: skip
+        _quiet(),
+        _keeping_garbage(),
+        keeping_whole_stacks(),
+        asking_every_expert(),
+        without_branches(),
+        by_definition(),
+        torch.backends.mkldnn.flags(enabled=False),
+    ):
         try:
             tracer = make_fx(
                 function,
@@ -247,20 +252,26 @@ DENSE = "sparse tensors are not supported; call to_dense() in build(), or use in
 WHY = {
     **dict.fromkeys(
         (
-            "aten._local_scalar_dense.default", "aten.nonzero.default", "aten.masked_select.default",
+            "aten._local_scalar_dense.default",
+            "aten.nonzero.default",
+            "aten.masked_select.default",
             "aten._unique2.default",
         ),
         (DEPENDS_ON_DATA,),
     ),
     **dict.fromkeys(
         (
-            "aten._linalg_svd.default", "aten._linalg_eigh.default", "aten.linalg_eig.default",
-            "aten.linalg_qr.default", "aten.geqrf.default", "aten.linalg_lstsq.default",
+            "aten._linalg_svd.default",
+            "aten._linalg_eigh.default",
+            "aten.linalg_eig.default",
+            "aten.linalg_qr.default",
+            "aten.geqrf.default",
+            "aten.linalg_lstsq.default",
         ),
         (DECOMPOSES,),
     ),
     "aten._sparse_addmm.default": (DENSE,),
-}  # fmt: skip
+}
 """Explanations for operators that a program cannot support."""
 SAYS_WHY = ("aten.index.Tensor", "aten.index_put.default")
 """Operators whose rules give a better error for a data-dependent shape."""

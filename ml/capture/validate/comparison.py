@@ -174,9 +174,12 @@ def _largest_element(tensor: Tensor) -> float:
 
 
 def compare_training(
-    captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves | None = None,
+    captured: CapturedTask,
+    training: Trainable,
+    data: Dataset,
+    halves: Halves | None = None,
     given: AsGiven | None = None,
-) -> int:  # fmt: skip
+) -> int:
     """Compare the program with PyTorch, and return the number of matching steps. Raises `DifferentTraining`.
 
     The program reads the weights ``halves`` in half precision, as it will on the network. PyTorch trains as ``given``,
@@ -363,9 +366,14 @@ def _by_pytorch(training: Trainable, course: Course, roundings: int, observe: Ob
 
 
 def run_program(
-    captured: CapturedTask, training: Trainable, steps: Iterable[tuple[int, Batch, bool]], halves: Halves,
-    wanted: Collection[str], followed: Sequence[State], observe: Observe,
-) -> None:  # fmt: skip
+    captured: CapturedTask,
+    training: Trainable,
+    steps: Iterable[tuple[int, Batch, bool]],
+    halves: Halves,
+    wanted: Collection[str],
+    followed: Sequence[State],
+    observe: Observe,
+) -> None:
     """Run the program with the exact kernels, and show the ``wanted`` tensors after each update.
 
     :param steps: for each step its number, its batch, and whether it ends an update.
@@ -466,9 +474,12 @@ class Compared(NamedTuple):
 
 
 def comparing_once(
-    record: BundleRecord, scalars: bytes, start: Mapping[str, np.ndarray], file: str | None,
+    record: BundleRecord,
+    scalars: bytes,
+    start: Mapping[str, np.ndarray],
+    file: str | None,
     compare: Callable[[], Compared],
-) -> Compared:  # fmt: skip
+) -> Compared:
     """Return the result of ``compare``, cached for the user's ``file``. Notebook code is compared every time."""
     if file is None:
         return compare()
