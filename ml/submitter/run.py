@@ -82,7 +82,7 @@ REPORT_SECONDS = 2.0
 """A task that does not change is reported so often."""
 DOWNLOAD_LOOKS = 64
 """A settled task is lost if its state cannot be fetched in so many looks. The 1st, 2nd, 4th ... look try."""
-AUDIT_TERMS = attrgetter("audits", "verifiers", "price_limit")
+AUDIT_TERMS = attrgetter("audits", "verifiers", "price_limit", "checkpoint_interval")
 """The fields of a spec that may change with the market between two estimates, and that decide its pool."""
 Steps = Generator[Event, None, bool]
 
