@@ -33,28 +33,31 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
     FILE is a Python task file, or a model archive from torch.export (.pt2) or ONNX (.onnx). For an archive, options
     give the loss, the optimizer and the data.
     """
+    steps = options.pop("steps")
+    batch_size = options.pop("batch_size")
     with tempfile.TemporaryDirectory() as folder:
-        bundle = capture(file, out or Path(folder), options.pop("steps"), options.pop("batch_size"), options)
-        found, submission = training.local.outline(bundle), Submit(b"", bundle.record.train, bundle.record.init, ())
-        too_large = describe_refusals(load_of(submission, found.distinct_nodes))
+        bundle = capture(file, out or Path(folder), steps, batch_size, options)
+        outline = training.local.outline(bundle)
+        submission = Submit(b"", bundle.record.train, bundle.record.init, ())
+        too_large = describe_refusals(load_of(submission, outline.distinct_nodes))
     if as_json:
-        print_json({**asdict(found), "too_large": too_large})
+        print_json({**asdict(outline), "too_large": too_large})
         return
-    print_table("", ["operator", ">nodes"], [[name, f"{count:,}"] for name, count in found.operators.items()])
-    how = "from steps timed here" if found.timed else "estimated from its gas"
+    print_table("", ["operator", ">nodes"], [[name, f"{count:,}"] for name, count in outline.operators.items()])
+    time_source = "from steps timed here" if outline.timed else "estimated from its gas"
     rows = [
-        ["nodes", f"{found.nodes:,}"],
-        ["program", f"{found.program_bytes:,} bytes, and {found.init_bytes:,} for initialization"],
-        ["memory of a step", f"{found.memory / 1e6:,.1f} MB, of which the state is {found.state / 1e6:,.1f}"],
-        ["gas of a step", f"{found.gas_of_step:,}"],
-        ["gas of the task", f"{found.gas:,} for {found.steps:,} steps of {found.batch_size:,} samples"],
-        ["time on one core", f"about {describe_seconds(found.seconds)}, {how}"],
-        ["runs on", describe_networks(found.rules, found.newest)],
+        ["nodes", f"{outline.nodes:,}"],
+        ["program", f"{outline.program_bytes:,} bytes, and {outline.init_bytes:,} for initialization"],
+        ["memory of a step", f"{outline.memory / 1e6:,.1f} MB, of which the state is {outline.state / 1e6:,.1f}"],
+        ["gas of a step", f"{outline.gas_of_step:,}"],
+        ["gas of the task", f"{outline.gas:,} for {outline.steps:,} steps of {outline.batch_size:,} samples"],
+        ["time on one core", f"about {describe_seconds(outline.seconds)}, {time_source}"],
+        ["runs on", describe_networks(outline.rules, outline.newest)],
     ]
     print_table("", ["", ""], rows)
-    if found.data_note:
-        say(f"In the data, {found.data_note}.")
-    say_compiled(found.compared_steps, found.comparison_note, found.weights)
+    if outline.data_note:
+        say(f"In the data, {outline.data_note}.")
+    say_compiled(outline.compared_steps, outline.comparison_note, outline.weights)
     if too_large:
         say(f"It is too large for some networks ({too_large}): {ADVICE}.")
     if out:
@@ -63,5 +66,6 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
 
 def describe_networks(rules: int, newest: str) -> str:
     """Describe the networks that accept a task whose ``newest`` feature needs runtime version ``rules``."""
-    later = f"networks and workers with runtime version {rules} or later, because of {newest}"
-    return "every network" if rules == system.FIRST_RULES else later
+    if rules == system.FIRST_RULES:
+        return "every network"
+    return f"networks and workers with runtime version {rules} or later, because of {newest}"

@@ -6,7 +6,15 @@ import math
 from collections.abc import Mapping, Sequence
 from html import escape
 
-WIDTH, HEIGHT, LEFT, RIGHT, BOTTOM, TOP, LINE_HEIGHT = 760, 360, 64, 180, 40, 24, 14
+WIDTH = 760
+HEIGHT = 360
+# The margins. The right one holds the curves' labels.
+LEFT = 64
+RIGHT = 180
+BOTTOM = 40
+TOP = 24
+LINE_HEIGHT = 14
+GRID_INTERVALS = 4
 COLOURS = ("#3b82e0", "#d9730d", "#2a9d62", "#d1495b", "#8b5cc7", "#868e99", "#b8860b", "#0b9aa8")
 HEAD = (
     f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img">'
@@ -16,30 +24,50 @@ HEAD = (
 
 
 def draw_curves(curves: Mapping[str, Sequence[tuple[float, float]]], across: str, up: str) -> str:
-    """Plot curves of (step, value), each labelled at its end. Values that are not positive and finite are omitted."""
-    shown = {label: [point for point in curve if 0 < point[1] < math.inf] for label, curve in curves.items()}
-    steps, values = zip(*[point for curve in shown.values() for point in curve] or [(1.0, 1.0)], strict=True)
-    last, low, ratio = max(steps) or 1.0, min(values), max(max(values) / min(values), 1.05)
+    """Plot curves of (step, value), each labelled at its end. Values that are not positive and finite are omitted.
+
+    :param across: the title of the x axis.
+    :param up: the title of the y axis.
+    """
+    plottable = {}
+    for label, curve in curves.items():
+        points = [(step, value) for step, value in curve if 0 < value < math.inf]
+        if points:
+            plottable[label] = points
+    all_points = [point for points in plottable.values() for point in points] or [(1.0, 1.0)]
+    last_step = max(step for step, _ in all_points) or 1.0
+    lowest = min(value for _, value in all_points)
+    highest = max(value for _, value in all_points)
+    ratio = max(highest / lowest, 1.05)  # a flat curve needs an axis too
 
     def locate(step: float, value: float) -> tuple[float, float]:
-        height = math.log(value / low) / math.log(ratio)
-        return LEFT + step / last * (WIDTH - LEFT - RIGHT), TOP + (1 - height) * (HEIGHT - TOP - BOTTOM)
+        height = math.log(value / lowest) / math.log(ratio)
+        x = LEFT + step / last_step * (WIDTH - LEFT - RIGHT)
+        y = TOP + (1 - height) * (HEIGHT - TOP - BOTTOM)
+        return x, y
 
-    lines, labels = [HEAD, _text(4, 12, up), _text(LEFT, HEIGHT - 6, across)], list[float]()
-    for step, value in ((last * part / 4, low * ratio ** (part / 4)) for part in range(5)):
+    elements = [HEAD, _text(4, 12, up), _text(LEFT, HEIGHT - 6, across)]
+    for tick in range(GRID_INTERVALS + 1):
+        step = last_step * tick / GRID_INTERVALS
+        value = lowest * ratio ** (tick / GRID_INTERVALS)
         x, y = locate(step, value)
-        lines.append(f'<line x1="{LEFT}" y1="{y:.1f}" x2="{WIDTH - RIGHT}" y2="{y:.1f}" stroke="var(--faint)"/>')
-        lines.append(_text(LEFT - 6, y + 4, f"{value:.3g}", ' text-anchor="end"'))
-        lines.append(_text(x, HEIGHT - BOTTOM + 18, f"{step:,.0f}", ' text-anchor="middle"'))
-    for number, (label, curve) in enumerate(one for one in shown.items() if one[1]):
-        colour, (x, y) = COLOURS[number % len(COLOURS)], locate(*curve[-1])
-        path = " ".join("{:.1f},{:.1f}".format(*locate(*point)) for point in curve)
-        for other in sorted(labels):  # move down until the label covers no other
-            y = other + LINE_HEIGHT if abs(other - y) < LINE_HEIGHT else y
-        labels.append(y)
-        lines.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
-        lines.append(_text(x + 6, y + 4, label, f' style="fill:{colour}"'))
-    return "\n".join((*lines, "</svg>\n"))
+        elements.append(f'<line x1="{LEFT}" y1="{y:.1f}" x2="{WIDTH - RIGHT}" y2="{y:.1f}" stroke="var(--faint)"/>')
+        elements.append(_text(LEFT - 6, y + 4, f"{value:.3g}", ' text-anchor="end"'))
+        elements.append(_text(x, HEIGHT - BOTTOM + 18, f"{step:,.0f}", ' text-anchor="middle"'))
+
+    label_heights: list[float] = []
+    for number, (label, points) in enumerate(plottable.items()):
+        colour = COLOURS[number % len(COLOURS)]
+        positions = [locate(step, value) for step, value in points]
+        path = " ".join(f"{x:.1f},{y:.1f}" for x, y in positions)
+        label_x, label_y = positions[-1]
+        for taken in sorted(label_heights):  # move down until the label covers no other
+            if abs(taken - label_y) < LINE_HEIGHT:
+                label_y = taken + LINE_HEIGHT
+        label_heights.append(label_y)
+        elements.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
+        elements.append(_text(label_x + 6, label_y + 4, label, f' style="fill:{colour}"'))
+    return "\n".join((*elements, "</svg>\n"))
 
 
 def _text(x: float, y: float, text: str, attributes: str = "") -> str:

@@ -17,21 +17,29 @@ from solvent.runtime.crypto import to_ss58
 def disputes(name: bytes, url: str, as_json: bool) -> None:
     """Show every move of TASK's disputes, and the scalar operation that decided each."""
     with Client(url) as client:
-        slashes, records = take_snapshot(client, name).task.slashes, read_disputes(client, name)
+        slashes = take_snapshot(client, name).task.slashes
+        records = read_disputes(client, name)
     if as_json:
-        print_json([dispute_document(one, [x for x in slashes if x.account == one.loser], {}) for one in records])
-    elif not records:
+        documents = []
+        for record in records:
+            loser_slashes = [slash for slash in slashes if slash.account == record.loser]
+            documents.append(dispute_document(record, loser_slashes, {}))
+        print_json(documents)
+        return
+    if not records:
         say("This task has no disputes.")
-    for record in () if as_json else records:
+    for record in records:
         _show_dispute(record)
 
 
 def _show_dispute(record: DisputeRecord) -> None:
-    dispute, verdict = record.dispute, record.verdict
+    dispute = record.dispute
+    verdict = record.verdict
     status = dispute.status.replace("_", " ")
     say((Styled(f"Dispute {record.number}", "bold"), f" about segment {dispute.segment}, {status}"))
     for party, account in (("challenger", dispute.challenger), ("defender", dispute.defender)):
-        say(f"  {party:<10} {to_ss58(account)}{', to move' if dispute.waits_for == party else ''}")
+        turn = ", to move" if dispute.waits_for == party else ""
+        say(f"  {party:<10} {to_ss58(account)}{turn}")
     print_moves(STDOUT, record, {})
     if verdict is not None:
         if verdict.evidence.opcode:

@@ -23,14 +23,20 @@ from solvent.ml.submitter.pricing.offer import make_offer
 def estimate(file: Path | str, url: str, as_json: bool, **options: Any) -> None:
     """Show what training FILE would cost. Nothing is paid. FILE may be the URL of a compiled folder."""
     request = take_request(options, file)
-    with opened(file, reach=request.hosting.reach, **options) as given, Client(url) as client:
-        recompile = plan_recompile(file, options["steps"], options["batch_size"])
-        bundle = match_base(client, request.start, given, recompile, given.folder)
-        offer, chosen = make_offer(client, bundle, request), find_chosen(client, request.readers)
+    steps = options["steps"]
+    batch_size = options["batch_size"]
+    with (
+        opened(file, reach=request.hosting.reach, steps=steps, batch_size=batch_size) as compiled,
+        Client(url) as client,
+    ):
+        recompile = plan_recompile(file, steps, batch_size)
+        bundle = match_base(client, request.start, compiled, recompile, compiled.folder)
+        offer = make_offer(client, bundle, request)
+        allowlist = find_chosen(client, request.readers)
         fees = estimate_fees(client, request, offer.bundle, offer.bundle.record.init, options=offer.options)
-        most = offer.estimate.escrow + fees
+        maximum = offer.estimate.escrow + fees
         if as_json:
-            print_json(estimate_document(offer, chosen, most))
+            print_json(estimate_document(offer, allowlist, maximum, request))
         else:
-            show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
-            show_maximum(most)
+            show_estimate(offer, allowlist, find_lacking(client, allowlist, offer.spec.verifiers), request)
+            show_maximum(maximum)

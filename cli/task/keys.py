@@ -25,7 +25,8 @@ def keys_command(name: bytes, suri: str, without: tuple[bytes, ...], url: str) -
     seed = read_secret(suri)
     with Client(url) as client, in_options():
         if without:
-            say(f"Rotated the key; {change_keys(client, seed, name, without)} workers can read new checkpoints.")
+            reader_count = change_keys(client, seed, name, without)
+            say(f"Rotated the key; {reader_count} workers can read new checkpoints.")
         else:
             restore_keys(client, seed, name)
     say(f"Its keys are in {keys_folder() / name.hex()}")

@@ -20,17 +20,19 @@ from solvent.runtime.pallets.tasks import OVER
 def lineage(name: bytes, url: str, as_json: bool) -> None:
     """Show TASK and the tasks that it descends from."""
     with Client(url) as client:
-        found, names = trace_lineage(client, name), list_names(client)
+        tasks = trace_lineage(client, name)
+        names = list_names(client)
         if as_json:
-            print_json([task_document(one, task) for one, task in found])
+            print_json([task_document(task_id, task) for task_id, task in tasks])
             return
         rows = []
-        for one, task in found:
+        for task_id, task in tasks:
             steps = f"{task.spec.first_step:,} to {task.spec.first_step + task.spec.steps:,}"
-            rows.append(["0x" + one.hex(), task.status, task.spec.mode, steps, names.get(one, "")])
+            rows.append(["0x" + task_id.hex(), task.status, task.spec.mode, steps, names.get(task_id, "")])
         print_table("", ["task", "status", "mode", ">steps", "name"], rows)
-        for one, task in found:
-            if not task.spec.base and task.spec.start != EMPTY_STATE_ROOT and not client.read(proofs.ORIGINS, one):
-                say(f"Task 0x{one.hex()} started from uploaded weights: state 0x{task.spec.start.hex()}.")
-            if one != name and task.status in OVER and task.status != "settled":
-                say(f"Task 0x{one.hex()} has {task.status}, so nothing that descends from it is proven.")
+        for task_id, task in tasks:
+            has_own_start = not task.spec.base and task.spec.start != EMPTY_STATE_ROOT
+            if has_own_start and not client.read(proofs.ORIGINS, task_id):
+                say(f"Task 0x{task_id.hex()} started from uploaded weights: state 0x{task.spec.start.hex()}.")
+            if task_id != name and task.status in OVER and task.status != "settled":
+                say(f"Task 0x{task_id.hex()} has {task.status}, so nothing that descends from it is proven.")

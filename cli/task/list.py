@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
@@ -29,43 +30,100 @@ from solvent.runtime.pallets.tasks import Task
 def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url: str, as_json: bool) -> None:
     """List this machine's runs and the tasks on chain, newest first."""
     with Client(url) as client:
-        found, names = find_tasks(client, submitter, status), list_names(client)
-        chain, known = client.genesis_hash(), dict(found)
-    mine = [
-        run
-        for run in list_runs().values()
-        if run.chain == chain and submitter in (None, run.account)
-        if any(one.task in known for one in run.entries) or (not status and all(one.spec for one in run.entries))
+        tasks = dict(find_tasks(client, submitter, status))
+        names = list_names(client)
+        chain = client.genesis_hash()
+    runs = []
+    for run in list_runs().values():
+        if run.chain != chain or submitter not in (None, run.account):
+            continue
+        has_listed_task = any(entry.task in tasks for entry in run.entries)
+        is_unsubmitted = all(entry.spec for entry in run.entries)
+        if has_listed_task or (is_unsubmitted and not status):
+            runs.append(run)
+    run_documents = [_run_document(run, tasks) for run in runs]
+
+    if as_json and only_runs:
+        print_json(run_documents)
+    elif as_json:
+        print_json(_list_task_documents(tasks, names, runs))
+    else:
+        if runs:
+            _print_runs(run_documents)
+        elif only_runs:
+            say("No runs.")
+        if not only_runs:
+            _print_tasks(tasks, names)
+
+
+def _list_task_documents(
+    tasks: Mapping[bytes, Task], names: Mapping[bytes, str], runs: Sequence[Journal]
+) -> list[dict[str, Any]]:
+    run_names = {entry.task: run.name for run in runs for entry in run.entries}
+    return [
+        task_document(task_id, task) | {"name": names.get(task_id), "run": run_names.get(task_id)}
+        for task_id, task in tasks.items()
     ]
-    runs, of_task = [_run_document(run, known) for run in mine], {x.task: run.name for run in mine for x in run.entries}
-    if as_json:
-        listed = [task_document(one, task) | {"name": names.get(one), "run": of_task.get(one)} for one, task in found]
-        print_json(runs if only_runs else listed)
+
+
+def _print_runs(documents: Sequence[Mapping[str, Any]]) -> None:
+    rows = []
+    for run in documents:
+        amounts = [show_amount(int(run[key])) for key in ("paid", "fees", "budget")]
+        rows.append([run["name"], run["plan"], run["status"], str(len(run["tasks"])), *amounts])
+    print_table("", ["run", "plan", "status", ">tasks", ">paid", ">fees", ">budget"], rows)
+
+
+def _print_tasks(tasks: Mapping[bytes, Task], names: Mapping[bytes, str]) -> None:
+    if not tasks:
+        say("No tasks.")
         return
-    if runs:
-        rows = [
-            [run["name"], run["plan"], run["status"], str(len(run["tasks"])),
-             *(show_amount(int(run[amount])) for amount in ("paid", "fees", "budget"))]
-            for run in runs
-        ]  # fmt: skip
-        print_table("", ["run", "plan", "status", ">tasks", ">paid", ">fees", ">budget"], rows)
-    if not (runs if only_runs else found):
-        say("No runs." if only_runs else "No tasks.")
-    elif not only_runs:
-        rows = [
-            [names.get(one, ""), "0x" + one.hex(), task.status, f"{task.spec.steps:,}", str(task.attempt),
-             show_amount(task.escrow), show_amount(paid_for(task))]
-            for one, task in found
-        ]  # fmt: skip
-        print_table("", ["name", "task", "status", ">steps", ">attempts", ">escrow", ">cost"], rows)
+    rows = [
+        [
+            names.get(task_id, ""),
+            "0x" + task_id.hex(),
+            task.status,
+            f"{task.spec.steps:,}",
+            str(task.attempt),
+            show_amount(task.escrow),
+            show_amount(paid_for(task)),
+        ]
+        for task_id, task in tasks.items()
+    ]
+    print_table("", ["name", "task", "status", ">steps", ">attempts", ">escrow", ">cost"], rows)
 
 
-def _run_document(run: Journal, known: dict[bytes, Task]) -> dict[str, Any]:
-    """Return a run as JSON. Its status is that of its current round's tasks, which continue without a process."""
-    current = sorted({known[one.task].status for one in run.get_round(len(run.rounds)).values() if one.task in known})
-    plan, status = run.plan[0].rpartition(":")[2], ", ".join(current) or "not submitted"
-    paid = sum(paid_for(known[one.task]) if one.task in known else one.paid or 0 for one in run.entries)
-    status = "finished" if run.is_finished else status if plan == "Single" else f"stage {len(run.rounds) + 1}: {status}"
-    ids = ["0x" + one.task.hex() for one in run.entries if one.task in known or not one.spec]  # not merely prepared
-    amounts = {"paid": paid, "fees": run.fees, "budget": run.limit}
-    return {"name": run.name, "plan": plan, "status": status, "tasks": ids} | {k: str(v) for k, v in amounts.items()}
+def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
+    """Return a run as JSON. ``tasks`` are from the chain, which is more up to date than the journal."""
+    plan_path, _ = run.plan
+    plan_name = plan_path.rpartition(":")[2]
+    paid = 0
+    task_ids = []
+    for entry in run.entries:
+        if entry.task in tasks:
+            paid += paid_for(tasks[entry.task])
+        else:
+            paid += entry.paid or 0
+        if entry.task in tasks or not entry.spec:  # not merely prepared
+            task_ids.append("0x" + entry.task.hex())
+    return {
+        "name": run.name,
+        "plan": plan_name,
+        "status": _describe_status(run, plan_name, tasks),
+        "tasks": task_ids,
+        "paid": str(paid),
+        "fees": str(run.fees),
+        "budget": str(run.limit),
+    }
+
+
+def _describe_status(run: Journal, plan_name: str, tasks: Mapping[bytes, Task]) -> str:
+    """Return the status of the tasks in a run's current round, which continue without a process."""
+    if run.is_finished:
+        return "finished"
+    current_entries = run.get_round(len(run.rounds))
+    statuses = {tasks[entry.task].status for entry in current_entries.values() if entry.task in tasks}
+    status = ", ".join(sorted(statuses)) or "not submitted"
+    if plan_name == "Single":
+        return status
+    return f"stage {len(run.rounds) + 1}: {status}"

@@ -43,7 +43,7 @@ device_options = combine(
 
 
 def describe_seconds(seconds: float) -> str:
-    """Format a duration."""
+    """Format a duration in the largest unit of which it has at least two."""
     for unit, size in (("hours", 3600), ("minutes", 60), ("seconds", 1)):
         if seconds >= 2 * size:
             return f"{seconds / size:.0f} {unit}"
@@ -52,6 +52,6 @@ def describe_seconds(seconds: float) -> str:
 
 @contextmanager
 def opened(program: Path | str, **options: Any) -> Iterator[Bundle]:
-    """Call `open_task` in a temporary folder."""
+    """Compile or open a task in a temporary folder. The ``options`` are those of `open_task`."""
     with tempfile.TemporaryDirectory() as folder:
         yield open_task(program, Path(folder), **options)

@@ -26,13 +26,15 @@ def losses(name: bytes, plot: Path | None, url: str, as_json: bool) -> None:
     If gradients are accumulated, a step is an optimizer update.
     """
     with Client(url) as client:
-        curve, spec = fetch_losses(client, name), take_snapshot(client, name).task.spec
-        ends = [end - spec.first_step for end in fetch_update_ends(client, spec) if end > spec.first_step]
-    if ends:
-        curve = {update: curve[end] for update, end in enumerate(ends, 1) if end in curve}
+        curve = fetch_losses(client, name)
+        spec = take_snapshot(client, name).task.spec
+        update_ends = [end - spec.first_step for end in fetch_update_ends(client, spec) if end > spec.first_step]
+    if update_ends:
+        curve = {update: curve[end] for update, end in enumerate(update_ends, 1) if end in curve}
     if plot is not None:
+        svg = draw_curves({name.hex()[:8]: list(curve.items())}, "steps", "training loss")
         try:
-            plot.write_text(draw_curves({name.hex()[:8]: list(curve.items())}, "steps", "training loss"), "utf-8")
+            plot.write_text(svg, "utf-8")
         except OSError as error:
             raise click.FileError(str(plot), error.strerror) from None
     if as_json:

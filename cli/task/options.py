@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
 from inspect import signature
@@ -27,7 +27,7 @@ from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.machine.directories import expand_home
 from solvent.ml.progress import reporting
-from solvent.ml.submitter import Hosting, Request, Start
+from solvent.ml.submitter import Hosting, Request, Start, option_declarations
 from solvent.ml.submitter.engine.task_names import TASK_ID, find_task
 from solvent.ml.submitter.errors import (
     AlreadyCompiled,
@@ -37,26 +37,40 @@ from solvent.ml.submitter.errors import (
     NotMeasurable,
     StartMissing,
 )
-from solvent.ml.submitter.pricing.market import DEFAULT_PRICE_LIMIT
+from solvent.ml.submitter.request import TASK_OPTIONS
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
-from solvent.runtime.pallets.tasks import EXACT, FULL, SAMPLED, TOLERANT
-from solvent.runtime.vm.tolerance import PRECISIONS
 
 Value = TypeVar("Value")
 
-OPTIONS = {
+IRREGULAR_FLAGS = {
     "continues": "--continue",
     "fine_tunes": "--fine-tune",
     "start_urls": "--start-url",
-    "readers": "--for",
     "account": "--suri",
     "accuracy": "--stop-at",
     "loss": "--stop-below",
+    **{name: declaration.flag for name, declaration in TASK_OPTIONS.items() if declaration.flag},
 }
-"""Python arguments whose options have different names."""
-NAMING = (AlreadyCompiled, IncompatibleStart, NotMeasurable, StartMissing, BudgetExceeded, InvalidRequest)
+"""The flags that are not named after their Python arguments."""
+ARGUMENT_ERRORS = (AlreadyCompiled, IncompatibleStart, NotMeasurable, StartMissing, BudgetExceeded, InvalidRequest)
 """Errors whose messages name Python arguments."""
+HELP_ORDER = (
+    "checkpoint_interval",
+    "mode",
+    "precision",
+    "tau_max",
+    "audits",
+    "verifiers",
+    "assurance",
+    "value",
+    "price_limit",
+    "training_blocks",
+    "challenge_blocks",
+    "min_speed",
+    "seed",
+)
+"""The task options that ``--help`` lists first. Any other follows them, so a new one needs no entry."""
 
 
 class TaskType(click.ParamType[bytes]):
@@ -67,9 +81,11 @@ class TaskType(click.ParamType[bytes]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
         if isinstance(value, bytes):
             return value
-        url = ctx.params.get("url") if ctx is not None and not TASK_ID.fullmatch(value) else None
+        url = ctx.params.get("url") if ctx is not None else None
         try:
-            with Client(url, patience=0.0) if url else nullcontext() as client:
+            if not url or TASK_ID.fullmatch(value):  # an id needs no node
+                return find_task(value, None)
+            with Client(url, patience=0.0) as client:
                 return find_task(value, client)
         except (ClientError, InvalidRequest) as error:
             self.fail(name_options(error), param, ctx)
@@ -111,7 +127,9 @@ class SourceType(ExistingPath):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         import_module("solvent.ml.training.bundle")  # report a missing library before a missing node
-        return value if "://" in str(value) else super().convert(value, param, ctx)
+        if "://" in str(value):
+            return value
+        return super().convert(value, param, ctx)
 
 
 class ReaderType(click.ParamType[str]):
@@ -120,22 +138,27 @@ class ReaderType(click.ParamType[str]):
     name = "worker"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        return str(value) if is_name(str(value)) else to_ss58(ACCOUNT.convert(value, param, ctx))
+        if is_name(str(value)):
+            return str(value)
+        return to_ss58(ACCOUNT.convert(value, param, ctx))
 
 
 class CountOr(click.ParamType[int | str]):
     """A positive integer, or one word."""
 
     def __init__(self, word: str) -> None:
-        self.word, self.name = word, f"N|{word}"
+        self.word = word
+        self.name = f"N|{word}"
 
     def get_metavar(self, param: click.Parameter, ctx: click.Context) -> str:
         return self.name
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | str:
-        if value != self.word and not (str(value).isdecimal() and int(value) > 0):
+        if value == self.word:
+            return self.word
+        if not str(value).isdecimal() or int(value) == 0:
             self.fail(f"{value!r} is neither a positive integer nor {self.word!r}", param, ctx)
-        return self.word if value == self.word else int(value)
+        return int(value)
 
 
 def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) -> bool:
@@ -145,31 +168,35 @@ def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) ->
     return as_json
 
 
-def _write_solv(context: click.Context, parameter: click.Parameter, units: int | None) -> str | None:
+def _format_solv(context: click.Context, parameter: click.Parameter, units: int | None) -> str | None:
     """Return an amount as `Request` reads it: in SOLV, without commas."""
     return None if units is None else format_amount(units).replace(",", "")
 
 
 def if_given(context: click.Context, parameter: click.Parameter, value: Value) -> Value | None:
     """Return an option's value, or None if it is only the default."""
-    return None if context.get_parameter_source(str(parameter.name)) is ParameterSource.DEFAULT else value
+    is_default = context.get_parameter_source(str(parameter.name)) is ParameterSource.DEFAULT
+    return None if is_default else value
 
 
 def take(kind: type[Value], options: dict[str, Any], **others: Any) -> Value:
     """Build a ``kind`` from the options named like its fields, and remove those from ``options``."""
     names = [name for name in signature(kind).parameters if name in options]
-    return kind(**{name: options.pop(name) for name in names}, **others)
+    arguments = {name: options.pop(name) for name in names}
+    return kind(**arguments, **others)
 
 
 def take_request(options: dict[str, Any], file: Path | str) -> Request:
     """Build the request for ``file``, and remove its options from ``options``."""
-    hosting = take(Hosting, options, folder=file if isinstance(file, str) else "", reach=take_reach(options))
-    return take(Request, options, start=take(Start, options), hosting=hosting)
+    folder_url = file if isinstance(file, str) else ""  # `SourceType` leaves only a URL as text
+    hosting = take(Hosting, options, folder=folder_url, reach=take_reach(options))
+    start = take(Start, options)
+    return take(Request, options, start=start, hosting=hosting)
 
 
 @contextmanager
 def in_options() -> Iterator[None]:
-    """Make errors name options instead of Python arguments. A `InvalidRequest` becomes a usage error."""
+    """Make errors name options instead of Python arguments. An `InvalidRequest` becomes a usage error."""
     try:
         yield
     except InvalidRequest as error:
@@ -183,12 +210,18 @@ def in_options() -> Iterator[None]:
 
 def name_options(error: BaseException) -> str:
     """Return an error's message with options in place of arguments. Text from user code or a node is unchanged."""
+    if not isinstance(error, ARGUMENT_ERRORS):
+        return str(error)
 
-    def name(found: re.Match[str]) -> str:
-        flag = OPTIONS.get(found[1], "--" + found[1].replace("_", "-"))
-        return f"{flag} {found[2]}" if found[2] else flag
+    def as_option(match: re.Match[str]) -> str:
+        argument, value = match.groups()
+        return f"{_flag_of(argument)} {value}" if value else _flag_of(argument)
 
-    return re.sub(r"`(\w+)(?:=(\w+))?`", name, str(error)) if isinstance(error, NAMING) else str(error)
+    return re.sub(r"`(\w+)(?:=(\w+))?`", as_option, str(error))
+
+
+def _flag_of(argument: str) -> str:
+    return IRREGULAR_FLAGS.get(argument, "--" + argument.replace("_", "-"))
 
 
 COUNT = click.IntRange(1)
@@ -222,70 +255,53 @@ def start_options(start: TaskType) -> Decorator:
     )
 
 
+def _declared_option(name: str) -> Decorator:
+    """Return the click option that a field of `Request` declares."""
+    declaration = TASK_OPTIONS[name]
+    settings = _parser_settings(declaration.values)
+    default = getattr(Request, name)
+    if declaration.shown_default is not None:
+        flag_default, text = declaration.shown_default
+        settings.update(default=flag_default, show_default=text, callback=if_given)
+    elif default not in (None, ()):
+        settings.update(default=default, show_default=True)
+    return option(_flag_of(name), name, help=declaration.help, metavar=declaration.metavar, **settings)
+
+
+def _parser_settings(values: option_declarations.Values) -> dict[str, Any]:
+    """Return the arguments of `click.option` that parse these values."""
+    match values:
+        case option_declarations.Count():
+            return {"type": COUNT}
+        case option_declarations.CountOrWord(word):
+            return {"type": CountOr(word)}
+        case option_declarations.OneOf(choices):
+            return {"type": click.Choice(choices)}
+        case option_declarations.Between(minimum, maximum):
+            if isinstance(minimum, int) and isinstance(maximum, int):
+                return {"type": click.IntRange(minimum, maximum)}
+            return {"type": click.FloatRange(minimum, maximum)}
+        case option_declarations.Number():
+            return {"type": float}
+        case option_declarations.Amount():
+            return {"type": AMOUNT, "callback": _format_solv}
+        case option_declarations.Workers():
+            return {"type": ReaderType(), "multiple": True}
+    raise TypeError(f"{type(values).__name__} has no parser: add a case for it here")
+
+
 task_options = combine(
     start_options(TaskType()),
     url_options,
     click.argument("file", type=SourceType()),
     STEPS,
     BATCH_SIZE,
-    option(
-        "--checkpoint-interval", type=COUNT,
-        help="Steps per segment; at least 2 in exact mode. Default: 10 to 100 segments; 10 steps if tolerant.",
-    ),
-    option(
-        "--mode", default=EXACT, show_default=True, type=click.Choice((EXACT, TOLERANT)),
-        help="exact: replays must match bit for bit. tolerant: PyTorch's own kernels, verified within --tau-max.",
-    ),
-    option("--precision", type=click.Choice(PRECISIONS), help="Matmul precision in tolerant mode. Default: bf16."),
-    option(
-        "--tau-max", type=click.FloatRange(1e-9, 1),
-        help="Maximum relative error per segment in tolerant mode: distance from the exact replay, divided by the "
-        "size of the segment's update. Default: 0.01 for fp32, 0.1 for tf32, 0.3 for bf16.",
-    ),
-    option(
-        "--audits", type=COUNT,
-        help="Segments that each verifier replays, besides the initialization. Default: 3, or as many as the "
-        "minimum stake needs to deter cheating. With fewer, the solver must stake more. With --assurance full: "
-        "those on which each verifier is checked.",
-    ),
-    option(
-        "--verifiers", default=1, show_default=True, type=COUNT,
-        help="Number of verifiers that audit the task. If their stake would keep ordinary bonds out, the same "
-        "audits are divided among more.",
-    ),
-    option(
-        "--assurance", type=click.Choice((SAMPLED, FULL)),
-        help="sampled: a few segments are replayed. full: all are, divided among --verifiers, for a little over "
-        "twice the training's fee. Default: sampled, unless --value is cheaper with full.",
-    ),
-    option(
-        "--value", type=AMOUNT, callback=_write_solv,
-        help="What tampering with the model might be worth, in SOLV. The solver's stake and the audits are sized so "
-        "that it loses on average.",
-    ),
-    option(
-        "--price-limit", default=DEFAULT_PRICE_LIMIT, show_default="the market price, at most 100", type=COUNT,
-        callback=if_given, help="Maximum gas price in nano-SOLV. A tiny task also covers its workers' transactions.",
-    ),
-    option("--training-blocks", type=COUNT, help="Blocks until the proof is due. Default: 5000, or 3 x the minimum."),
-    option(
-        "--challenge-blocks", type=CountOr("replay"),
-        help="Ask for a longer challenge window, and pay the workers for the wait. replay: long enough for `task "
-        "verify` to replay every segment on one slow core.",
-    ),
-    option(
-        "--min-speed", type=float, metavar="GFLOPS",
-        help="Draw only workers that promise this many GFLOP/s; deadlines and the challenge window shrink with it. "
-        "Default: none, or the least that a large task needs.",
-    ),
-    option("--seed", type=click.IntRange(0, 2**64 - 1), help="Seed for weights and sample order. Default: random."),
+    *(_declared_option(name) for name in HELP_ORDER),
     NODE_URL,
     JSON,
-    option(
-        "--for", "readers", multiple=True, type=ReaderType(), metavar="WORKER",
-        help="Make the task private: only you and this worker (repeatable) or group can read the data and the model.",
-    ),
-)  # fmt: skip
+    *(_declared_option(name) for name in TASK_OPTIONS if name not in HELP_ORDER),
+)
+"""The parameters of a command that prices a task. `take_request` reads them."""
 paying_options = combine(
     option("--suri", required=True, help=f"Secret of the paying account: {SURI_HELP}."),
     option("--data-url", "data_urls", multiple=True, help="URL of data.safetensors, instead of an upload; repeatable."),
@@ -298,3 +314,7 @@ paying_options = combine(
     ),
     option("--yes", is_flag=True, help="Do not ask for confirmation."),
 )
+
+# The names in releases up to 0.4.0.
+OPTIONS = IRREGULAR_FLAGS
+NAMING = ARGUMENT_ERRORS

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from solvent.cli.output import print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.local import describe_seconds
-from solvent.cli.task.report import describe_price
+from solvent.cli.task.report import describe_price, pluralize
 from solvent.errors import RpcFailed, UnknownTask
 from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
@@ -29,7 +29,8 @@ if TYPE_CHECKING:
     from solvent.ml.workloads.round_schedule import Course
 
 
-def _course_of(run: Run) -> Course | None:
+def _find_course(run: Run) -> Course | None:
+    """Return the round schedule of a data-parallel run; None for any other run."""
     from solvent.ml.workloads.shards import ShardBuilder
 
     return run.builder.course if isinstance(run.builder, ShardBuilder) else None
@@ -37,59 +38,78 @@ def _course_of(run: Run) -> Course | None:
 
 def show_readers(run: Run) -> Chosen | None:
     """Print who can read a run's tasks, and return its allowlist if it is private."""
-    chosen, bundle = find_chosen(run.client, run.request.readers, run.journal.account), run.builder.bundle
+    allowlist = find_chosen(run.client, run.request.readers, run.journal.account)
+    bundle = run.builder.bundle
     is_local = stays_at_home(bundle)
-    note = bundle.comparison_note if is_local or uses_int8(check_bytes(bundle.record.train)) else ""
-    for line in (find_lacking(run.client, chosen, run.request.verifiers), note, describe_readers(chosen, is_local)):
+    comparison_note = ""
+    if is_local or uses_int8(check_bytes(bundle.record.train)):
+        comparison_note = bundle.comparison_note
+    missing_workers = find_lacking(run.client, allowlist, run.request.verifiers)
+    for line in (missing_workers, comparison_note, describe_readers(allowlist, is_local)):
         if line:
             say(line)
-    return chosen
+    return allowlist
 
 
 def show_quote(run: Run) -> None:
     """Print what a run's rounds cost, how long it may take, and who can read it."""
-    quote, rows, first = run.quote, [], 1
-    for (count, fee), same in itertools.groupby(
-        (len(one), maximum_cost(one[0].offer.estimate)) for one in quote.rounds
-    ):
-        last = first + len(list(same)) - 1
-        rows.append([f"{first} to {last}" if last > first else str(first), str(count), show_amount(fee, "up")])
-        first = last + 1
-    print_table("", ["stage", ">tasks per stage", ">maximum fee per task"], rows)
+    quote = run.quote
+    _print_stages(run)
     say(describe_price(quote.rounds[0][0].offer))
     for line in describe_promises(quote.promises):
         say(line)
-    chosen = show_readers(run)
+    allowlist = show_readers(run)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
         with suppress(SolventError):  # they may be too many steps for one task
-            say(f"As a single task it would cost at most {show_amount(run.builder.quote(plan=Single()).total, 'up')}.")
-    if course := _course_of(run):
-        _show_outlook(run, course, chosen.accounts if chosen else None)
-    tasks, fees, deposits = (show_amount(one, "up") for one in (quote.tasks, quote.fees, quote.deposits))
-    say(f"The tasks cost up to {tasks}; submitting them costs up to {fees} in fees.")
+            single_total = run.builder.quote(plan=Single()).total
+            say(f"As a single task it would cost at most {show_amount(single_total, 'up')}.")
+    course = _find_course(run)
+    if course:
+        _show_shards(run, course, allowlist.accounts if allowlist else None)
+    task_costs = show_amount(quote.tasks, "up")
+    fees = show_amount(quote.fees, "up")
+    deposits = show_amount(quote.deposits, "up")
+    say(f"The tasks cost up to {task_costs}; submitting them costs up to {fees} in fees.")
     say(f"Listing fees of up to {deposits} are held meanwhile, and refunded as tasks settle.")
 
 
-def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> None:
+def _print_stages(run: Run) -> None:
+    """Print each round's number of tasks and their fee. Consecutive rounds that are alike share a row."""
+    stages = [(len(prices), maximum_cost(prices[0].offer.estimate)) for prices in run.quote.rounds]
+    rows = []
+    first = 1
+    for (task_count, fee), alike in itertools.groupby(stages):
+        last = first + len(list(alike)) - 1
+        numbers = f"{first} to {last}" if last > first else str(first)
+        rows.append([numbers, str(task_count), show_amount(fee, "up")])
+        first = last + 1
+    print_table("", ["stage", ">tasks per stage", ">maximum fee per task"], rows)
+
+
+def _show_shards(run: Run, course: Course, allowlist: tuple[bytes, ...] | None) -> None:
+    """Print how a data-parallel run is divided, and its likely cost and duration with today's solvers."""
     from solvent.ml.workloads.estimate import look_ahead
 
-    scheme, record = course.scheme, course.whole.record
+    scheme = course.scheme
+    record = course.whole.record
     if scheme.alone:
         say(f"A single solver trains the first {scheme.alone:,} steps, with the whole batch.")
+    merge = "with momentum" if scheme.momentum else "by mean"
     say(
         f"{scheme.shards} shards train {record.steps - scheme.alone:,} steps each, on batches of {record.batch_size} "
-        f"of their own samples, and are merged {scheme.rounds} times "
-        f"{'with momentum' if scheme.momentum else 'by mean'}. --rounds and --merge change that."
+        f"of their own samples, and are merged {scheme.rounds} times {merge}. --rounds and --merge change that."
     )
-    solvers, fee, seconds, alone = look_ahead(run.client, course, [one[0].offer for one in run.quote.rounds], among)
-    if fee is None or seconds is None or alone is None:
+    offers = [prices[0].offer for prices in run.quote.rounds]
+    solvers, fee, seconds, single_seconds = look_ahead(run.client, course, offers, allowlist)
+    if fee is None or seconds is None or single_seconds is None:
         say("No solver can take these tasks now. Training starts when one can.")
         return
+    turns = ", so shards take turns" if solvers < scheme.shards else ""
+    advice = ": this training is faster without --parallel" if single_seconds <= seconds else ""
     say(
-        f"{solvers} solver{'s' * (solvers > 1)} can take these tasks now"
-        f"{', so shards take turns' if solvers < scheme.shards else ''}. At their prices it would cost about "
-        f"{show_amount(fee)}, and take about {describe_seconds(seconds)}. A single solver would take about "
-        f"{describe_seconds(alone)}{': this training is faster without --parallel' if alone <= seconds else ''}."
+        f"{solvers} {pluralize(solvers, 'solver')} can take these tasks now{turns}. At their prices it would cost "
+        f"about {show_amount(fee)}, and take about {describe_seconds(seconds)}. A single solver would take about "
+        f"{describe_seconds(single_seconds)}{advice}."
     )
 
 
@@ -97,83 +117,124 @@ class Curves:
     """Training losses by job key and step. Mutable."""
 
     def __init__(self) -> None:
-        self._points = defaultdict[str, dict[int, float]](dict)
+        self._losses = defaultdict[str, dict[int, float]](dict)
 
     def add(self, event: TaskProgress) -> None:
-        if event.snapshot.loss is not None:
-            self._points[event.key][event.snapshot.task.spec.first_step + event.snapshot.step] = event.snapshot.loss
+        snapshot = event.snapshot
+        if snapshot.loss is not None:
+            step = snapshot.task.spec.first_step + snapshot.step
+            self._losses[event.key][step] = snapshot.loss
 
     def draw(self, run: Run) -> str:
         """Return the curves as SVG, with all the losses that the node has."""
-        first = {name: schedule.start for name, schedule in run.builder.schedules.items()}
-        for key, one in [item for done in run.journal.rounds for item in done.tasks.items()]:
-            with suppress(RpcFailed, UnknownTask):
-                losses = fetch_losses(run.client, one.task)
-                self._points[key] |= {first[key] + step: loss for step, loss in losses.items()}
-            first[key] = one.step
-        return draw_curves({key: sorted(one.items()) for key, one in self._points.items()}, "steps", "training loss")
+        first_steps = {key: schedule.start for key, schedule in run.builder.schedules.items()}
+        for finished_round in run.journal.rounds:
+            for key, part in finished_round.tasks.items():
+                with suppress(RpcFailed, UnknownTask):
+                    losses = fetch_losses(run.client, part.task)
+                    self._losses[key] |= {first_steps[key] + step: loss for step, loss in losses.items()}
+                first_steps[key] = part.step
+        curves = {key: sorted(losses.items()) for key, losses in self._losses.items()}
+        return draw_curves(curves, "steps", "training loss")
 
 
 def show_result(run: Run, out: Path, curves: Curves, as_json: bool) -> None:
     """Print how a finished run ended, for people or as JSON."""
-    journal, best = run.journal, run.journal.rounds[-1].ranking[0]
-    document = {"name": run.name, "task": "0x" + best.task.hex(), "paid": str(journal.paid), "fees": str(journal.fees)}
-    paid = {entry.task: entry.paid or 0 for entry in journal.entries}
+    journal = run.journal
+    best = journal.rounds[-1].ranking[0]
+    document: dict[str, Any] = {
+        "name": run.name,
+        "task": "0x" + best.task.hex(),
+        "paid": str(journal.paid),
+        "fees": str(journal.fees),
+        "model": str(out),
+    }
+    paid_by_task = {entry.task: entry.paid or 0 for entry in journal.entries}
+    course = _find_course(run)
     if isinstance(run.plan, Sweep):
-        more = _end_sweep(run, out.with_suffix(".svg"), curves, paid, as_json)
-    elif course := _course_of(run):
-        more = {"rounds": [_round_document(run, course, number) for number in range(len(journal.rounds) - 1)]}
-    else:
-        more = _end_parts(run, run.plan, paid, as_json) if isinstance(run.plan, Parts) else {}
+        document |= _report_sweep(run, out.with_suffix(".svg"), curves, paid_by_task, as_json)
+    elif course:
+        training_rounds = len(journal.rounds) - 1  # the last round only merges
+        document["rounds"] = [_round_document(run, course, number) for number in range(training_rounds)]
+    elif isinstance(run.plan, Parts):
+        document |= _report_parts(run, run.plan, paid_by_task, as_json)
     if as_json:
-        print_json({**document, "model": str(out), **more})
+        print_json(document)
     else:
         say(f"{RunFinished(best.task, journal.paid, journal.fees)} Wrote the model to {out}.")
 
 
 def _round_document(run: Run, course: Course, number: int) -> dict[str, Any]:
-    done, entries = run.journal.rounds[number], run.journal.get_round(number)
-    tasks = [entries[key].task for key in sorted(entries, key=int)]
+    finished_round = run.journal.rounds[number]
+    entries = run.journal.get_round(number)
+    task_ids = [entries[shard].task for shard in sorted(entries, key=int)]
     return {
-        "round": course.scheme.count(number), "tasks": ["0x" + task.hex() for task in tasks],
-        "merged": sorted(map(int, done.tasks)), "seconds": round(done.seconds, 1), **done.score._asdict(),
-    }  # fmt: skip
+        "round": course.scheme.count(number),
+        "tasks": ["0x" + task_id.hex() for task_id in task_ids],
+        "merged": sorted(int(shard) for shard in finished_round.tasks),
+        "seconds": round(finished_round.seconds, 1),
+        **finished_round.score._asdict(),
+    }
 
 
-def _end_parts(run: Run, plan: Parts, paid: dict[bytes, int], as_json: bool) -> dict[str, Any]:
-    parts, rule = [done.tasks[""] for done in run.journal.rounds], run.plan.rule
-    last, best, is_met = parts[-1], max(parts, key=lambda one: one.score.merit), rule.is_met(parts[-1].score)
-    not_needed = run.builder.quote(run.journal.rounds, Parts(plan.steps)).tasks
-    firsts = [run.builder.schedules[""].start, *(one.step for one in parts)]
+def _report_parts(run: Run, plan: Parts, paid_by_task: dict[bytes, int], as_json: bool) -> dict[str, Any]:
+    """Print whether a run in parts reached its target, unless ``as_json``. Return its JSON fields."""
+    parts = [finished_round.tasks[""] for finished_round in run.journal.rounds]
+    last = parts[-1]
+    best = max(parts, key=lambda part: part.score.merit)
+    is_met = plan.rule.is_met(last.score)
+    remaining_cost = run.builder.quote(run.journal.rounds, Parts(plan.steps)).tasks
     if not as_json and is_met:
-        saving = f" Stopping early saved up to {show_amount(not_needed, 'up')}." if not_needed else ""
+        saving = f" Stopping early saved up to {show_amount(remaining_cost, 'up')}." if remaining_cost else ""
         say(f"The target is reached.{saving}")
     elif not as_json:
-        if rule != Rule():
+        if plan.rule != Rule():
             say(f"The target was not reached. To repeat the schedule: --continue 0x{last.task.hex()} --first-step 0")
         if best.score.merit > last.score.merit:
             say(f"An earlier part was better, with {best.score}: solvent task result 0x{best.task.hex()}")
-    listed = [
-        {"task": "0x" + one.task.hex(), "first_step": first, "steps": one.step - first, "paid": str(paid[one.task]),
-         **one.score._asdict()}
-        for first, one in zip(firsts, parts, strict=False)
-    ]  # fmt: skip
-    steps = {"step": last.step, "steps": run.builder.bundle.record.steps}
-    return {"reached": is_met, **last.score._asdict(), **steps, "not_needed": str(not_needed), "parts": listed}
+
+    part_documents = []
+    first_step = run.builder.schedules[""].start
+    for part in parts:
+        part_documents.append(
+            {
+                "task": "0x" + part.task.hex(),
+                "first_step": first_step,
+                "steps": part.step - first_step,
+                "paid": str(paid_by_task[part.task]),
+                **part.score._asdict(),
+            }
+        )
+        first_step = part.step
+    return {
+        "reached": is_met,
+        **last.score._asdict(),
+        "step": last.step,
+        "steps": run.builder.bundle.record.steps,
+        "not_needed": str(remaining_cost),
+        "parts": part_documents,
+    }
 
 
-def _end_sweep(run: Run, picture: Path, curves: Curves, paid: dict[bytes, int], as_json: bool) -> dict[str, Any]:
-    picture.write_text(curves.draw(run), encoding="utf-8")
-    rounds, variants = run.journal.rounds, run.plan.variants
-    ranked = dict.fromkeys(one.job.key for done in reversed(rounds) for one in done.ranking)
-    trained = {key: [done.tasks[key] for done in rounds if key in done.tasks] for key in ranked}
-    costs = {key: sum(paid[one.task] for one in parts) for key, parts in trained.items()}
+def _report_sweep(
+    run: Run, plot: Path, curves: Curves, paid_by_task: dict[bytes, int], as_json: bool
+) -> dict[str, Any]:
+    """Write a sweep's plot, and print its ranking unless ``as_json``. Return its JSON fields."""
+    plot.write_text(curves.draw(run), encoding="utf-8")
+    rounds = run.journal.rounds
+    variants = run.plan.variants
+    # A variant that survived more rounds ranks higher.
+    ranked_keys = dict.fromkeys(part.job.key for finished in reversed(rounds) for part in finished.ranking)
+    rows = []
+    documents = []
+    for key in ranked_keys:
+        parts = [finished.tasks[key] for finished in rounds if key in finished.tasks]
+        cost = sum(paid_by_task[part.task] for part in parts)
+        scores = [part.score._asdict() for part in parts]
+        rows.append([key, str(len(parts)), str(parts[-1].score), show_amount(cost)])
+        documents.append({"figures": variants[key], "scores": scores, "paid": str(cost)})
     if not as_json:
-        rows = [[key, str(len(x)), str(x[-1].score), show_amount(costs[key])] for key, x in trained.items()]
+        best_key = next(iter(ranked_keys))
         print_table("", ["settings", ">rounds", "final score", ">paid"], rows)
-        say(f"{rows[0][0]} is the best. Wrote a plot of all losses to {picture}.")
-    listed = [
-        {"figures": variants[key], "scores": [one.score._asdict() for one in parts], "paid": str(costs[key])}
-        for key, parts in trained.items()
-    ]
-    return {"best": listed[0]["figures"], "picture": str(picture), "variants": listed}
+        say(f"{best_key} is the best. Wrote a plot of all losses to {plot}.")
+    return {"best": documents[0]["figures"], "picture": str(plot), "variants": documents}

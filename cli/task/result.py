@@ -16,10 +16,10 @@ from solvent.cli.paths import UserPath
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import OUTPUT_FILE, task_command
+from solvent.cli.task.report import task_label
 from solvent.client import Client
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.inputs.task_files import kept_bundle, open_compiled
 from solvent.ml.submitter.outputs.results import fetch_result, is_audited
@@ -49,33 +49,42 @@ def result(
     warnings: list[str] = []
     with Client(url) as client:
         if options["suri"]:
-            _await_model(client, name, read_secret(options["suri"]), Display(sys.stderr if as_json else None))
-        elif (status := take_snapshot(client, name).task.status) not in OVER:
-            advice = "With --suri, this command waits for that, and demands the model if it is withheld"
-            fail(f"task {name.hex()} is {status}; there is a model once it is settled. {advice}")
-        found = fetch_result(
+            seed = read_secret(options["suri"])
+            _await_model(client, name, seed, Display(sys.stderr if as_json else None))
+        else:
+            _require_over(client, name)
+        fetched = fetch_result(
             client, name, compiled, out, options["threads"], options["state"], folder, options["force"], warnings.append
         )
-        audited, genesis = is_audited(client, name), client.genesis_hash()
-    out = find_weights_file(folder) if folder else out
-    if folder and (explanation := explain_unfixed_files(folder)):
-        warnings.append(explanation)
+        audited = is_audited(client, name)
+        genesis = client.genesis_hash()
+    if folder:
+        out = find_weights_file(folder)
+        explanation = explain_unfixed_files(folder)
+        if explanation:
+            warnings.append(explanation)
     for warning in warnings:
         warn(warning)
     if as_json:
         print_json(
-            {"task": "0x" + name.hex(), "model": str(out), **found._asdict(), "audited": audited, "warnings": warnings}
+            {
+                "task": "0x" + name.hex(),
+                "model": str(out),
+                **fetched._asdict(),
+                "audited": audited,
+                "warnings": warnings,
+            }
         )
         return
-    say(f"Wrote {found.tensors} tensors to {out}; the state matches the root that the chain settled.")
+    say(f"Wrote {fetched.tensors} tensors to {out}; the state matches the root that the chain settled.")
     if folder:
         say(f"Anybody can check it: solvent verify {quote(str(folder))} --genesis 0x{genesis.hex()}")
     if not audited:
         say("No verifier audited the training, and nobody refuted it. Test the model before you use it.")
-    if found.accuracy is not None:
-        say(f"Test accuracy {found.accuracy:.1%}")
-    elif found.loss is not None:
-        say(f"Loss {found.loss:.4f} on the test set, in training mode (with dropout)")
+    if fetched.accuracy is not None:
+        say(f"Test accuracy {fetched.accuracy:.1%}")
+    elif fetched.loss is not None:
+        say(f"Loss {fetched.loss:.4f} on the test set, in training mode (with dropout)")
     else:
         say("Test accuracy unknown: this machine has no test set.")
 
@@ -90,9 +99,17 @@ def _validate_folder(folder: Path, task_id: bytes, force: bool) -> None:
         fail(f"{folder} holds {earlier.describe()}; choose another folder, or replace that model with --force")
 
 
-def _await_model(client: Client, name: bytes, seed: bytes, display: Display) -> None:
-    """Follow a task until it ends, securing its model."""
-    label = note.name if (note := read_note(name)) else f"task {name.hex()[:8]}"
+def _require_over(client: Client, task_id: bytes) -> None:
+    """End the command if the task has not ended."""
+    status = take_snapshot(client, task_id).task.status
+    if status not in OVER:
+        advice = "With --suri, this command waits for that, and demands the model if it is withheld"
+        fail(f"task {task_id.hex()} is {status}; there is a model once it is settled. {advice}")
+
+
+def _await_model(client: Client, task_id: bytes, seed: bytes, display: Display) -> None:
+    """Follow a task until it ends, and demand its model if that is withheld."""
+    label = task_label(task_id)
     with Submitter(seed, client) as submitter:
-        for snapshot in submitter.task(name).follow():
+        for snapshot in submitter.task(task_id).follow():
             display.show(label, snapshot)

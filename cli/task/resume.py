@@ -30,9 +30,12 @@ def resume(name: str, suri: str | None, budget: int | None, out: Path | None, ur
 
     Nothing is paid twice. A task that has failed, expired or was cancelled is submitted again.
     """
-    is_given = click.get_current_context().get_parameter_source("url") is not ParameterSource.DEFAULT
-    run = Run.open(name, read_secret(suri) if suri else None, url if is_given else None)
-    require_writable(out := out or Path(run.journal.extras.get("out", "model.safetensors")))
+    is_default_url = click.get_current_context().get_parameter_source("url") is ParameterSource.DEFAULT
+    seed = read_secret(suri) if suri else None
+    run = Run.open(name, seed, None if is_default_url else url)
+    if out is None:
+        out = Path(run.journal.extras.get("out", "model.safetensors"))
+    require_writable(out)
     with run.client:
         with run.editing() as journal:
             Cap(budget).apply_to(journal)

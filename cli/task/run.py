@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 from click import option
@@ -22,6 +22,9 @@ from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.inputs.start_state import Start, choose_course
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
 
 
 @click.command("run")
@@ -42,44 +45,65 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     """
     from solvent.ml.exact.devices import open_backend
 
-    seed, out, state, steps, batch_size = map(options.pop, ("seed", "out", "state", "steps", "batch_size"))
-    start = shared.take(Start, options)
+    seed = options.pop("seed")
+    out = options.pop("out")
+    state = options.pop("state")
+    steps = options.pop("steps")
+    batch_size = options.pop("batch_size")
+    start = shared.take(Start, options)  # the options that are left describe a model archive
     open_backend(device, threads)  # report a missing device before compiling
-    with opened(program, steps=steps, batch_size=batch_size, archive=options) as given:
-        bundle = given
+    with opened(program, steps=steps, batch_size=batch_size, archive=options) as bundle:
         if isinstance(start.continues, bytes):
             with Client(url) as client:
-                bundle = match_base(client, start, given, plan_recompile(program, steps, batch_size), given.folder)
+                recompile = plan_recompile(program, steps, batch_size)
+                bundle = match_base(client, start, bundle, recompile, bundle.folder)
         bundle, course = choose_course(url, bundle, start)
-        began, losses = time.perf_counter(), list[float]()
-        ends = {end for end in (*bundle.update_ends, course.last_step) if course.first_step < end <= course.last_step}
-        done = count(course.first_step + 1)
-        with stage("training", total=len(ends), unit="steps") as advance:
+        start_time = time.perf_counter()
+        losses: list[float] = []
+        update_ends = _find_update_ends(bundle, course.first_step, course.last_step)
+        step_numbers = count(course.first_step + 1)
+        with stage("training", total=len(update_ends), unit="steps") as advance:
 
             def on_step(_: int, metrics: Mapping[str, Any]) -> None:
-                if next(done) in ends:  # of an optimizer update
+                if next(step_numbers) in update_ends:
                     losses.append(float(metrics["loss"]))
                     advance(len(losses), f"loss {losses[-1]:.4f}")
 
-            root, end = training.local.run_locally(bundle, seed, threads, on_step, device, course)
-        seconds, accuracy = time.perf_counter() - began, bundle.accuracy(end, threads)
+            root, final_state = training.local.run_locally(bundle, seed, threads, on_step, device, course)
+        seconds = time.perf_counter() - start_time
+        accuracy = bundle.accuracy(final_state, threads)
         if out:
-            training.tensor_files.write_model(out, bundle.model_format.select_state_dict(bundle.export_stored(end)))
+            state_dict = bundle.model_format.select_state_dict(bundle.export_stored(final_state))
+            training.tensor_files.write_model(out, state_dict)
         if state:
-            training.tensor_files.write_tensors(state, end)
-    broken = next((step for step, loss in enumerate(losses, course.first_step) if not math.isfinite(loss)), None)
-    shown = losses
-    if not any(map(math.isinf, losses)) and not training.tensors.has_nan(end):  # any NaN is of a batch without labels
-        broken, shown = None, [loss for loss in losses if not math.isnan(loss)] or losses
+            training.tensor_files.write_tensors(state, final_state)
+
+    if any(math.isinf(loss) for loss in losses) or training.tensors.has_nan(final_state):
+        diverged_step = _find_first_non_finite(losses, course.first_step)
+        shown_losses = losses
+    else:  # a NaN is then the loss of a batch without labels
+        diverged_step = None
+        shown_losses = [loss for loss in losses if not math.isnan(loss)] or losses
+    first_loss = shown_losses[0]
+    last_loss = shown_losses[-1]
     if as_json:
-        document = {"root": "0x" + root.hex(), "device": device, "steps": len(losses), "seed": seed}
-        first, last = (loss if math.isfinite(loss) else None for loss in (shown[0], shown[-1]))
-        print_json({**document, "first_loss": first, "last_loss": last, "broken_from": broken, "accuracy": accuracy})
+        document = {
+            "root": "0x" + root.hex(),
+            "device": device,
+            "steps": len(losses),
+            "seed": seed,
+            "first_loss": first_loss if math.isfinite(first_loss) else None,
+            "last_loss": last_loss if math.isfinite(last_loss) else None,
+            "broken_from": diverged_step,
+            "accuracy": accuracy,
+        }
+        print_json(document)
         return
-    if broken is not None:
-        say(f"The training diverged: from step {broken} on, the loss is {losses[broken - course.first_step]}.")
+    if diverged_step is not None:
+        diverged_loss = losses[diverged_step - course.first_step]
+        say(f"The training diverged: from step {diverged_step} on, the loss is {diverged_loss}.")
         say("Lower the learning rate, or clip the gradients with CLIP_NORM.")
-    say(f"{len(losses):,} steps in {describe_seconds(seconds)}; loss from {shown[0]:.4f} to {shown[-1]:.4f}.")
+    say(f"{len(losses):,} steps in {describe_seconds(seconds)}; loss from {first_loss:.4f} to {last_loss:.4f}.")
     if accuracy is not None:
         say(f"Test accuracy {accuracy:.1%}.")
     if out:
@@ -87,3 +111,16 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     if state and course.last_step < bundle.record.steps:
         say(f"Resume with --continue {state} --first-step {course.last_step}.")
     say(f"State root 0x{root.hex()}")
+
+
+def _find_update_ends(bundle: Bundle, first_step: int, last_step: int) -> set[int]:
+    """Return the steps in this range that end an optimizer update, and the last one."""
+    return {end for end in (*bundle.update_ends, last_step) if first_step < end <= last_step}
+
+
+def _find_first_non_finite(losses: Sequence[float], first_step: int) -> int | None:
+    """Return the step of the first loss that is infinite or NaN, if there is one."""
+    for step, loss in enumerate(losses, first_step):
+        if not math.isfinite(loss):
+            return step
+    return None

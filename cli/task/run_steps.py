@@ -40,7 +40,8 @@ def read_cap(options: Mapping[str, Any]) -> Cap:
 def confirm_payment(most: int, limit: int, covers_fees: bool, is_confirmed: bool) -> None:
     """Exit unless the user agrees to pay up to ``most`` nano-SOLV, for a run that starts with this ``limit``."""
     show_maximum(most)
-    if excess := describe_excess(most, limit, covers_fees, "--budget"):
+    excess = describe_excess(most, limit, covers_fees, "--budget")
+    if excess:
         say(excess)
     if not is_confirmed and not confirm(f"Spend up to {show_amount(most, 'up')}?", "--yes submits without asking"):
         fail("nothing was submitted")
@@ -48,11 +49,11 @@ def confirm_payment(most: int, limit: int, covers_fees: bool, is_confirmed: bool
 
 def start_run(run: Run, out: Path, as_json: bool, cap: Cap, is_confirmed: bool) -> Run:
     """Show what a run costs at most, and start it if the user agrees."""
-    most = quote_maximum(run)
-    limit, covers_fees = cap.choose_limit(run, most)
+    maximum = quote_maximum(run)
+    limit, covers_fees = cap.choose_limit(run, maximum)
     if run.quote.rounds and not as_json:
         show_quote(run)
-        confirm_payment(most, limit, covers_fees, is_confirmed)
+        confirm_payment(maximum, limit, covers_fees, is_confirmed)
     run.start(limit, covers_fees, out=str(out.absolute()))
     return run
 
@@ -67,13 +68,16 @@ def show_resumed(run: Run, as_json: bool) -> None:
 
 def follow_run(run: Run, out: Path, as_json: bool, suri: str | None) -> None:
     """Show a run's events, write its model after each round that has one, and report how it ended."""
-    display, curves = Display(), Curves()
+    display = Display()
+    curves = Curves()
     with explaining_resume(run, suri):
         for event in run:
             if isinstance(event, TaskProgress):
                 curves.add(event)
-            if isinstance(event, RoundFinished) and not (best := event.round.ranking[0]).job.is_interim:
-                run.trained(best).save(out)
+            if isinstance(event, RoundFinished):
+                best = event.round.ranking[0]
+                if not best.job.is_interim:
+                    run.trained(best).save(out)
             if as_json and isinstance(event, Waiting | TaskReplaced):
                 log(event)
             elif not as_json and not isinstance(event, RunFinished):
@@ -85,9 +89,10 @@ def follow_run(run: Run, out: Path, as_json: bool, suri: str | None) -> None:
 @contextmanager
 def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
     """End the program if a run is interrupted or fails, and print the command that resumes it, without a secret."""
-    is_public = suri and (suri[0] == "@" or (suri.startswith(("//", "5")) and " " not in suri and "///" not in suri))
-    secret = ["--suri", suri if is_public else "SECRET"] if suri else []
-    resume = "  " + shlex.join(["solvent", "task", "resume", run.name, *secret])
+    words = ["solvent", "task", "resume", run.name]
+    if suri:
+        words += ["--suri", suri if _is_safe_to_print(suri) else "SECRET"]
+    resume = "  " + shlex.join(words)
     try:
         yield
     except KeyboardInterrupt:
@@ -98,3 +103,12 @@ def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
             shutil.rmtree(run.folder)
             raise
         fail(name_options(error), "Resume with:", resume)
+
+
+def _is_safe_to_print(suri: str) -> bool:
+    """Return whether a --suri holds no secret: it is @FILE, an address, or a path such as //Alice."""
+    if suri.startswith("@"):
+        return True
+    has_phrase = " " in suri
+    has_password = "///" in suri
+    return suri.startswith(("//", "5")) and not has_phrase and not has_password

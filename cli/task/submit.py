@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections import deque
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -29,9 +28,11 @@ from solvent.ml.submitter.run import SINGLE, Run
 @task_options
 @paying_options
 @click.option(
-    "--start-url", "start_urls", multiple=True,
+    "--start-url",
+    "start_urls",
+    multiple=True,
     help="URL of the state for --continue or --fine-tune, as `task result --state` writes it; repeatable.",
-)  # fmt: skip
+)
 @click.option("--name", "called", help="Public name on chain. Default: FILE's name, kept on this machine only.")
 @click.option("--wait", is_flag=True, help="Follow the task until it ends, and demand its model if that is withheld.")
 def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | None, **options: Any) -> None:
@@ -43,29 +44,33 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     A solver that withholds the model goes unpaid only if you demand it in time. --wait does that, and so do `task
     watch` and `task result` with --suri.
     """
-    seed, request = read_secret(suri), take_request(options, file)
+    seed = read_secret(suri)
+    request = take_request(options, file)
     cap = read_cap(options)
+    public_name = called or ""
     with Client(url) as client:
         if called is not None:
             require_public_name(client, called)
-        chosen = find_chosen(client, request.readers, account_of(seed))
-        run = Run.create(seed, client, file, SINGLE, request, called or "", options["steps"], options["batch_size"])
+        allowlist = find_chosen(client, request.readers, account_of(seed))
+        run = Run.create(seed, client, file, SINGLE, request, public_name, options["steps"], options["batch_size"])
         offer = run.quote.rounds[0][0].offer
-        most = quote_maximum(run, called or "")
-        limit, covers_fees = cap.choose_limit(run, most)
+        maximum = quote_maximum(run, public_name)
+        limit, covers_fees = cap.choose_limit(run, maximum)
         if not as_json:
-            show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
-            confirm_payment(most, limit, covers_fees, options["yes"])
-        run.start(limit, covers_fees, public=called or "")
+            show_estimate(offer, allowlist, find_lacking(client, allowlist, offer.spec.verifiers), request)
+            confirm_payment(maximum, limit, covers_fees, options["yes"])
+        run.start(limit, covers_fees, public=public_name)
         with explaining_resume(run, suri):
-            (task,) = run.submit_round()
+            (task_id,) = run.submit_round()
             if not as_json:
-                say(f"Submitted task 0x{task.hex()}")
+                say(f"Submitted task 0x{task_id.hex()}")
             if options["wait"]:
-                deque(map(Display(sys.stderr if as_json else None), run), maxlen=0)
+                display = Display(sys.stderr if as_json else None)
+                for event in run:
+                    display(event)
     if as_json:
-        document = {"task": "0x" + task.hex(), "name": run.name, "bundle": str(tasks_folder() / task.hex())}
-        print_json(document | estimate_document(offer, chosen, most))
+        document = {"task": "0x" + task_id.hex(), "name": run.name, "bundle": str(tasks_folder() / task_id.hex())}
+        print_json(document | estimate_document(offer, allowlist, maximum, request))
     elif options["wait"]:
         say(f"Write its model to a file: solvent task result {quote(run.name)}")
     else:

@@ -22,9 +22,13 @@ from solvent.runtime.errors import SolventError
 
 @click.command()
 @option(
-    "--set", "choices", multiple=True, required=True, metavar="NAME=VALUE,VALUE",
+    "--set",
+    "choices",
+    multiple=True,
+    required=True,
+    metavar="NAME=VALUE,VALUE",
     help="Values of an optimizer option (lr=0.001,0.003) or a constant (BATCH_SIZE=32,64); repeat it for a grid.",
-)  # fmt: skip
+)
 @shared.task_options
 @shared.paying_options
 @shared.model_option(help="Write the best model to this file, and a plot of all losses next to it as .svg.")
@@ -35,12 +39,14 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
     finished it. A variant that is dropped costs only the parts that it trained.
     """
     require_writable(out)
-    seed, request = read_secret(options["suri"]), take_request(options, file)
+    seed = read_secret(options["suri"])
+    request = take_request(options, file)
     cap = read_cap(options)
     try:
         with Client(url) as client:
             plan = Sweep.parse(choices)
             run = Run.create(seed, client, file, plan, request, "", options["steps"], options["batch_size"])
-            follow_run(start_run(run, out, as_json, cap, options["yes"]), out, as_json, options["suri"])
+            start_run(run, out, as_json, cap, options["yes"])
+            follow_run(run, out, as_json, options["suri"])
     except SolventError as error:  # exit code 1, as released, also for a wrong request
         fail(name_options(error))

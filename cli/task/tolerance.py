@@ -12,7 +12,7 @@ from solvent.cli.output import print_json, print_table, say
 from solvent.cli.task import options as shared
 from solvent.cli.task.local import device_options, opened
 from solvent.cli.task.options import BATCH_SIZE, COUNT, JSON, ExistingPath
-from solvent.cli.task.report import relative
+from solvent.cli.task.report import relative_error
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_TOLERANT_INTERVAL
 from solvent.ml.submitter.request import DEFAULT_TOLERANCE
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
@@ -28,7 +28,7 @@ from solvent.runtime.vm.noise import is_fit
 @JSON
 @shared.in_options()
 def measure_tolerance(
-    program: Path, segment: int, after: int, batch_size: int | None, as_json: bool, **on: Any
+    program: Path, segment: int, after: int, batch_size: int | None, as_json: bool, **options: Any
 ) -> None:
     """Check whether PROGRAM suits tolerant mode, at each precision with its default --tau-max.
 
@@ -37,19 +37,32 @@ def measure_tolerance(
     """
     from solvent.ml.tolerant.fitness import judge_segment
 
-    tolerances = {precision: round(PARTS * most) for precision, most in DEFAULT_TOLERANCE.items()}
+    tolerances = {precision: round(PARTS * tau_max) for precision, tau_max in DEFAULT_TOLERANCE.items()}
     with opened(program, batch_size=batch_size) as bundle:
-        found = judge_segment(bundle, tolerances, after, segment, on["threads"], on["device"])
-    documents, rows = dict[str, dict[str, Any]](), []
-    for precision, (claimed, noise) in found.items():
-        errors = {"off": relative(claimed.distance), "noise": relative(noise.distance)}
-        allowed, fit = noise.threshold / PARTS, is_fit(noise, DEV_MARKET.profile_limit)
-        documents[precision] = {**errors, "stable": claimed.stable, "allowed": allowed, "fit": fit}
-        shown = ("diverged" if one is None else f"{one:.2e}" for one in errors.values())
-        rows.append([precision, *shown, f"{allowed:g}", "yes" if fit else "no"])
+        measurements = judge_segment(bundle, tolerances, after, segment, options["threads"], options["device"])
+    documents: dict[str, dict[str, Any]] = {}
+    rows = []
+    for precision, (claimed, noise) in measurements.items():
+        error = relative_error(claimed.distance)
+        noise_error = relative_error(noise.distance)
+        allowed = noise.threshold / PARTS
+        fit = is_fit(noise, DEV_MARKET.profile_limit)
+        documents[precision] = {
+            "off": error,
+            "noise": noise_error,
+            "stable": claimed.stable,
+            "allowed": allowed,
+            "fit": fit,
+        }
+        verdict = "yes" if fit else "no"
+        rows.append([precision, _format_error(error), _format_error(noise_error), f"{allowed:g}", verdict])
     if as_json:
         print_json(documents)
         return
     print_table("", ["precision", ">error", ">from noise", ">allowed", "fit"], rows)
-    if not after and not all(one["fit"] for one in documents.values()):
+    if not after and not all(document["fit"] for document in documents.values()):
         say("The chain rejects a task that is not fit. Shorten the segments, or lower the learning rate.")
+
+
+def _format_error(error: float | None) -> str:
+    return "diverged" if error is None else f"{error:.2e}"

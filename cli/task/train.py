@@ -26,10 +26,12 @@ __getattr__ = forward(__name__)
 @option("--parallel", "shards", type=click.IntRange(2, 64), help="Train data-parallel, in this many shards.")
 @option("--rounds", type=COUNT, help="Merge the shards this many times. Default: 40 with momentum, else 5.")
 @option(
-    "--merge", "merging", type=click.Choice(["mean", "momentum"]),
+    "--merge",
+    "merging",
+    type=click.Choice(["mean", "momentum"]),
     help="Merge shards by their mean, or with outer momentum after a warm-up on one solver. Default: momentum for "
     "Adam-like optimizers and at most 8 epochs, else the mean.",
-)  # fmt: skip
+)
 @option("--stop-at", "accuracy", type=click.FloatRange(0, 1), help="Stop at this test accuracy, such as 0.97.")
 @option("--stop-below", "loss", type=click.FloatRange(0, min_open=True), help="Stop below this loss on the test set.")
 @shared.task_options
@@ -46,20 +48,29 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     from solvent.ml.workloads.released import Division, create_shards, resume_shards
 
     require_writable(out)
-    seed, request, rule = read_secret(options["suri"]), take_request(options, file), take(Rule, options)
-    part, asked = options["part"], take(Division, options)
+    seed = read_secret(options["suri"])
+    request = take_request(options, file)
+    rule = take(Rule, options)
+    division = take(Division, options)
+    part_steps = options["part"]
     cap = read_cap(options)
     with Client(url) as client:
         # For shards, both options cap everything.
-        run = resume_shards(seed, client, asked, rule, request, cap.max_fee if cap.budget is None else cap.budget)
-        if part if run or asked.shards else asked.rounds or asked.merging:
+        total_cap = cap.max_fee if cap.budget is None else cap.budget
+        run = resume_shards(seed, client, division, rule, request, total_cap)
+        is_parallel = run is not None or bool(division.shards)
+        has_parallel_options = division.rounds or division.merging
+        if (is_parallel and part_steps) or (not is_parallel and has_parallel_options):
             fail("--rounds and --merge need --parallel, and --part cannot be combined with it")
+
         if run is not None:
             show_resumed(run, as_json)
-        elif asked.shards:
-            run = start_run(create_shards(seed, client, file, asked, rule, request), out, as_json, cap, options["yes"])
+        elif is_parallel:
+            run = create_shards(seed, client, file, division, rule, request)
+            start_run(run, out, as_json, cap, options["yes"])
         else:
-            run = create_in_parts(seed, client, file, Parts(part, rule), request, asked.steps, asked.batch_size)
+            plan = Parts(part_steps, rule)
+            run = create_in_parts(seed, client, file, plan, request, division.steps, division.batch_size)
             start_run(run, out, as_json, cap, options["yes"])
         run.threads = threads
         follow_run(run, out, as_json, options["suri"])

@@ -1,4 +1,4 @@
-"""``solvent task verify``."""
+"""``solvent task verify``: replay a task on this machine, and dispute it if it is false."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ from solvent.ml.submitter.run import connect
 @click.command()
 @task_command
 @click.option(
-    "--segments", type=CountOr("all"), default="all", show_default=True,
+    "--segments",
+    type=CountOr("all"),
+    default="all",
+    show_default=True,
     help="Replay all segments, which needs nothing from the solver, or the initialization, the last and N - 1 random "
     "others. A withheld start state is demanded, which costs 5 % of a dispute bond if it is delivered.",
-)  # fmt: skip
+)
 @click.option("--suri", help=f"Secret of the account that posts a dispute's bond: {SURI_HELP}. On dev: //Submitter.")
 @threads_option(help="Threads for the replay.")
 def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url: str, as_json: bool) -> None:
@@ -37,9 +40,9 @@ def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url
         if suri is None and client.call("system_chainType") != "Development":
             raise click.UsageError("--suri is required, except on a development chain")
         seed, _ = connect(read_secret(suri) if suri else None, client)
+        count = segments if isinstance(segments, int) else None  # None replays all
         try:
             with in_options():
-                count = segments if isinstance(segments, int) else None
                 result = verify_task(client, seed, name, count, threads, report)
         except KeyboardInterrupt:
             say("", "Stopped. Repeat the command to resume; in a dispute, do so before your clock ends.", err=True)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import click
 
 from solvent.cli.output import fail, print_json
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.options import task_command
-from solvent.cli.task.report import print_payments, relative, task_document
+from solvent.cli.task.report import print_payments, relative_error, task_document, task_label
 from solvent.client import Client
 from solvent.ml.submitter.compat.submitter import secure_model
-from solvent.ml.submitter.engine.snapshots import fetch_update_ends, follow, take_snapshot
-from solvent.ml.submitter.engine.task_names import read_note
+from solvent.ml.submitter.engine.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.inputs.private_tasks import KeyWatch
 from solvent.moved import forward
@@ -32,23 +32,35 @@ WATCHING = "Demands the model if it is withheld, and rotates keys if a worker le
 def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_json: bool) -> None:
     """Follow TASK until it ends. The exit code is 0 only if it settled."""
     with Client(url) as client:
-        label = note.name if (note := read_note(name)) else f"task {name.hex()[:8]}"
-        snapshot, display = take_snapshot(client, name), Display()
-        ends = fetch_update_ends(client, snapshot.task.spec)
+        label = task_label(name)
+        snapshot = take_snapshot(client, name)
+        display = Display()
+        update_ends = fetch_update_ends(client, snapshot.task.spec)
         seed = read_secret(suri) if suri else b""
-        keys, secure = KeyWatch.of_task(client, name, seed), secure_model(client, name, seed)
-        for snapshot in follow(client, name, timeout, keys, secure):
+        key_watch = KeyWatch.of_task(client, name, seed)
+        secure = secure_model(client, name, seed)
+        for snapshot in follow(client, name, timeout, key_watch, secure):
             if not as_json:
-                display.show(label, replace(snapshot, update_ends=ends))
-    task, found = snapshot.task, snapshot.finding
+                display.show(label, replace(snapshot, update_ends=update_ends))
+    task = snapshot.task
     if as_json:
-        noise = found and {"distance": relative(found.worst.distance), "threshold": found.worst.threshold / PARTS}
-        profile = {"fit": found.fit, **noise} if found and noise else None
-        progress = {"step": snapshot.step, "loss": snapshot.loss, "waits_for": snapshot.shortage or None}
-        print_json({**task_document(name, task), **progress, "profile": profile})
+        print_json(task_document(name, task) | _progress_document(snapshot))
     else:
         print_payments(task)
     if not snapshot.over:
         fail(f"after {timeout:g} seconds the task is still {task.status}; repeat the command to keep following it")
     if task.status != "settled":
-        fail(f"the task is {task.status}{snapshot.failure and f': {snapshot.failure}'}")
+        reason = f": {snapshot.failure}" if snapshot.failure else ""
+        fail(f"the task is {task.status}{reason}")
+
+
+def _progress_document(snapshot: Snapshot) -> dict[str, Any]:
+    finding = snapshot.finding
+    profile = None
+    if finding:
+        profile = {
+            "fit": finding.fit,
+            "distance": relative_error(finding.worst.distance),
+            "threshold": finding.worst.threshold / PARTS,
+        }
+    return {"step": snapshot.step, "loss": snapshot.loss, "waits_for": snapshot.shortage or None, "profile": profile}

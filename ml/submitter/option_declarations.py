@@ -1,6 +1,6 @@
 """How a field of `Request` declares its command-line flag, its valid values and its line in an estimate.
 
-Nothing here imports click: `solvent.cli.task.request_flags` turns the declarations into flags.
+Nothing here imports click: `solvent.cli.task.options` turns the declarations into flags.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class OneOf(Values):
 
 @dataclass(frozen=True)
 class Between(Values):
-    """A number within inclusive bounds. It is an integer if ``minimum`` is one."""
+    """A number within inclusive bounds. It is an integer if both bounds are."""
 
     minimum: float
     maximum: float
