@@ -211,3 +211,5 @@ def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]
 
 in_one_sentence = without_traceback
 """The name in releases up to 0.4.0."""
+Given = ParamSpec("Given")
+"""The name in releases up to 0.4.0."""
