@@ -366,6 +366,15 @@ SINCE_0_2 = {
     "solvent.ml.workers.common.session": "solvent.ml.adversaries.silence",
     "solvent.ml.workers.common.strategy": "solvent.ml.adversaries.verifiers solvent.ml.adversaries.whistleblowers",
     "solvent.ml.capture.building": "solvent.ml.capture.task_file solvent.ml.capture.validate.model_checks",
+    "solvent.ml.capture.frontends.trainers.loop": (
+        "solvent.ml.capture.frontends.trainers.patching solvent.ml.capture.frontends.trainers.guards.optimizer_options"
+    ),
+    "solvent.ml.capture.frontends.trainers.libraries.hugging_face": (
+        "solvent.ml.capture.frontends.trainers.libraries.hugging_face_support"
+    ),
+    "solvent.ml.capture.frontends.trainers.libraries.lightning": (
+        "solvent.ml.capture.frontends.trainers.libraries.lightning_support"
+    ),
     "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
     "solvent.cli.task.parallel": "solvent.cli.task.train",
     "solvent.cli.task.restart": "solvent.cli.task.train",

@@ -54,7 +54,10 @@ HOMES: dict[str, set[str]] = {
     "datasets": {"ml/samples/hugging_face.py"},
     "huggingface_hub": {"ml/submitter/inputs/base_models.py"},
     "PIL": {"ml/samples/images.py"},
-    "transformers": {"ml/capture/frontends/trainers/libraries/hugging_face.py"},
+    "transformers": {
+        "ml/capture/frontends/trainers/libraries/hugging_face.py",
+        "ml/capture/frontends/trainers/libraries/hugging_face_support.py",
+    },
     "trio": {"node", "p2p", "rpc"},
     "libp2p": {"p2p"},
     "multiaddr": {"p2p"},

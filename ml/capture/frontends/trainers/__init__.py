@@ -29,30 +29,34 @@ def find_loop(
     :param keywords: those of ``trainer.train`` or ``fit``.
     :raises UnsupportedTrainer: if something is passed that the trainer already has, or does not take.
     """
-    given = [one for one in objects if one is not None]
-    if given and _is_instance(given[0], "transformers.trainer", "Trainer"):
-        if parse_version(version := get_loaded_version("transformers")) < (5,):
+    arguments = [argument for argument in objects if argument is not None]
+    if not arguments:
+        return None
+    if _is_instance(arguments[0], "transformers.trainer", "Trainer"):
+        version = get_loaded_version("transformers")
+        if parse_version(version) < (5,):
             raise UnsupportedTrainer(f"the Trainer of Transformers {version} is not supported: it needs version 5")
         from solvent.ml.capture.frontends.trainers.libraries.hugging_face import TransformersLoop
 
-        trainer, *others = given
+        trainer, *others = arguments
         is_checkpoint = len(others) == 1 and isinstance(others[0], str | os.PathLike | bool)
         if (others and not is_checkpoint) or steps is not None or epochs is not None:
             raise UnsupportedTrainer("a Trainer has its own optimizer, data and length: pass it alone")
         return TransformersLoop(trainer, name_arguments(trainer, "train", others, keywords or {}))
-    for library in LIGHTNING if given else ():
-        if is_bare_module(given, [library]) or _is_instance(given[0], library, "Trainer"):
+    for library in LIGHTNING:
+        if is_bare_module(arguments, [library]) or _is_instance(arguments[0], library, "Trainer"):
             from solvent.ml.capture.frontends.trainers.libraries.lightning import LightningLoop
 
-            return LightningLoop.of(sys.modules[library], given, keywords or {}, steps, epochs)
+            return LightningLoop.of(sys.modules[library], arguments, keywords or {}, steps, epochs)
     return None
 
 
-def _is_instance(one: Any, module: str, name: str) -> bool:
-    return isinstance(one, getattr(sys.modules.get(module), name, ()))
+def _is_instance(value: Any, module: str, name: str) -> bool:
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
 def is_bare_module(objects: Sequence[Any], libraries: Sequence[str] = LIGHTNING) -> bool:
-    """Return whether the objects start with a ``LightningModule``. Beside an optimizer it is a model like any other."""
-    is_module = any(_is_instance(first, library, "LightningModule") for first in objects[:1] for library in libraries)
-    return is_module and not any(_is_instance(one, "torch.optim", "Optimizer") for one in objects)
+    """Return whether the objects start with a ``LightningModule``. With an optimizer it is a model like any other."""
+    if not objects or not any(_is_instance(objects[0], library, "LightningModule") for library in libraries):
+        return False
+    return not any(_is_instance(value, "torch.optim", "Optimizer") for value in objects)

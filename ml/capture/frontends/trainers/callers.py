@@ -57,7 +57,10 @@ def find_use_of_weights(callback: object, hooks: Iterable[str]) -> str | None:
     """
     for hook in filter(TRAINED_BATCH.search, hooks):
         code = getattr(inspect.unwrap(getattr(callback, hook)), "__code__", None)
-        if code and (names := OF_WEIGHTS.intersection(_list_names(code))):
+        if code is None:
+            continue
+        names = OF_WEIGHTS.intersection(_list_names(code))
+        if names:
             return (
                 f"{type(callback).__name__}.{hook} uses .{min(names)}, but during a task only the worker has the "
                 "weights and gradients: use the weights at the end of an epoch or of an evaluation"

@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 
 
 class UnknownKeyword(UnsupportedTrainer):

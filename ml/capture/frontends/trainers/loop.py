@@ -35,14 +35,23 @@ from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer as U
 from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
 from solvent.ml.capture.frontends.trainers.guards.data_guard import find_other_field, list_data_roots
 from solvent.ml.capture.frontends.trainers.guards.guard import Guard
+from solvent.ml.capture.frontends.trainers.guards.optimizer_options import (
+    Options,
+    read_fixed_options,
+    validate_optimizer,
+    validate_restored_options,
+    validate_unchanged_options,
+)
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
 from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.variables import keeping_generators
-from solvent.ml.capture.optim.updates import DEFINITIONS
 from solvent.ml.capture.trace.side_effects import AsTraced
 from solvent.ml.samples.recording import Recorder, Recording, seeded
+from solvent.moved import forward
+
+__getattr__ = forward(__name__)
 
 Step = Callable[[Any, Callable[[], Tensor]], Tensor]
 """What stands in for the loss. It gets the batch, and a function that computes the library's own loss of it."""
@@ -50,8 +59,6 @@ Advance = Callable[[int], Sequence[float]]
 """Trains up to an update, loads the weights, and returns the loss of each update since the last call."""
 Counters = Mapping[str, Any]
 """By name, the values that a loss could read and that change in the course of training, such as the epoch."""
-SCHEDULED = ("params", "lr", "betas", "momentum")
-"""The entries of a parameter group that a recording has for each update."""
 STOPPED = (
     "a callback stopped training after update {asked}, in the middle of a task that trains up to update {trained}: "
     "stop at an evaluation or at the end of an epoch, or set the number of steps"
@@ -59,17 +66,19 @@ STOPPED = (
 
 
 @dataclass
-class _Seen:
+class _Observations:
     """What a dry run has observed besides the batches. Mutable."""
 
-    first: Any = None
+    first_batch: Any = None
     modes: list[bool] = field(default_factory=list)
+    """For each layer, whether the loop has it in training mode."""
     counters: list[Counters] = field(default_factory=list)
-    """Those of each batch."""
+    """The counters at each batch."""
     clip_norms: set[float | None] = field(default_factory=set)
     clip_norm: float | None = None
-    """That of the current update."""
-    options: list[dict[str, Any]] = field(default_factory=list)
+    """The norm to which the current update clips its gradients."""
+    options: list[Options] = field(default_factory=list)
+    """For each parameter group, the options at the first update that no schedule may change."""
     weights: list[float] = field(default_factory=list)
     """For each update, the sum of the factors of its losses."""
 
@@ -99,8 +108,13 @@ class LibraryLoop(ABC):
     """The name under which a callback decides by the training loss, which must then be known for every update."""
 
     def __init__(self, model: nn.Module) -> None:
-        self.model, self.label = model, type(model).__name__
-        self._updates, self._reads, self._seen = 0, set[int](), _Seen()
+        self.model = model
+        self.label = type(model).__name__
+        self._updates = 0
+        """The number of updates that the running loop has made."""
+        self._reads: set[int] = set()
+        """The updates after which the loop reads the weights."""
+        self._observed = _Observations()
         self._after_update: Callable[[], None] = lambda: None
         self._guard = Guard(model, self._list_roots, self._list_loaders)
         self._streams = RandomStreams()
@@ -171,15 +185,16 @@ class LibraryLoop(ABC):
     def _watching(self, optimizer: torch.optim.Optimizer, is_quiet: bool) -> Iterator[None]:
         """Count the updates of the loop's optimizer in this block, and restore its options after a quiet run."""
         self.optimizer = optimizer
-        _validate_optimizer(optimizer)
+        validate_optimizer(optimizer)
 
         def count(*_: Any) -> None:
             self._updates += 1
             self._after_update()
 
         with ExitStack() as stack:
-            for held in (vars(optimizer), *optimizer.param_groups) if is_quiet else ():
-                stack.callback(restore, held, dict(held))
+            if is_quiet:
+                for table in (vars(optimizer), *optimizer.param_groups):
+                    stack.callback(restore, table, dict(table))
             if self._is_checkpoint_loaded:
                 stack.enter_context(loading_only_options(optimizer))
             stack.enter_context(optimizer.register_step_post_hook(count))
@@ -203,22 +218,26 @@ class LibraryLoop(ABC):
             yield
 
     def _following_seeds(self, hook: str) -> AbstractContextManager[None]:
-        """A seed before the first update is like one before the call: the batches follow the trainer's own."""
+        """Have the loop follow a seed that ``hook`` sets in this block.
+
+        A seed before the first update is like one before the call: the batches follow the trainer's own seed.
+        """
         return self._streams.following_seeds(hook) if self._updates else nullcontext()
 
     def _surround_hook(self, callback: Any, hook: str) -> AbstractContextManager[None]:
         """Guard a callback's ``hook`` in this block."""
         name = f"{type(callback).__name__}.{hook}"
-        is_own = is_users_hook(callback, hook)
+        is_users_code = is_users_hook(callback, hook)
 
         @contextmanager
         def calling() -> Iterator[None]:
             with ExitStack() as stack:
                 stack.enter_context(self._streams.of_script())
-                if is_own:
+                if is_users_code:
                     self._guard.note_users_code()
                     if not EVALUATED_BATCH.match(hook):
-                        stack.enter_context(self._guard.watching_callback(name, bool(TRAINED_BATCH.search(hook))))
+                        is_of_step = bool(TRAINED_BATCH.search(hook))
+                        stack.enter_context(self._guard.watching_callback(name, is_of_step))
                     stack.enter_context(self._following_seeds(name))
                     stack.enter_context(refusing_unknown_comparisons(name))
                 yield
@@ -230,7 +249,9 @@ class LibraryLoop(ABC):
         return surrounding(owner, hook, partial(refusing_unknown_comparisons, f"{type(owner).__name__}.{hook}"))
 
     def _run(self, step: Step, after_update: Callable[[], None], is_quiet: bool = True) -> Any:
-        self._updates, self._after_update = 0, after_update
+        """Run the loop once. The guards know this method's frame by its name, which is `callers.ENTRY`."""
+        self._updates = 0
+        self._after_update = after_update
         with ExitStack() as stack:
             if is_quiet:
                 stack.enter_context(_keeping_modes(self.model))
@@ -278,22 +299,26 @@ class LibraryLoop(ABC):
         """
         self.validate()
         self.order_seed = order_seed
-        self.seed, self._seen, self._reads = self.seed if seed is None else seed, _Seen(), set()
+        if seed is not None:
+            self.seed = seed
+        self._observed = _Observations()
+        self._reads = set()
         self._guard = Guard(self.model, self._list_roots, self._list_loaders)
         self._streams = RandomStreams()
         self._has_batch_losses = True
         with on_cpu(self.model):
             recording = self._record()
-            self._validate_restored_options(recording)
+            if self.checkpoint is None:  # a checkpoint sets the options itself
+                validate_restored_options(self.optimizer, self._observed.options, recording)
             self._guard.validate_traced(recording, partial(self.loss, self.model), self._traced_counters)
             if not settings.get("compare", True):  # which has always accepted data that are random without a seed
                 self._guard.compares_batches = self._repeats(recording)
-        self._seen.weights = [sum(one.weight for one in update.batches) for update in recording.updates]
+        self._observed.weights = [sum(batch.weight for batch in update.batches) for update in recording.updates]
         self.stops = self._list_stops(len(recording.updates))
-        if len(self._seen.clip_norms) > 1:
+        if len(self._observed.clip_norms) > 1:
             raise UnsupportedTrainer("the gradient clipping norm changes during training; use one value")
         settings = {"source_file": getattr(sys.modules["__main__"], "__file__", None), **settings}
-        (clip_norm,) = self._seen.clip_norms
+        (clip_norm,) = self._observed.clip_norms
         config = from_recording(recording, self.model, self.loss, self.optimizer, clip_norm=clip_norm, **settings)
         is_exact = config.arrangement is not None and not config.arrangement.inexact
         self._has_batch_losses = is_exact and len(recording.batches) == len(recording.updates)
@@ -304,16 +329,16 @@ class LibraryLoop(ABC):
         return tuple(sorted({updates, *self._reads} - {0}))
 
     def _record(self) -> Recording:
-        seen = self._seen
+        observed = self._observed
         guard = self._guard
 
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
             counters = self._read_counters()
-            if not seen.counters:
-                seen.first = batch
-                seen.modes = [layer.training for layer in self.model.modules()]
+            if not observed.counters:
+                observed.first_batch = batch
+                observed.modes = [layer.training for layer in self.model.modules()]
                 guard.has_users_loss = bool(counters) or _has_users_code(self.model)
-            seen.counters.append(counters)
+            observed.counters.append(counters)
             fields = flatten(batch)
             guard.on_batch(fields, self.optimizer, self._read_settings())
             with self._streams.of_script():
@@ -326,10 +351,12 @@ class LibraryLoop(ABC):
 
         def end_update() -> None:
             recorder.end_update(self.optimizer)
-            self._validate_options()
-            guard.on_update(self.optimizer, seen.clip_norm)
-            seen.clip_norms.add(seen.clip_norm)
-            seen.clip_norm = None
+            if not observed.options:
+                observed.options = read_fixed_options(self.optimizer)
+            validate_unchanged_options(self.optimizer, observed.options)
+            guard.on_update(self.optimizer, observed.clip_norm)
+            observed.clip_norms.add(observed.clip_norm)
+            observed.clip_norm = None
 
         with Recorder() as recorder, self._observing(), torch.enable_grad(), self._noting_clipping():
             with guard.watching_dry_run(lambda: self._list_stops(self._updates)):
@@ -366,60 +393,40 @@ class LibraryLoop(ABC):
             yield
 
     def _clip(self, replacement: Callable[..., Any], original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        return (replacement if self._guard.is_mid_update else original)(*args, **kwargs)
+        clip = replacement if self._guard.is_mid_update else original
+        return clip(*args, **kwargs)
 
     def _note_clipping(self, parameters: Iterable[Tensor], max_norm: float, norm_type: float = 2, **_: Any) -> Tensor:
         self._guard.on_clipping()
         if math.isfinite(max_norm):
-            trained = {id(one) for group in self.optimizer.param_groups for one in group["params"] if one.requires_grad}
-            if norm_type != 2 or trained != {id(one) for one in parameters if one.requires_grad}:
+            optimized = [parameter for group in self.optimizer.param_groups for parameter in group["params"]]
+            if norm_type != 2 or _identify_trainable(optimized) != _identify_trainable(parameters):
                 raise UnsupportedTrainer(
                     "gradient clipping (max_grad_norm) must take the 2-norm of exactly the parameters that the "
                     "optimizer trains: freeze the others, or turn clipping off with max_grad_norm=0"
                 )
-            self._seen.clip_norm = min(float(max_norm), self._seen.clip_norm or math.inf)
+            self._observed.clip_norm = min(float(max_norm), self._observed.clip_norm or math.inf)
         return torch.zeros(())
-
-    def _validate_options(self) -> None:
-        options = [_fixed_options(group) for group in self.optimizer.param_groups]
-        self._seen.options = self._seen.options or options
-        if len(options) != len(self._seen.options):
-            raise UnsupportedTrainer("add_param_group is called during training; create all groups before it")
-        for now, first in zip(options, self._seen.options, strict=True):
-            if changed := [name for name in now if now[name] != first.get(name)]:
-                raise UnsupportedTrainer(
-                    f"the optimizer's {changed[0]} changes during training; only lr, momentum and beta1 may"
-                )
-
-    def _validate_restored_options(self, recording: Recording) -> None:
-        """Refuse options that a hook sets before the first update: the task has those that the optimizer has now."""
-        momenta = {update.momenta for update in recording.updates}
-        for number, (group, options) in enumerate(zip(self.optimizer.param_groups, self._seen.options, strict=False)):
-            now = _fixed_options(group)
-            changed = [name for name in (*self.optimizer.defaults, "beta2") if now.get(name) != options.get(name)]
-            momentum = group["betas"][0] if "betas" in group else group.get("momentum")
-            if len(momenta) == 1 and momentum != recording.updates[0].momenta[number]:
-                changed.append("momentum")
-            if changed and self.checkpoint is None:
-                raise UnsupportedTrainer(f"a hook changes the optimizer's {changed[0]}; create the optimizer with it")
 
     # -- The loss -----------------------------------------------------------------------------------------------------
 
     @property
     def _traced_counters(self) -> Counters:
-        """Those of the second batch: on the first, code often logs samples."""
-        return self._seen.counters[:2][-1]
+        """The counters at which the loss is traced: the second batch's, since on the first, code often logs samples."""
+        counters = self._observed.counters
+        return counters[1] if len(counters) > 1 else counters[0]
 
     def loss(self, _: nn.Module, fields: Mapping[str, Any]) -> Tensor:
         """Compute the library's own loss of a recorded batch, with each layer in the mode that the loop gives it."""
-        is_traced = any(isinstance(one, Tensor) and is_fake(one) for one in fields.values())
+        is_traced = any(isinstance(value, Tensor) and is_fake(value) for value in fields.values())
         with _keeping_modes(self.model), AsTraced({}) if is_traced else nullcontext():
-            for layer, mode in zip(self.model.modules(), self._seen.modes, strict=True):
+            for layer, mode in zip(self.model.modules(), self._observed.modes, strict=True):
                 layer.training = mode
-            return _require_tensor(self._compute_loss(nest(fields, self._seen.first), self._traced_counters))
+            batch = nest(fields, self._observed.first_batch)
+            return _require_tensor(self._compute_loss(batch, self._traced_counters))
 
     def _compute_fields_in_loop(self, fields: Mapping[str, Any]) -> Tensor:
-        return _require_tensor(self._compute_loss_in_loop(nest(fields, self._seen.first)))
+        return _require_tensor(self._compute_loss_in_loop(nest(fields, self._observed.first_batch)))
 
     # -- The user's own loop ------------------------------------------------------------------------------------------
 
@@ -432,9 +439,11 @@ class LibraryLoop(ABC):
         """Train the model for the first ``updates`` of the loop itself, and report the loss after each."""
         losses: list[float] = []
 
-        def step(_: Any, own: Callable[[], Tensor]) -> Tensor:
-            with seeded(self.seed + 1 + self._updates + len(losses) * updates), around():  # or dropout changes batches
-                loss = own()
+        def step(_: Any, compute_loss: Callable[[], Tensor]) -> Tensor:
+            # Each batch has its own seed, or dropout would draw from the stream that shuffles the batches.
+            batch_seed = self.seed + 1 + self._updates + len(losses) * updates
+            with seeded(batch_seed), around():
+                loss = compute_loss()
             value = float(loss.detach().sum())
             return _with_weight(loss, lambda weight: losses.append(weight * value))
 
@@ -458,36 +467,40 @@ class LibraryLoop(ABC):
             not been called for it.
         """
         losses: list[float] = []
-        seen = self._seen
+        observed = self._observed
         guard = self._guard
-        seen.clip_norm = None
+        observed.clip_norm = None
         self._loaded_updates = 0
 
         def find_stop() -> int:
             return next(stop for stop in self.stops if stop > self._updates)
 
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
-            if self._updates >= len(seen.weights):
-                raise UnsupportedTrainer(f"the loop ran {len(seen.weights)} updates in the dry run, and now runs more")
+            if self._updates >= len(observed.weights):
+                raise UnsupportedTrainer(
+                    f"the loop ran {len(observed.weights)} updates in the dry run, and now runs more"
+                )
             fields = flatten(batch)
             guard.on_batch(fields, self.optimizer, self._read_settings(), self._streams.seeder)
-            if self._updates == len(losses):
+            begins_part = self._updates == len(losses)
+            ends_part = self._updates + 1 == len(losses)
+            if begins_part:
                 weights.validate_values()
-                guard.look_ahead(find_stop(), self._compute_fields_in_loop, seen.counters, self._at_position)
+                guard.look_ahead(find_stop(), self._compute_fields_in_loop, observed.counters, self._at_position)
             with self._streams.of_script():
-                is_at_edge = len(losses) in (self._updates, self._updates + 1)
-                guard.on_loss(fields, self._compute_fields_in_loop, self._read_counters(), is_at_edge)
-                if self._updates == len(losses):
+                guard.on_loss(fields, self._compute_fields_in_loop, self._read_counters(), begins_part or ends_part)
+                if begins_part:
+                    # This pays for the part, so it comes after every check.
                     with guard.paused():
                         losses.extend(advance(find_stop()))
                     self._loaded_updates = len(losses)
                     weights.begin_part()
-            loss = self._as_loss(losses[self._updates] / seen.weights[self._updates])
+            loss = self._as_loss(losses[self._updates] / observed.weights[self._updates])
             return _with_weight(loss, guard.on_backward)
 
         def end_update() -> None:
-            guard.on_update(self.optimizer, seen.clip_norm)
-            seen.clip_norm = None
+            guard.on_update(self.optimizer, observed.clip_norm)
+            observed.clip_norm = None
             if self._updates == len(losses):
                 weights.end_part()
 
@@ -507,6 +520,10 @@ def _has_users_code(model: nn.Module) -> bool:
     return False
 
 
+def _identify_trainable(parameters: Iterable[Tensor]) -> set[int]:
+    return {id(parameter) for parameter in parameters if parameter.requires_grad}
+
+
 def _require_tensor(loss: Any) -> Tensor:
     if not isinstance(loss, Tensor):
         raise UnsupportedTrainer(f"the loss must be a tensor that no logged metric enters, got {loss!r}")
@@ -517,19 +534,6 @@ def _with_weight(loss: Tensor, report: Callable[[float], None]) -> Tensor:
     """Have the backward pass report the factor that the loop gives a loss, such as 1 / accumulation steps."""
     loss.register_hook(lambda gradient: report(float(gradient.sum())))  # type: ignore[no-untyped-call]
     return loss
-
-
-def _validate_optimizer(optimizer: torch.optim.Optimizer) -> None:
-    kind = type(optimizer)
-    if kind not in DEFINITIONS:
-        known = ", ".join(one.__name__ for one in DEFINITIONS)
-        raise UnsupportedTrainer(f"the optimizer {kind.__module__}.{kind.__name__} is not one of torch.optim's {known}")
-    if optimizer._optimizer_step_pre_hooks or optimizer._optimizer_step_post_hooks:
-        raise UnsupportedTrainer("the optimizer has step hooks, which a trainer's task cannot run; remove them")
-
-
-def _fixed_options(group: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: one for name, one in group.items() if name not in SCHEDULED} | {"beta2": group.get("betas", ())[1:]}
 
 
 def _refuse_clipping(*_: Any, **__: Any) -> None:

@@ -27,9 +27,24 @@ class Unlogged:
 
 
 for _name in (
-    "add", "radd", "sub", "rsub", "mul", "rmul", "truediv", "rtruediv", "floordiv", "rfloordiv", "pow", "neg", "round",
-    "lt", "le", "gt", "ge",
-):  # fmt: skip
+    "add",
+    "radd",
+    "sub",
+    "rsub",
+    "mul",
+    "rmul",
+    "truediv",
+    "rtruediv",
+    "floordiv",
+    "rfloordiv",
+    "pow",
+    "neg",
+    "round",
+    "lt",
+    "le",
+    "gt",
+    "ge",
+):
     setattr(Unlogged, f"__{_name}__", Unlogged.__call__)
 
 UNLOGGED = Unlogged()

@@ -27,15 +27,18 @@ def _map_fields(part: Any, function: Callable[[str, Any], Any], path: str = "") 
         return function(path or "batch", part)
     if isinstance(part, Mapping):
         prefix = f"{path}_" if path else ""
-        return _mapping_like(part, {key: _map_fields(one, function, f"{prefix}{key}") for key, one in part.items()})
-    parts = [_map_fields(one, function, f"{path or 'batch'}_{place}") for place, one in enumerate(part)]
-    return type(part)(*parts) if hasattr(part, "_fields") else type(part)(parts)
+        entries = {key: _map_fields(value, function, f"{prefix}{key}") for key, value in part.items()}
+        return _mapping_like(part, entries)
+    items = [_map_fields(item, function, f"{path or 'batch'}_{index}") for index, item in enumerate(part)]
+    is_named_tuple = hasattr(part, "_fields")
+    return type(part)(*items) if is_named_tuple else type(part)(items)
 
 
 def _is_nested(part: Any) -> bool:
-    """A list without tensors, such as one of file names, is one value."""
-    is_sequence = isinstance(part, tuple | list) and any(isinstance(one, Tensor) or _is_nested(one) for one in part)
-    return is_sequence or isinstance(part, Mapping)
+    """Return whether a part of a batch holds fields. A list without tensors, such as of file names, is one value."""
+    if isinstance(part, Mapping):
+        return True
+    return isinstance(part, tuple | list) and any(isinstance(item, Tensor) or _is_nested(item) for item in part)
 
 
 def _mapping_like(like: Any, entries: dict[Any, Any]) -> Any:

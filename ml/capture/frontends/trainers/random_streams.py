@@ -31,7 +31,7 @@ SEARCHED_WORDS = (2**6, 2**12, 2**18, 2**24)
 SEEDING = ((0, torch, "manual_seed"), (0, torch.random, "manual_seed"), (1, np.random, "seed"), (2, random, "seed"))
 """The functions that seed a global generator, each with that generator's position in a state."""
 RESTORING = ((0, torch, "set_rng_state"), (1, np.random, "set_state"), (2, random, "setstate"))
-"""Those that undo it, as `torch.random.fork_rng` does."""
+"""The functions that restore a global generator, as `torch.random.fork_rng` does."""
 
 
 class RandomStreams:
@@ -95,7 +95,8 @@ class RandomStreams:
             yield
         finally:
             self._script_state = _get_state()
-            self._switch_to_loop(tuple(self._seeded_states.pop(at, state) for at, state in enumerate(loop_state)))
+            states = [self._seeded_states.pop(position, state) for position, state in enumerate(loop_state)]
+            self._switch_to_loop(tuple(states))
 
     @contextmanager
     def following_seeds(self, hook: str) -> Iterator[None]:

@@ -10,11 +10,18 @@ from typing import Any
 
 from solvent.ml.capture.config import DEFAULT_STEPS, TrainingConfig
 from solvent.ml.capture.frontends.trainers import LIGHTNING, find_loop, is_bare_module
-from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 
 OF_THE_TRAINER = (
-    "LEARNING_RATES", "SCHEDULE_INTERVAL", "CLIP_NORM", "PREPROCESS", "TARGET", "FEATURES", "MAPPED",
-)  # fmt: skip
+    "LEARNING_RATES",
+    "SCHEDULE_INTERVAL",
+    "CLIP_NORM",
+    "PREPROCESS",
+    "TARGET",
+    "FEATURES",
+    "MAPPED",
+)
 """The settings that cannot be combined with a trainer."""
 SCRIPT = "call solvent.train(trainer) in a script"
 
@@ -30,10 +37,14 @@ def find_built_loop(built: Any, data: Any, steps: int | None, epochs: int | None
 
     ``steps`` and ``epochs`` count only for a module without a trainer. Raises `UnsupportedTrainer`.
     """
-    objects = [*(built if isinstance(built, tuple | list) else [built]), *(data if isinstance(data, tuple) else [data])]
+    parts = built if isinstance(built, tuple | list) else [built]
+    loaders = data if isinstance(data, tuple) else [data]
+    objects = [*parts, *loaders]
     if not is_bare_module(objects):
         return find_loop(*objects)
-    return find_loop(*objects, steps=None if epochs else steps or DEFAULT_STEPS, epochs=epochs)
+    if epochs:
+        return find_loop(*objects, epochs=epochs)
+    return find_loop(*objects, steps=steps or DEFAULT_STEPS, epochs=epochs)
 
 
 def from_loop(
@@ -50,12 +61,15 @@ def from_loop(
     :raises UnsupportedTrainer: if they would decide about the result, or a setting contradicts the trainer.
     """
     local = {} if for_verification else loop.list_local()
-    if deciding := [name for name, decides in local.items() if decides]:
+    deciding = [name for name, decides in local.items() if decides]
+    if deciding:
         raise UnsupportedTrainer(f"{', '.join(deciding)} cannot run in a task file: remove it, or {SCRIPT}")
     if local:
         warn(f"A task file only trains, without {', '.join(local)}. To run them too, {SCRIPT}.")
     config = loop.record(**settings)
     for name in OF_THE_TRAINER:
-        if names.get(name) is not None and (name, names[name]) != ("CLIP_NORM", config.clip_norm):
+        value = names.get(name)
+        repeats_trainer = name == "CLIP_NORM" and value == config.clip_norm
+        if value is not None and not repeats_trainer:
             raise UnsupportedTrainer(f"{name} cannot be combined with a trainer, which decides that: remove it")
     return config

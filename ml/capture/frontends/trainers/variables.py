@@ -35,10 +35,10 @@ class Snapshot:
                 for buffer in place.holder.get("_buffers", {}).values():
                     arrays.pop(id(buffer), None)
         self._copies: list[tuple[Any, Any]] = []
-        room = MOST_COPIED_BYTES
+        bytes_left = MOST_COPIED_BYTES
         for array in sorted(arrays.values(), key=lambda array: array.nbytes):
-            room -= array.nbytes
-            if room >= 0:
+            bytes_left -= array.nbytes
+            if bytes_left >= 0:
                 self._copies.append((array, _copy_array(array)))
 
     def has_changed(self) -> bool:
@@ -77,7 +77,10 @@ def _copy_array(array: Any) -> Any:
 def _list_values(variables: Iterable[Mapping[Any, Any]]) -> Iterator[Any]:
     for by_name in variables:
         for value in by_name.values():
-            yield from value if type(value) is tuple else (value,)
+            if type(value) is tuple:
+                yield from value
+            else:
+                yield value
 
 
 def _is_writable(value: Any) -> bool:
@@ -88,8 +91,11 @@ def _is_writable(value: Any) -> bool:
 
 
 def _is_equal(array: Any, earlier: Any) -> bool:
-    """NaN equals NaN here."""
-    return array.shape == earlier.shape and bool(((array == earlier) | ((array != array) & (earlier != earlier))).all())
+    """Return whether two tensors or arrays have the same values. NaN equals NaN here."""
+    if array.shape != earlier.shape:
+        return False
+    are_both_nan = (array != array) & (earlier != earlier)
+    return bool(((array == earlier) | are_both_nan).all())
 
 
 @contextmanager

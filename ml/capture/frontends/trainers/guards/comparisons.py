@@ -57,7 +57,9 @@ class _Tracer:
 
     def on_call(self, frame: FrameType, *_: Any) -> Any:
         frame.f_trace_lines = _is_script(frame)
-        return self._on_event if frame.f_trace_lines or _is_in_operand(frame.f_back) else None
+        if frame.f_trace_lines or _is_in_operand(frame.f_back):
+            return self._on_event
+        return None
 
     def _on_event(self, frame: FrameType, event: str, result: Any) -> Any:
         if event == "line":
@@ -138,7 +140,7 @@ def _name_function(node: ast.AST) -> str:
 @functools.lru_cache(maxsize=1024)
 def _find_operands(code: CodeType) -> dict[int, list[ast.expr]]:
     """Return the operands of a function's comparisons, by each line that they cover."""
-    own_lines = {line for _, _, line in code.co_lines()}
+    own_lines = {line for _, _, line in code.co_lines() if line is not None}
     can_stop = not STOP_FLAGS.isdisjoint(code.co_names)
     by_line: dict[int, list[ast.expr]] = {}
     for node in _parse(code.co_filename):

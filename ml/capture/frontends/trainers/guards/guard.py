@@ -62,7 +62,7 @@ class Guard:
         self._first_shapes: Shapes = ()
         self._batch = MicroBatch({})
         self._batches: Iterator[MicroBatch] = iter(())
-        """Those that the replay has yet to see."""
+        """The recorded batches that the replay has yet to see."""
         self._update = 1
         """The number of the current or next update, as messages give it."""
 
@@ -235,7 +235,9 @@ class Guard:
 
     def evaluating(self) -> AbstractContextManager[None]:
         """Run an evaluation in this block. Between two parts it may use the weights, and is not slowed down."""
-        return nullcontext() if self._weights and self._weights.is_mid_part else self.paused()
+        if self._weights and self._weights.is_mid_part:
+            return nullcontext()
+        return self.paused()
 
     def note_users_code(self) -> None:
         """Note that code of the user's runs, so that the next loss has to be checked."""

@@ -84,19 +84,19 @@ class LossGuard:
                 self.digester.release()
 
     def _explain(self, digest: StepDigest, counters: Mapping[str, Any], update: int) -> str:
-        new = [operation for operation in digest.operations if operation.signature not in self._signatures]
-        source = _read_source(new[0]) if new else ""
-        place = f" The first difference is at {_locate(new[0])}: `{source}`." if source else ""
+        new_operations = [operation for operation in digest.operations if operation.signature not in self._signatures]
+        source = _read_source(new_operations[0]) if new_operations else ""
+        location = f" The first difference is at {_locate(new_operations[0])}: `{source}`." if source else ""
         changed, added = self._compare_variables(counters)
         when = f" (seen in update {update})" if update else ""
         words = set(re.findall(r"\w+", source))
         if names := _join_names(variable for variable in (*changed, *added) if variable.key in words):
-            return f"the loss depends on {names}, which changes during training{when}.{place} {ONE_PROGRAM}"
+            return f"the loss depends on {names}, which changes during training{when}.{location} {ONE_PROGRAM}"
         codes = {operation.code for operation in digest.operations if operation.code is not None}
         words = {word for code in codes for word in (*code.co_names, *code.co_freevars, *code.co_varnames)}
         names = _join_names(variable for variable in changed if variable.key in words or variable.is_of_layer)
         suspects = f" Of the variables that it may read, these have changed: {names}." if names else ""
-        return f"what the loss computes changes during training{when}.{place}{suspects} {ONE_PROGRAM}"
+        return f"what the loss computes changes during training{when}.{location}{suspects} {ONE_PROGRAM}"
 
     def _compare_variables(self, counters: Mapping[str, Any]) -> tuple[list[Variable], list[Variable]]:
         """Return the variables that have changed since the first digest, and those that are new."""

@@ -41,7 +41,7 @@ ENTRY = "StepDigester._run"
 
 
 class Layout(NamedTuple):
-    """All that a placeholder has."""
+    """The dtype, shape and strides of a tensor, which are all that a placeholder has."""
 
     dtype: torch.dtype
     shape: tuple[int, ...]
@@ -121,7 +121,8 @@ def _infer_results(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> An
 
     def describe(result: Any) -> Any:
         if isinstance(result, tuple | list):
-            return (list if isinstance(result, list) else tuple)(map(describe, result))
+            parts = [describe(part) for part in result]
+            return parts if isinstance(result, list) else tuple(parts)
         if not isinstance(result, Tensor):
             return result
         if id(result) in positions:
@@ -149,7 +150,7 @@ class _Operator(NamedTuple):
 @functools.cache
 def _inspect(func: Any) -> _Operator:
     arguments = enumerate(func._schema.arguments)
-    written = tuple((at, arg.name) for at, arg in arguments if arg.alias_info and arg.alias_info.is_write)
+    written = tuple((position, arg.name) for position, arg in arguments if arg.alias_info and arg.alias_info.is_write)
     name = func._schema.name.removeprefix("aten::")
     is_random = torch.Tag.nondeterministic_seeded in func.tags
     return _Operator(
@@ -255,7 +256,7 @@ class Dataflow(TorchDispatchMode):
             self.has_drawn_scalar |= isinstance(result, Tensor) and result.numel() == 1
         signature = (operator.name, repr(options), *constants)
         operation = Operation(tuple(filter(None, digests)), signature, *self._find_caller())
-        written = [args[at] if at < len(args) else kwargs.get(name) for at, name in operator.written]
+        written = [args[index] if index < len(args) else kwargs.get(name) for index, name in operator.written]
         for position, tensor in enumerate(_list_tensors((result, written) if written else result)):
             self._digests[tensor.untyped_storage()] = f"{digest}.{position}"
             self.operations.setdefault(f"{digest}.{position}", operation)

@@ -17,7 +17,7 @@ RATE = "the learning rate"
 
 
 class Transcript:
-    """Mutable. Each entry holds only the settings that differ from the entry before."""
+    """The events of a dry run. Mutable. Each entry holds only the settings that differ from the entry before."""
 
     def __init__(self) -> None:
         self._entries: list[dict[str, Any]] = []
@@ -41,10 +41,14 @@ class Transcript:
 
     def validate(self, event: str, settings: Settings, update: int) -> None:
         """Raise `UnsupportedTrainer` unless this is the dry run's next event."""
-        self._settings.update(self._entries[self._position] if self._position < len(self._entries) else {EVENT: "none"})
+        if self._position < len(self._entries):
+            self._settings.update(self._entries[self._position])
+        else:
+            self._settings[EVENT] = "none"
         self._position += 1
         for name, value in {EVENT: event, **settings}.items():
-            if value != (recorded := self._settings.get(name)):
+            recorded = self._settings.get(name)
+            if value != recorded:
                 advice = "use a scheduler" if name == RATE else "set it before the call, or between two calls"
                 raise UnsupportedTrainer(
                     f"a callback changes {name}: in update {update} it is {value!r:.80}, but the task has "

@@ -150,7 +150,7 @@ class WeightGuard(TorchFunctionMode, ABC):
             arguments = args[:1] if function_name in CONVERSIONS else (*args, *(kwargs or {}).values())
             for tensor in _find_tensors(arguments):
                 if name := self._names.get(_identify(tensor)):
-                    self._find_user(name)
+                    self._report_use(name)
         return func(*args, **(kwargs or {}))
 
     def _on_gradient(self, parameter: Tensor, is_cleared: bool) -> None:
@@ -164,7 +164,7 @@ class WeightGuard(TorchFunctionMode, ABC):
                 name = GRADIENT + self._names.get(_identify(parameter), "a parameter")
                 self.validate_gradient_use(name)
                 if is_users(get_module(frame)):
-                    self._find_user(name)
+                    self._report_use(name)
                 return
             if get_module(frame).startswith("torch.optim."):
                 return
@@ -176,10 +176,14 @@ class WeightGuard(TorchFunctionMode, ABC):
                 f"{self.step_hook} uses {name}, but gradients stay on the worker: remove that from the callback"
             )
 
-    def _find_user(self, name: str) -> None:
-        """The library's loop itself only moves tensors. And while it fails, a refusal would hide the cause."""
-        if sys.exception() is self._outer_exception and (caller := name_caller()):
-            update = self._updates + self.is_mid_update
+    def _report_use(self, name: str) -> None:
+        """Report the hook that uses a tensor, if any does: the library's loop itself only moves tensors."""
+        # While the loop fails, a refusal would hide the cause.
+        if sys.exception() is not self._outer_exception:
+            return
+        caller = name_caller()
+        if caller:
+            update = self._updates + 1 if self.is_mid_update else self._updates
             self._on_use(name, MID_PART.format(caller=caller, name=name, update=update))
 
     def _is_constant(self, name: str) -> bool:
@@ -191,7 +195,7 @@ class WeightGuard(TorchFunctionMode, ABC):
 
 
 class DryRunWeightGuard(WeightGuard):
-    """In the dry run, where the ends of the parts are not yet known. It undoes what hooks write."""
+    """The guard of the dry run, in which the ends of the parts are not yet known. It undoes what hooks write."""
 
     def __init__(self, model: nn.Module, written: Collection[str]) -> None:
         super().__init__(model, written)
@@ -234,7 +238,7 @@ class DryRunWeightGuard(WeightGuard):
 
 
 class ReplayWeightGuard(WeightGuard):
-    """In the replay, where the model and the optimizer hold the network's results."""
+    """The guard of the replay, in which the model and the optimizer hold the network's results."""
 
     def __init__(self, model: nn.Module, written: Collection[str], optimizer: Optimizer) -> None:
         super().__init__(model, written)
@@ -242,7 +246,7 @@ class ReplayWeightGuard(WeightGuard):
         self._trained = _find_groups(optimizer)
         self._checksums = self._compute_checksums()
         self._used_constants: set[str] = set()
-        """Those that a hook has used since the last batch. A write to one might be undone before the part ends."""
+        """The constants that a hook has used since the last batch. A write might be undone before the part ends."""
 
     def _on_use(self, name: str, refusal: str) -> None:
         if self._is_constant(name):

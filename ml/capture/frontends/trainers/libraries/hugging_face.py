@@ -13,11 +13,12 @@ from unittest import mock
 
 import torch
 from torch import Tensor, nn
-from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, TrainerControl
+from transformers import Trainer, TrainerCallback, TrainerControl
 
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
+from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_schedules
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
@@ -27,10 +28,16 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
     Unknown,
     UnknownMetric,
 )
+from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
+    OF_THE_LOOP,
+    list_early_stopping,
+    list_local_features,
+    reads_each_epoch,
+    validate_trainer,
+)
 from solvent.ml.capture.frontends.trainers.libraries.preference_losses import prepare_batch, weighing_rows
-from solvent.ml.capture.frontends.trainers.libraries.training_arguments import LIBRARIES, validate_arguments
-from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import validate_kind
-from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.libraries.training_arguments import LIBRARIES
+from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
     assigning,
@@ -44,18 +51,13 @@ from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.trace.fused_heads import with_plain_heads
 from solvent.ml.capture.trace.side_effects import Unread
 from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.moved import forward
 
-COUNT, ACCUMULATED = "num_items_in_batch", "current_gradient_accumulation_steps"
+__getattr__ = forward(__name__)
+
+COUNT = "num_items_in_batch"
+ACCUMULATED = "current_gradient_accumulation_steps"
 RESUME = "resume_from_checkpoint"
-OF_THE_LOOP = ("DefaultFlowCallback", "_OptimizerZeroGradCallback")
-"""The callbacks that are part of the loop itself, and so stay in a quiet run."""
-REPORTING = ("transformers.trainer_callback", "transformers.integrations.", "transformers.utils.notebook")
-"""The modules whose callbacks only report, or stop training after an evaluation."""
-BETWEEN_PARTS = (
-    "on_init_end", "on_train_begin", "on_log", "on_epoch_end", "on_evaluate", "on_prediction_step", "on_predict",
-    "on_save", "on_push_begin", "on_train_end",
-)  # fmt: skip
-"""The events that do not bear on the steps. A library's own callback handles the others to change the training."""
 BY_METRIC = ("ReduceLROnPlateau", "GreedyLR")
 """The schedulers that follow the evaluation."""
 
@@ -65,7 +67,8 @@ class TransformersLoop(LibraryLoop):
 
     def __init__(self, trainer: Any, keywords: Mapping[str, Any]) -> None:
         super().__init__(_with_companions(unwrap(trainer.model), trainer))
-        self.trainer, self.seed = trainer, trainer.args.seed
+        self.trainer = trainer
+        self.seed = trainer.args.seed
         self._keywords = keywords
         self._state = trainer.state
         self._own_optimizer: torch.optim.Optimizer | None = None
@@ -80,51 +83,19 @@ class TransformersLoop(LibraryLoop):
         return super().record(seed, order_seed, processor=processor, **settings)
 
     def validate(self) -> None:
-        trainer = self.trainer
-        validate_kind(trainer)
-        validate_arguments(trainer.args, trainer.optimizer is not None or trainer.optimizer_cls_and_kwargs is not None)
-        if trainer.model_init is not None:
-            raise UnsupportedTrainer("model_init is not supported; pass model=model_init()")
-        for name in (type(layer).__name__ for layer in _list_losses(trainer)):
-            if name.startswith("Cached"):
-                raise UnsupportedTrainer(
-                    f"{name} has a backward pass of its own, to save memory; use {name.removeprefix('Cached')}"
-                )
-        for callback in self._list_own_callbacks():
-            if hooks := [name for name in _list_step_hooks(callback) if not is_users_hook(callback, name)]:
-                raise UnsupportedTrainer(
-                    f"the callback {type(callback).__name__} has {', '.join(hooks)}, but steps run on the network: "
-                    "remove it with trainer.remove_callback"
-                )
-            if refusal := find_use_of_weights(callback, _list_step_hooks(callback)):
-                raise UnsupportedTrainer(refusal)
-
-    def _list_own_callbacks(self) -> list[Any]:
-        """Return the callbacks that are not known to be harmless."""
-
-        def is_known(kind: type) -> bool:
-            is_model_card = kind.__module__.startswith("sentence_transformers.") and "ModelCard" in kind.__name__
-            return is_model_card or kind.__module__.startswith(REPORTING) or kind.__name__ in OF_THE_LOOP
-
-        return [one for one in self.trainer.callback_handler.callbacks if not is_known(type(one))]
+        validate_trainer(self.trainer)
 
     def list_local(self) -> dict[str, bool]:
-        arguments = self.trainer.args
-        stopping = [one for one in self.trainer.callback_handler.callbacks if isinstance(one, EarlyStoppingCallback)]
-        found = {type(callback).__name__: bool(_list_step_hooks(callback)) for callback in self._list_own_callbacks()}
-        found |= {type(callback).__name__: True for callback in stopping}
-        found |= {"load_best_model_at_end": True} if arguments.load_best_model_at_end else {}
-        found |= {"eval_strategy": False} if arguments.eval_strategy != "no" else {}
-        return found | {name: False for name in ("report_to", "push_to_hub") if getattr(arguments, name)}
+        return list_local_features(self.trainer)
 
     def find_checkpoint(self) -> Any:
         return self._keywords.get(RESUME) or None
 
     def prepare_undo(self) -> Callable[[], None]:
-        scheduler, callbacks = self.trainer.lr_scheduler, self.trainer.callback_handler.callbacks
+        scheduler = self.trainer.lr_scheduler
         state = copy.deepcopy(scheduler.state_dict()) if scheduler else {}
-        stopping = [one for one in callbacks if isinstance(one, EarlyStoppingCallback)]
-        counts = [(one, one.early_stopping_patience_counter) for one in stopping]
+        stopping = list_early_stopping(self.trainer)
+        counts = [(callback, callback.early_stopping_patience_counter) for callback in stopping]
 
         def undo() -> None:
             if scheduler:
@@ -136,12 +107,12 @@ class TransformersLoop(LibraryLoop):
 
     def _fit(self, step: Step, is_quiet: bool) -> Any:
         trainer = self.trainer
-        own = self._own_loss
+        own_loss = self._own_loss
 
-        def compute_loss(model: nn.Module, inputs: Any, *others: Any, **named: Any) -> Any:
+        def compute_loss(model: nn.Module, inputs: Any, *args: Any, **kwargs: Any) -> Any:
             if not model.training:  # an evaluation
-                return own(model, inputs, *others, **named)
-            if others or named.get("return_outputs"):
+                return own_loss(model, inputs, *args, **kwargs)
+            if args or kwargs.get("return_outputs"):
                 raise UnsupportedTrainer("training_step reads the model's outputs; move that into compute_loss")
             if type(trainer.lr_scheduler).__name__ in BY_METRIC:
                 raise UnsupportedTrainer(
@@ -150,9 +121,8 @@ class TransformersLoop(LibraryLoop):
                 )
             self._state = trainer.state
             self._running_model = model
-            return step(
-                {**prepare_batch(trainer, inputs), COUNT: named.get(COUNT)}, lambda: own(model, inputs, **named)
-            )
+            batch = {**prepare_batch(trainer, inputs), COUNT: kwargs.get(COUNT)}
+            return step(batch, lambda: own_loss(model, inputs, **kwargs))
 
         scaler = trainer.accelerator.scaler
         with ExitStack() as stack:
@@ -166,15 +136,14 @@ class TransformersLoop(LibraryLoop):
                 is_estimated = trainer.args.gradient_accumulation_steps > 1 or not self._has_batch_losses
                 if is_estimated and is_users_hook(trainer, "training_step"):
                     stack.enter_context(_hiding_batch_losses(trainer))
-            loading = trainer.accelerator.dataloader_config
-            data_seed = self.order_seed if loading.data_seed is None else loading.data_seed
-            stack.enter_context(assigning(loading, data_seed=data_seed))
+            loader_config = trainer.accelerator.dataloader_config
+            data_seed = self.order_seed if loader_config.data_seed is None else loader_config.data_seed
+            stack.enter_context(assigning(loader_config, data_seed=data_seed))
             if trainer.optimizer is None:
-                trainer.optimizer = self._own_optimizer = self._own_optimizer or trainer.create_optimizer()
-            optimizer = trainer.optimizer
-            while hasattr(optimizer, "optimizer"):  # Accelerate's wrapper, after an earlier call
-                optimizer = optimizer.optimizer
-            stack.enter_context(self._watching(optimizer, is_quiet))
+                if self._own_optimizer is None:
+                    self._own_optimizer = trainer.create_optimizer()
+                trainer.optimizer = self._own_optimizer
+            stack.enter_context(self._watching(_unwrap_optimizer(trainer.optimizer), is_quiet))
             stack.enter_context(assigning(trainer, compute_loss=compute_loss))
             keywords = {name: value for name, value in self._keywords.items() if name != RESUME}
             if self.checkpoint is not None:
@@ -232,15 +201,17 @@ class TransformersLoop(LibraryLoop):
 
     def _at_stops_only(self) -> Callable[..., None]:
         """Wrap the trainer's method, so that it never evaluates or saves the weights of a later update."""
-        trainer, own = self.trainer, self.trainer._maybe_log_save_evaluate
+        trainer = self.trainer
+        original = trainer._maybe_log_save_evaluate
 
-        def log_save_evaluate(*given: Any, **named: Any) -> None:
-            if (trainer.control.should_evaluate or trainer.control.should_save) and self._updates not in self.stops:
+        def log_save_evaluate(*args: Any, **kwargs: Any) -> None:
+            reads_weights = trainer.control.should_evaluate or trainer.control.should_save
+            if reads_weights and self._updates not in self.stops:
                 raise UnsupportedTrainer(
                     f"a callback asks to evaluate or save after update {self._updates}, in the middle of a task; "
                     "use eval_steps and save_steps"
                 )
-            own(*given, **named)
+            original(*args, **kwargs)
 
         return log_save_evaluate
 
@@ -248,13 +219,19 @@ class TransformersLoop(LibraryLoop):
     def _quiet(self) -> Iterator[None]:
         """Turn off what the loop does besides training, and mixed precision. Restore the trainer afterwards."""
         trainer = self.trainer
-        handler, arguments = copy.copy(trainer.callback_handler), copy.copy(trainer.args)
-        handler.callbacks = [one for one in handler.callbacks if type(one).__name__ in OF_THE_LOOP]
+        handler = copy.copy(trainer.callback_handler)
+        arguments = copy.copy(trainer.args)
+        handler.callbacks = [callback for callback in handler.callbacks if type(callback).__name__ in OF_THE_LOOP]
         handler.callbacks.append(self._watch_epochs())
         vars(arguments).update(
-            activation_checkpointing=False, eval_on_start=False, push_to_hub=False, load_best_model_at_end=False,
-            dataloader_pin_memory=False, dataloader_persistent_workers=False, _setup_devices=torch.device("cpu"),
-        )  # fmt: skip
+            activation_checkpointing=False,
+            eval_on_start=False,
+            push_to_hub=False,
+            load_best_model_at_end=False,
+            dataloader_pin_memory=False,
+            dataloader_persistent_workers=False,
+            _setup_devices=torch.device("cpu"),
+        )
         with (
             keeping_variables([*self._list_roots(), *list_data_roots([trainer.train_dataset, trainer.data_collator])]),
             assigning(trainer.accelerator, native_amp=False, scaler=None, device_placement=False),
@@ -266,15 +243,18 @@ class TransformersLoop(LibraryLoop):
             yield
 
     def _note_flow(self, *_: Any, **__: Any) -> None:
+        """Note where the trainer would evaluate or save, instead of doing it."""
         control = self.trainer.control
         if control.should_evaluate or control.should_save:
             self._note_read()
-        control.should_evaluate = control.should_save = control.should_log = False
+        control.should_evaluate = False
+        control.should_save = False
+        control.should_log = False
 
     def _watch_epochs(self) -> Any:
         """Return a callback that notes the end of each epoch, if one of the user's may read the weights there."""
         watcher = TrainerCallback()
-        if any("on_epoch_end" in list_overridden(one, TrainerCallback) for one in self._list_own_callbacks()):
+        if reads_each_epoch(self.trainer):
             watcher.on_epoch_end = lambda *_, **__: self._note_read()
         return watcher
 
@@ -289,7 +269,8 @@ class TransformersLoop(LibraryLoop):
 
         with ExitStack() as stack:
             for layer in self.model.modules():
-                if any(one is not None and one.requires_grad for one in layer._parameters.values()):
+                parameters = layer._parameters.values()
+                if any(parameter is not None and parameter.requires_grad for parameter in parameters):
                     stack.enter_context(layer.register_forward_pre_hook(refuse))
             yield
 
@@ -313,9 +294,7 @@ class TransformersLoop(LibraryLoop):
 
     def _read_settings(self) -> Settings:
         trainer = self.trainer
-        optimizer = trainer.optimizer
-        while hasattr(optimizer, "optimizer"):
-            optimizer = optimizer.optimizer
+        optimizer = _unwrap_optimizer(trainer.optimizer)
         return read_schedules([trainer.lr_scheduler]) | {
             "the optimizer": "the first one" if optimizer is self.optimizer else "another one",
             "max_grad_norm": trainer.args.max_grad_norm,
@@ -350,17 +329,24 @@ class TransformersLoop(LibraryLoop):
             _without_false_warning(),
         ):
             loss: Tensor = self._own_loss(self._running_model, batch, num_items_in_batch=count)
-        if isinstance(collected := logs.get("_metrics"), dict):  # by TRL
+        collected = logs.get("_metrics")  # by TRL
+        if isinstance(collected, dict):
             self._unlogged_names.update(collected.get("train", ()))
         return loss
 
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
-        trainer, count = self.trainer, batch.pop(COUNT, None)
-        logs = {name: copy.copy(one) for name, one in vars(trainer).items() if type(one) in (list, dict, int, float)}
-        logs |= {"_metrics": copy.deepcopy(trainer._metrics)} if hasattr(trainer, "_metrics") else {}
-        logs |= {ACCUMULATED: counters.get(ACCUMULATED, 1), "state": self._state}
+        trainer = self.trainer
+        count = batch.pop(COUNT, None)
+        # The loss gets copies of the trainer's containers and numbers, so that what it collects there is discarded.
+        attributes = {
+            name: copy.copy(value) for name, value in vars(trainer).items() if type(value) in (list, dict, int, float)
+        }
+        if hasattr(trainer, "_metrics"):
+            attributes["_metrics"] = copy.deepcopy(trainer._metrics)
+        attributes[ACCUMULATED] = counters.get(ACCUMULATED, 1)
+        attributes["state"] = self._state
         with (
-            assigning(trainer, **logs, log=UNLOGGED, track_loss_components=UNLOGGED),
+            assigning(trainer, **attributes, log=UNLOGGED, track_loss_components=UNLOGGED),
             assigning(self._state, **counters),
             assigning(trainer.accelerator, gather_for_metrics=UNLOGGED),
             with_plain_heads(),
@@ -395,8 +381,11 @@ def _hiding_batch_losses(trainer: Any) -> Iterator[None]:
         yield
 
 
-def _list_step_hooks(callback: Any) -> list[str]:
-    return [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]
+def _unwrap_optimizer(optimizer: Any) -> Any:
+    """Return the optimizer inside Accelerate's wrappers, which a trainer has once it has begun to train."""
+    while hasattr(optimizer, "optimizer"):
+        optimizer = optimizer.optimizer
+    return optimizer
 
 
 @functools.cache
@@ -412,25 +401,21 @@ def _without_false_warning() -> AbstractContextManager[None]:
     return assigning(logging.getLogger("sentence_transformers.util.similarity"), disabled=True)
 
 
-def _list_losses(trainer: Any) -> list[nn.Module]:
-    """Return the loss modules of a trainer of Sentence Transformers, with those that they wrap."""
-    given = getattr(trainer, "loss", None)
-    losses = given.values() if isinstance(given, dict) else [given]
-    found = (layer for loss in losses if isinstance(loss, nn.Module) for layer in loss.modules())
-    return [layer for layer in found if type(layer).__name__.endswith("Loss")]
-
-
 def _with_companions(model: nn.Module, trainer: Any) -> nn.Module:
     """Return the model, or a view of it that also holds the trainer's other modules, such as DPO's ``ref_model``."""
-    known = {id(one) for one in (*model.parameters(), *model.buffers())}
-    others = {
-        name: one
-        for name, one in vars(trainer).items()
-        if isinstance(one, nn.Module) and any(id(own) not in known for own in (*one.parameters(), *one.buffers()))
+    model_tensors = _identify_tensors(model)
+    companions = {
+        f"trainer_{name}": value
+        for name, value in vars(trainer).items()
+        if isinstance(value, nn.Module) and not _identify_tensors(value) <= model_tensors
     }
-    if not others:
+    if not companions:
         return model
     view: nn.Module = object.__new__(type(model))
-    vars(view).update(vars(model), _modules={**model._modules, **{f"trainer_{key}": others[key] for key in others}})
+    vars(view).update(vars(model), _modules={**model._modules, **companions})
     vars(view)[UNSAVED] = view._modules.keys() - model._modules.keys()
     return view
+
+
+def _identify_tensors(module: nn.Module) -> set[int]:
+    return {id(tensor) for tensor in (*module.parameters(), *module.buffers())}

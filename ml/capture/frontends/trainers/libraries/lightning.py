@@ -18,14 +18,24 @@ import torch
 from torch import Tensor
 from torch.utils._pytree import tree_leaves, tree_map
 
-from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
+from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_options, read_schedules
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import BatchLoss, IncompleteLogs
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
+from solvent.ml.capture.frontends.trainers.libraries.lightning_support import (
+    DECIDING,
+    OF_THE_LOOP,
+    is_kind,
+    list_callbacks,
+    list_local_callbacks,
+    reads_each_epoch,
+    validate_trainer,
+)
 from solvent.ml.capture.frontends.trainers.libraries.logged_metrics import LoggedMetrics, log_as_unknown
-from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step, UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
     assigning,
@@ -37,25 +47,15 @@ from solvent.ml.capture.frontends.trainers.patching import (
 )
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.trace.python_state import PythonState
+from solvent.moved import forward
 from solvent.runtime.errors import SolventError
 
-OF_GRADIENTS = ("backward", "on_before_backward", "on_after_backward", "on_before_optimizer_step")
-"""The module's hooks that need the gradients, which stay on the worker."""
-OF_THE_LOOP = ("GradientAccumulationScheduler",)
-"""The callbacks that are part of the loop itself, and so stay in a quiet run."""
-REPORTING = ("ProgressBar", "ModelSummary", "LearningRateMonitor", "DeviceStatsMonitor")
-"""The classes of callbacks that never read weights."""
-DECIDING = ("ModelCheckpoint", "EarlyStopping")
-"""Those that read them, or the validation's metrics, at the end of an epoch or of a validation."""
-BETWEEN_PARTS = (
-    "on_fit_start", "on_train_start", "on_train_epoch_end", "on_train_end", "on_fit_end", "on_exception",
-    "on_validation", "on_sanity_check", "on_test", "on_predict", "on_save_checkpoint", "on_load_checkpoint",
-)  # fmt: skip
-"""How the events begin that do not bear on the steps. Lightning's own callbacks handle the others to change them."""
-PRECISIONS = ("32-true", "16-mixed", "bf16-mixed")
+__getattr__ = forward(__name__)
+
 DATA = ("train_dataloaders", "val_dataloaders", "datamodule")
 """The arguments of ``fit`` that hold the user's data."""
 OF_THE_TRAINER = ("current_epoch", "global_step")
+"""The counters that a module reads from its trainer."""
 
 
 class LightningLoop(LibraryLoop):
@@ -63,12 +63,19 @@ class LightningLoop(LibraryLoop):
 
     def __init__(self, library: Any, trainer: Any, module: Any, keywords: Mapping[str, Any]) -> None:
         super().__init__(module)
-        self.library, self.trainer, self.module = library, trainer, module
+        self.library = library
+        self.trainer = trainer
+        self.module = module
         self._keywords = keywords
         self.data = [keywords[name] for name in DATA if name in keywords]
-        self._running, self._place = trainer, dict[str, int]()
+        self._running = trainer
+        """The trainer of the current or latest run: the user's, or a quiet run's copy of it."""
+        self._step_arguments: dict[str, int] = {}
+        """What ``training_step`` gets besides the batch: ``batch_idx``, if it takes that."""
         self._configured: Any = None
+        """The result of the first call of ``configure_optimizers``, which all runs share."""
         self._configuration: list[Any] = []
+        """A description of that result, from before any run changed it."""
         self._own_step = bind_late(module, "training_step")
         self._metrics = LoggedMetrics()
         self._output_names: set[str] = set()
@@ -83,66 +90,25 @@ class LightningLoop(LibraryLoop):
     ) -> LightningLoop:
         """Return the loop of ([trainer,] module, *data). Raises `UnsupportedTrainer`."""
         if isinstance(given[0], library.Trainer):
+            trainer = given[0]
             if steps is not None or epochs is not None:
                 raise UnsupportedTrainer("a Trainer has its own length: set max_steps or max_epochs there")
-            if not given[1:] or not isinstance(given[1], library.LightningModule):
+            if len(given) < 2 or not isinstance(given[1], library.LightningModule):
                 raise UnsupportedTrainer("after Lightning's Trainer, pass what fit() takes: the module and its loader")
-            return cls(library, given[0], given[1], name_arguments(given[0], "fit", given[2:], keywords, skipped=1))
-        if (steps is None) == (epochs is None) or (epochs or 0) % 1:
-            raise UnsupportedTrainer("a LightningModule without a Trainer needs either steps or whole epochs")
-        with _silencing(library):
-            trainer = library.Trainer(
-                max_steps=steps or -1, max_epochs=int(epochs or -1), accelerator="cpu", logger=False,
-                enable_checkpointing=False, enable_progress_bar=False, enable_model_summary=False,
-            )  # fmt: skip
-        return cls(library, trainer, given[0], name_arguments(trainer, "fit", given[1:], keywords, skipped=1))
+            module, *data = given[1:]
+        else:
+            trainer = _build_trainer(library, steps, epochs)
+            module, *data = given
+        return cls(library, trainer, module, name_arguments(trainer, "fit", data, keywords, skipped=1))
 
     def validate(self) -> None:
-        trainer, module = self.trainer, self.module
-        wrong = [
-            f"{type(module).__name__}.{name} needs the gradients, which stay on the worker"
-            for name in list_overridden(module, self.library.LightningModule, OF_GRADIENTS)
-        ]
-        if not module.automatic_optimization:
-            wrong.append("automatic_optimization=False is not supported: write the step() function of a task file")
-        if trainer.precision not in PRECISIONS:
-            wrong.append(f"precision={trainer.precision!r} is not supported: use one of {', '.join(PRECISIONS)}")
-        if type(trainer.strategy) is not self.library.strategies.SingleDeviceStrategy:
-            wrong.append(f"strategy={type(trainer.strategy).__name__} is not supported: set devices=1")
-        if not type(trainer.precision_plugin).__module__.startswith(self.library.__name__):
-            wrong.append(f"plugins={type(trainer.precision_plugin).__name__} is not supported")
-        if trainer.max_steps == -1 and trainer.max_epochs in (None, -1):
-            wrong.append("the length of training must be known in advance: set max_epochs or max_steps, not max_time")
-        if getattr(trainer, "_val_check_time_interval", None):
-            wrong.append("val_check_interval must count batches, not time")
-        wrong += filter(None, map(self._find_objection, self._list_callbacks()))
-        if wrong:
-            raise UnsupportedTrainer("; ".join(wrong))
+        validate_trainer(self.library, self.trainer, self.module)
 
     def _list_callbacks(self) -> list[Any]:
-        own = self.module.configure_callbacks() or []
-        return [*self.trainer.callbacks, *(own if isinstance(own, Sequence) else [own])]
-
-    def _is(self, callback: Any, names: Sequence[str]) -> bool:
-        return isinstance(callback, tuple(getattr(self.library.callbacks, name) for name in names))
-
-    def _find_objection(self, callback: Any) -> str | None:
-        if self._is(callback, ["Timer"]) or getattr(callback, "_train_time_interval", None):
-            return "max_time, Timer and train_time_interval are not supported: count steps or epochs"
-        hooks = [hook for hook in self._list_step_hooks(callback) if not is_users_hook(callback, hook)]
-        if not hooks:
-            return find_use_of_weights(callback, self._list_step_hooks(callback))
-        return f"the callback {type(callback).__name__} has {', '.join(hooks)}, but steps run on the network: remove it"
-
-    def _list_step_hooks(self, callback: Any) -> list[str]:
-        if self._is(callback, (*OF_THE_LOOP, *REPORTING, *DECIDING)):
-            return []
-        return [hook for hook in list_overridden(callback, self.library.Callback) if not hook.startswith(BETWEEN_PARTS)]
+        return list_callbacks(self.trainer, self.module)
 
     def list_local(self) -> dict[str, bool]:
-        harmless = (*OF_THE_LOOP, *REPORTING, "ModelCheckpoint")
-        own = [one for one in self._list_callbacks() if not self._is(one, harmless) or getattr(one, "monitor", None)]
-        return {type(one).__name__: self._is(one, DECIDING) or bool(self._list_step_hooks(one)) for one in own}
+        return list_local_callbacks(self.library, self._list_callbacks())
 
     def find_checkpoint(self) -> Any:
         # The quiet runs have no ModelCheckpoint, which knows what "last" and "best" are.
@@ -154,11 +120,12 @@ class LightningLoop(LibraryLoop):
 
     def prepare_undo(self) -> Callable[[], None]:
         trainer = self.trainer
-        held = self._copy(vars(trainer), trainer)
-        states = [(one, copy.deepcopy(one.state_dict())) for one in trainer.callbacks if self._is(one, DECIDING)]
+        attributes = self._copy(vars(trainer), trainer)
+        deciding = [callback for callback in trainer.callbacks if is_kind(self.library, callback, DECIDING)]
+        states = [(callback, copy.deepcopy(callback.state_dict())) for callback in deciding]
 
         def undo() -> None:
-            vars(trainer).update(held)
+            vars(trainer).update(attributes)
             for callback, state in states:
                 callback.load_state_dict(state)
 
@@ -166,33 +133,31 @@ class LightningLoop(LibraryLoop):
 
     def _copy(self, value: Any, *kept: Any) -> Any:
         """Copy the trainer or its attributes, but not the user's objects in them."""
-        module, trainer = self.module, self.trainer
+        module = self.module
+        trainer = self.trainer
         shared = (module, *module.parameters(), *self.data, *trainer.callbacks, *trainer.loggers, trainer.profiler)
-        return copy.deepcopy(value, {id(one): one for one in (*shared, *kept)})
+        return copy.deepcopy(value, {id(part): part for part in (*shared, *kept)})
 
     def _fit(self, step: Step, is_quiet: bool) -> Any:
-        module, own = self.module, self.module.training_step
+        module = self.module
+        users_step = module.training_step
 
         def training_step(batch: Any, *index: int) -> Tensor:
-            self._place = {"batch_idx": index[0]} if index else {}
+            self._step_arguments = {"batch_idx": index[0]} if index else {}
             if self._created is None and self._guard.is_watching:
                 self._created = self._copy_created()
-            loss = step(batch, lambda: _loss_in(own(batch, *index)))
+            loss = step(batch, lambda: _loss_in(users_step(batch, *index)))
             if not is_quiet:
                 self._metrics.replay(module, loss.detach(), self._has_batch_losses)
             return loss
 
-        training_step.__wrapped__ = own  # type: ignore[attr-defined]  # Lightning reads its signature
+        training_step.__wrapped__ = users_step  # type: ignore[attr-defined]  # Lightning reads its signature
         with ExitStack() as stack:
-            self._running = stack.enter_context(self._quiet()) if is_quiet else self.trainer
-            if not is_quiet:
-                stack.enter_context(without_scaling(getattr(self.trainer.precision_plugin, "scaler", None)))
-                stack.enter_context(surrounding(self.trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
-                stack.enter_context(surrounding(self.trainer, "_run_sanity_check", self._checking_sanity))
-                stack.enter_context(self._metrics.hiding_updated_metrics())
-                stack.enter_context(assigning(module, log=partial(log_as_unknown, module.log)))
-                stack.callback(self._metrics.end_replay, self.trainer)
-                self._surround_callbacks(stack, self.trainer.callbacks)
+            if is_quiet:
+                self._running = stack.enter_context(self._quiet())
+            else:
+                self._running = self.trainer
+                self._prepare_replay(stack)
             if self._guard.is_watching:
                 for name in list_overridden(module, self.library.LightningModule):
                     if is_users_hook(module, name):
@@ -214,6 +179,17 @@ class LightningLoop(LibraryLoop):
                 raise UnsupportedTrainer("a hook sets should_stop before the first update: there is nothing to train")
             return result
 
+    def _prepare_replay(self, stack: ExitStack) -> None:
+        """Keep the trainer's side effects, but apart from its batches and its loss, until ``stack`` is closed."""
+        trainer = self.trainer
+        stack.enter_context(without_scaling(getattr(trainer.precision_plugin, "scaler", None)))
+        stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
+        stack.enter_context(surrounding(trainer, "_run_sanity_check", self._checking_sanity))
+        stack.enter_context(self._metrics.hiding_updated_metrics())
+        stack.enter_context(assigning(self.module, log=partial(log_as_unknown, self.module.log)))
+        stack.callback(self._metrics.end_replay, trainer)
+        self._surround_callbacks(stack, trainer.callbacks)
+
     @contextmanager
     def _aligning(self, stage: str) -> Iterator[None]:
         """Begin a ``stage`` of this epoch with the dry run's random numbers, whatever the hooks have drawn."""
@@ -222,7 +198,7 @@ class LightningLoop(LibraryLoop):
 
     @contextmanager
     def _checking_sanity(self) -> Iterator[None]:
-        """Lightning undoes what its sanity check draws, but it knows only of the loop's stream."""
+        """Undo what the sanity check draws from the script's stream. Lightning does so only for the loop's."""
         with self._streams.of_script(), self.library.utilities.seed.isolate_rng():
             yield
 
@@ -261,39 +237,40 @@ class LightningLoop(LibraryLoop):
         return assigning(callback, on_before_backward=begin_backward)
 
     def _copy_created(self) -> dict[str, Any]:
+        """Copy the attributes that the module has gained since it was passed."""
         names = vars(self.module).keys() - self._attribute_names - set(dir(type(self.module)))
         return _copy_containers({name: vars(self.module)[name] for name in names})
 
     def _surround_callbacks(self, stack: ExitStack, callbacks: Sequence[Any]) -> None:
         for callback in callbacks:
-            if self._is(callback, ["ModelCheckpoint"]):
+            if is_kind(self.library, callback, ["ModelCheckpoint"]):
                 stack.enter_context(saving_between_parts(callback, lambda: self._updates < self._loaded_updates))
             for hook in list_overridden(callback, self.library.Callback, ("on_", "setup")):
-                is_own = is_users_hook(callback, hook)
+                is_users_code = is_users_hook(callback, hook)
                 stack.enter_context(self._surround_hook(callback, hook))
-                if is_own and hook == "on_train_batch_end":
+                if is_users_code and hook == "on_train_batch_end":
                     stack.enter_context(self._surround_batch_end(callback, position=2))
-                if is_own and hook == "on_before_backward":
+                if is_users_code and hook == "on_before_backward":
                     stack.enter_context(self._surround_backward(callback))
 
     def _configuring(self, stack: ExitStack, is_quiet: bool) -> Callable[[], Any]:
         """Wrap ``configure_optimizers``, so that every run has the same optimizer, from the start of its schedule."""
-        own = self.module.configure_optimizers
+        users_configure = self.module.configure_optimizers
         passed_callbacks = list(self._running.callbacks)
 
         def configure_optimizers() -> Any:
             if not is_quiet:
                 added = [callback for callback in self.trainer.callbacks if callback not in passed_callbacks]
                 self._surround_callbacks(stack, added)  # by configure_callbacks
-                self._validate_configuration(own)
+                self._validate_configuration(users_configure)
             if self._configured is None:
-                self._configured = own()
+                self._configured = users_configure()
                 self._configuration = _describe_configuration(self._configured)
             parts = tree_leaves(self._configured)
-            optimizers = {one for one in parts if isinstance(one, torch.optim.Optimizer)}
+            optimizers = {part for part in parts if isinstance(part, torch.optim.Optimizer)}
             if len(optimizers) != 1:
                 raise UnsupportedTrainer(f"configure_optimizers must return one optimizer, got {len(optimizers)}")
-            if any(isinstance(one, torch.optim.lr_scheduler.ReduceLROnPlateau) for one in parts):
+            if any(isinstance(part, torch.optim.lr_scheduler.ReduceLROnPlateau) for part in parts):
                 raise UnsupportedTrainer(
                     "ReduceLROnPlateau follows a metric, but learning rates must be known in advance; use a schedule "
                     "such as CosineAnnealingLR"
@@ -308,8 +285,8 @@ class LightningLoop(LibraryLoop):
     def _validate_configuration(self, configure_optimizers: Callable[[], Any]) -> None:
         """Refuse a callback whose ``setup`` would have led to another optimizer than the dry run's."""
         base = self.library.Callback
-        own = [callback for callback in self.trainer.callbacks if is_users(type(callback).__module__)]
-        if any(list_overridden(callback, base, "setup") for callback in own):
+        users_callbacks = [callback for callback in self.trainer.callbacks if is_users(type(callback).__module__)]
+        if any(list_overridden(callback, base, "setup") for callback in users_callbacks):
             with keeping_variables([self.module]):
                 configuration = _describe_configuration(configure_optimizers())
             if configuration != self._configuration:
@@ -320,12 +297,18 @@ class LightningLoop(LibraryLoop):
     @contextmanager
     def _quiet(self) -> Iterator[Any]:
         """Yield a copy of the trainer that only trains, in float32 on the CPU. Restore the module afterwards."""
-        module, library, callbacks = self.module, self.library, self._list_callbacks()
+        module = self.module
+        library = self.library
+        callbacks = self._list_callbacks()
         trainer = self._copy(self.trainer)
-        trainer.callbacks = [*(one for one in callbacks if self._is(one, OF_THE_LOOP)), self._watch(callbacks)]
-        trainer.loggers, trainer.num_sanity_val_steps = [], 0
+        of_loop = [callback for callback in callbacks if is_kind(library, callback, OF_THE_LOOP)]
+        trainer.callbacks = [*of_loop, self._build_watcher(callbacks)]
+        trainer.loggers = []
+        trainer.num_sanity_val_steps = 0
         trainer.ckpt_path = None  # `find_checkpoint` has read it
-        trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = 0  # or it would not stop early
+        # With a minimum length it would not stop early.
+        trainer.fit_loop.min_epochs = 0
+        trainer.fit_loop.epoch_loop.min_steps = 0
         trainer.profiler = library.profilers.PassThroughProfiler()
         trainer.strategy._root_device = torch.device("cpu")
         trainer.strategy.accelerator = library.accelerators.CPUAccelerator()
@@ -355,25 +338,21 @@ class LightningLoop(LibraryLoop):
             )
         self._note_read()
 
-    def _watch(self, callbacks: Sequence[Any]) -> Any:
+    def _build_watcher(self, callbacks: Sequence[Any]) -> Any:
         """Return a callback that notes where the user's callbacks, or the module's hooks, may read the weights."""
-        watcher, base = self.library.Callback(), self.library.LightningModule
-        periods = [one._every_n_train_steps for one in callbacks if getattr(one, "_every_n_train_steps", 0)]
+        library = self.library
+        periods = [getattr(callback, "_every_n_train_steps", 0) for callback in callbacks]
 
         def after_batch(trainer: Any, *_: Any) -> None:
-            if any(trainer.global_step % period == 0 for period in periods):
+            if any(period and trainer.global_step % period == 0 for period in periods):
                 self._note_read()
 
+        watcher = library.Callback()
         watcher.on_train_batch_end = after_batch
-        if any(map(self._reads_epochs, callbacks)) or list_overridden(self.module, base, "on_train_epoch_end"):
+        has_reading_callback = any(reads_each_epoch(library, callback) for callback in callbacks)
+        if has_reading_callback or list_overridden(self.module, library.LightningModule, "on_train_epoch_end"):
             watcher.on_train_epoch_end = lambda *_: self._note_read()
         return watcher
-
-    def _reads_epochs(self, callback: Any) -> bool:
-        if self._is(callback, ["ModelCheckpoint"]):  # by default it keeps only the last
-            return bool(callback.every_n_epochs) and (callback.monitor is not None or callback.save_top_k not in (0, 1))
-        is_known = self._is(callback, (*OF_THE_LOOP, *REPORTING))
-        return not is_known and bool(list_overridden(callback, self.library.Callback, "on_train_epoch_end"))
 
     @contextmanager
     def _without_logging(self, log: Any = UNLOGGED, log_dict: Any = UNLOGGED) -> Iterator[None]:
@@ -397,15 +376,20 @@ class LightningLoop(LibraryLoop):
         self._running.should_stop = True
 
     def _read_counters(self) -> Counters:
-        own = {name: one for name, one in vars(self.module).items() if type(one) in (int, float, bool)}
-        own = {name: one for name, one in own.items() if name != "training" and not name.startswith("_")}
-        return own | self._place | {name: getattr(self._running, name) for name in OF_THE_TRAINER}
+        # Any public number of the module may be a counter of the user's.
+        of_module = {
+            name: value
+            for name, value in vars(self.module).items()
+            if type(value) in (int, float, bool) and name != "training" and not name.startswith("_")
+        }
+        of_trainer = {name: getattr(self._running, name) for name in OF_THE_TRAINER}
+        return of_module | self._step_arguments | of_trainer
 
     @contextmanager
     def _at_position(self, counters: Counters) -> Iterator[None]:
         with (
             mock.patch.multiple(type(self._running), **{name: counters[name] for name in OF_THE_TRAINER}),
-            assigning(self, _place={name: counters[name] for name in self._place}),
+            assigning(self, _step_arguments={name: counters[name] for name in self._step_arguments}),
         ):
             yield
 
@@ -435,22 +419,41 @@ class LightningLoop(LibraryLoop):
         metrics = self._metrics
         metrics.begin_step()
         with assigning(self.module, _device=torch.device("cpu")), self._without_logging(metrics.log, metrics.log_dict):
-            output = self._own_step(batch, *self._place.values())
-        self._output_names.update(output if isinstance(output, Mapping) else ())
+            output = self._own_step(batch, *self._step_arguments.values())
+        if isinstance(output, Mapping):
+            self._output_names.update(output)
         loss = _loss_in(output)
         if isinstance(loss, Tensor):
             metrics.end_step(loss, self._guard.has_read_values)
         return loss
 
     def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
-        own = {name: one for name, one in counters.items() if name not in (*self._place, *OF_THE_TRAINER)}
-        own = _copy_containers(self._created or {}) | own
+        of_loop = (*self._step_arguments, *OF_THE_TRAINER)
+        of_module = {name: value for name, value in counters.items() if name not in of_loop}
+        attributes = _copy_containers(self._created or {}) | of_module
         with (
             self._at_position(counters),
-            assigning(self.module, **own, _trainer=self._running),
+            assigning(self.module, **attributes, _trainer=self._running),
             self._without_logging(),
         ):
-            return _loss_in(self.module.training_step(batch, *self._place.values()))
+            return _loss_in(self.module.training_step(batch, *self._step_arguments.values()))
+
+
+def _build_trainer(library: Any, steps: int | None, epochs: float | None) -> Any:
+    """Return a trainer that only trains, for a module that was passed without one."""
+    has_one_length = (steps is None) != (epochs is None)
+    if not has_one_length or (epochs or 0) % 1:
+        raise UnsupportedTrainer("a LightningModule without a Trainer needs either steps or whole epochs")
+    with _silencing(library):
+        return library.Trainer(
+            max_steps=steps or -1,
+            max_epochs=int(epochs or -1),
+            accelerator="cpu",
+            logger=False,
+            enable_checkpointing=False,
+            enable_progress_bar=False,
+            enable_model_summary=False,
+        )
 
 
 def _loss_in(output: Any) -> Tensor:

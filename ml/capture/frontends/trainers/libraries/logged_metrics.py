@@ -49,7 +49,7 @@ class LoggedMetrics:
 
     def __init__(self) -> None:
         self._calls: list[_Call] = []
-        """Those of the latest step. Once it has ended, only the known ones, and the loss has the value None."""
+        """The calls of ``log`` in the latest step. After the step only the known ones stay, the loss's with None."""
         self._step_names: set[str] = set()
         self._loss_names: set[str] = {DEFAULT_NAME}
         self._unknown_names: set[str] = set()
@@ -113,7 +113,8 @@ class LoggedMetrics:
 
     def log_in_hook(self, name: str, value: Any, *_: Any, **__: Any) -> None:
         """Note a call of ``log`` by another hook, in the dry run."""
-        if has_unknown(value) or isinstance(value, torch.nn.Module) or (isinstance(value, float) and value != value):
+        is_nan = isinstance(value, float) and value != value
+        if has_unknown(value) or isinstance(value, torch.nn.Module) or is_nan:
             self._unknown_names.add(name)
 
     def log_dict_in_hook(self, dictionary: Any, *_: Any, **__: Any) -> None:
@@ -124,7 +125,9 @@ class LoggedMetrics:
     def replay(self, module: Any, loss: Tensor, is_of_batch: bool) -> None:
         """Repeat the known calls of the latest step, with the network's ``loss``, which may be that of its update."""
         connector = module.trainer._logger_connector
-        estimated = {name + suffix for name in self._loss_names for suffix in SUFFIXES if not is_of_batch}
+        estimated: set[str] = set()
+        if not is_of_batch:
+            estimated = {name + suffix for name in self._loss_names for suffix in SUFFIXES}
         for name in TABLES:
             logs = getattr(connector, name)
             if (self._missing_keys or estimated) and not isinstance(logs, IncompleteLogs):
@@ -169,7 +172,9 @@ class LoggedMetrics:
 
 def log_as_unknown(log: Callable[..., None], name: str, value: Any, *args: Any, **kwargs: Any) -> None:
     """Call a module's ``log``. A plain NaN for an unknown value is `Unknown` again, since a callback may monitor it."""
-    log(name, torch.tensor(UNREAD_NAN).as_subclass(Unknown) if is_unread(value) else value, *args, **kwargs)
+    if is_unread(value):
+        value = torch.tensor(UNREAD_NAN).as_subclass(Unknown)
+    log(name, value, *args, **kwargs)
 
 
 def _compute_if_updated(metric: Any, compute: Callable[[], Any]) -> Any:

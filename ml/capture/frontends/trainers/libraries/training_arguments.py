@@ -10,7 +10,7 @@ import dataclasses
 import sys
 from typing import Any
 
-from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 
 _OF_THE_LOOP = """
     per_device_train_batch_size num_train_epochs max_steps learning_rate lr_scheduler_type lr_scheduler_kwargs
@@ -79,18 +79,20 @@ OPTIMIZERS = ("adamw_torch", "adamw_torch_fused", "sgd", "adagrad", "rmsprop")
 
 def validate_arguments(arguments: Any, has_optimizer: bool) -> None:
     """Raise `UnsupportedTrainer` for arguments that cannot be honoured. ``has_optimizer``: ``optim`` is unread."""
-    wrong = [
-        f"{name}={getattr(arguments, name)!r:.60} is not supported: {REFUSED.get(name, UNKNOWN)}"
-        for name, field in _find_library_fields(type(arguments)).items()
-        if field.init and name not in HONOURED | HARMLESS and not _is_default(getattr(arguments, name), field)
-    ]
+    problems = []
+    for name, field in _find_library_fields(type(arguments)).items():
+        if not field.init or name in HONOURED or name in HARMLESS:
+            continue
+        value = getattr(arguments, name)
+        if not _is_default(value, field):
+            problems.append(f"{name}={value!r:.60} is not supported: {REFUSED.get(name, UNKNOWN)}")
     optim = getattr(arguments.optim, "value", arguments.optim)
     if optim not in OPTIMIZERS and not has_optimizer:
-        wrong.append(f"optim={optim!r} is not supported: use one of {', '.join(OPTIMIZERS)}")
+        problems.append(f"optim={optim!r} is not supported: use one of {', '.join(OPTIMIZERS)}")
     if max(arguments.world_size, arguments.n_gpu) > 1:
-        wrong.append(f"several GPUs or processes are not supported: {ONE_WORKER}; set use_cpu=True")
-    if wrong:
-        raise UnsupportedTrainer(f"{'; '.join(wrong)}. Change or remove this in {type(arguments).__name__}")
+        problems.append(f"several GPUs or processes are not supported: {ONE_WORKER}; set use_cpu=True")
+    if problems:
+        raise UnsupportedTrainer(f"{'; '.join(problems)}. Change or remove this in {type(arguments).__name__}")
 
 
 def _find_library_fields(kind: type) -> dict[str, dataclasses.Field[Any]]:
@@ -111,6 +113,8 @@ def _is_library(module_name: str) -> bool:
 
 
 def _is_default(value: Any, field: dataclasses.Field[Any]) -> bool:
-    """The library rewrites some empty defaults: None becomes [], for example."""
+    """Return whether an argument has its default. The library rewrites some empty ones: None becomes [], say."""
     default = field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
-    return bool(value == default) or (default in (None, "") and isinstance(value, list | dict) and not value)
+    if value == default:
+        return True
+    return default in (None, "") and isinstance(value, list | dict) and not value

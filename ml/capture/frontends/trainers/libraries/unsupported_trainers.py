@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.runtime.errors import SolventError
 
 GENERATES = "it trains on text that the model generates during training, but a task's batches must be known in advance"

@@ -1,0 +1,109 @@
+"""Which settings and callbacks of ``transformers.Trainer`` a task supports, and when callbacks read the weights."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from torch import nn
+from transformers import EarlyStoppingCallback, TrainerCallback
+
+from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users_hook
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.libraries.training_arguments import validate_arguments
+from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import validate_kind
+from solvent.ml.capture.frontends.trainers.patching import list_overridden
+
+OF_THE_LOOP = ("DefaultFlowCallback", "_OptimizerZeroGradCallback")
+"""The callbacks that are part of the loop itself, and so stay in a quiet run."""
+REPORTING = ("transformers.trainer_callback", "transformers.integrations.", "transformers.utils.notebook")
+"""The modules whose callbacks only report, or stop training after an evaluation."""
+BETWEEN_PARTS = (
+    "on_init_end",
+    "on_train_begin",
+    "on_log",
+    "on_epoch_end",
+    "on_evaluate",
+    "on_prediction_step",
+    "on_predict",
+    "on_save",
+    "on_push_begin",
+    "on_train_end",
+)
+"""The hooks that cannot affect the steps. A library's own callback uses the others to change the training."""
+
+
+def validate_trainer(trainer: Any) -> None:
+    """Raise `UnsupportedTrainer` for a class, argument, loss or callback that a task cannot honour."""
+    validate_kind(trainer)
+    has_optimizer = trainer.optimizer is not None or trainer.optimizer_cls_and_kwargs is not None
+    validate_arguments(trainer.args, has_optimizer)
+    if trainer.model_init is not None:
+        raise UnsupportedTrainer("model_init is not supported; pass model=model_init()")
+    for loss in _list_losses(trainer):
+        name = type(loss).__name__
+        if name.startswith("Cached"):
+            raise UnsupportedTrainer(
+                f"{name} has a backward pass of its own, to save memory; use {name.removeprefix('Cached')}"
+            )
+    for callback in _list_unknown_callbacks(trainer):
+        step_hooks = _list_step_hooks(callback)
+        library_hooks = [hook for hook in step_hooks if not is_users_hook(callback, hook)]
+        if library_hooks:
+            raise UnsupportedTrainer(
+                f"the callback {type(callback).__name__} has {', '.join(library_hooks)}, but steps run on the network: "
+                "remove it with trainer.remove_callback"
+            )
+        if refusal := find_use_of_weights(callback, step_hooks):
+            raise UnsupportedTrainer(refusal)
+
+
+def list_local_features(trainer: Any) -> dict[str, bool]:
+    """Name the callbacks and arguments that need a replay, each with whether it decides which weights are kept."""
+    local = {}
+    for callback in _list_unknown_callbacks(trainer):
+        local[type(callback).__name__] = bool(_list_step_hooks(callback))
+    for callback in list_early_stopping(trainer):
+        local[type(callback).__name__] = True
+    arguments = trainer.args
+    if arguments.load_best_model_at_end:
+        local["load_best_model_at_end"] = True
+    if arguments.eval_strategy != "no":
+        local["eval_strategy"] = False
+    if arguments.report_to:
+        local["report_to"] = False
+    if arguments.push_to_hub:
+        local["push_to_hub"] = False
+    return local
+
+
+def list_early_stopping(trainer: Any) -> list[Any]:
+    """Return a trainer's instances of ``EarlyStoppingCallback``."""
+    return [callback for callback in trainer.callback_handler.callbacks if isinstance(callback, EarlyStoppingCallback)]
+
+
+def reads_each_epoch(trainer: Any) -> bool:
+    """Return whether a callback may read the weights at the end of every epoch."""
+    callbacks = _list_unknown_callbacks(trainer)
+    return any("on_epoch_end" in list_overridden(callback, TrainerCallback) for callback in callbacks)
+
+
+def _list_unknown_callbacks(trainer: Any) -> list[Any]:
+    """Return the callbacks that are not known to be harmless."""
+    return [callback for callback in trainer.callback_handler.callbacks if not _is_harmless(type(callback))]
+
+
+def _is_harmless(kind: type) -> bool:
+    is_model_card = kind.__module__.startswith("sentence_transformers.") and "ModelCard" in kind.__name__
+    return is_model_card or kind.__module__.startswith(REPORTING) or kind.__name__ in OF_THE_LOOP
+
+
+def _list_step_hooks(callback: Any) -> list[str]:
+    return [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]
+
+
+def _list_losses(trainer: Any) -> list[nn.Module]:
+    """Return the loss modules of a trainer of Sentence Transformers, with those that they wrap."""
+    attribute = getattr(trainer, "loss", None)
+    losses = attribute.values() if isinstance(attribute, dict) else [attribute]
+    layers = (layer for loss in losses if isinstance(loss, nn.Module) for layer in loss.modules())
+    return [layer for layer in layers if type(layer).__name__.endswith("Loss")]
