@@ -16,7 +16,7 @@ from typing import Any
 
 from solvent.ml.capture.compiler import compile_task, describe_error
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
-from solvent.ml.capture.frontends.overrides import choosing_options, read_figures
+from solvent.ml.capture.frontends.overrides import choosing_options, parse_overrides
 from solvent.ml.capture.init.provenance import forget_origins
 from solvent.ml.capture.process import fail, report_to_parent, warn, warn_parent
 from solvent.ml.capture.task_file import from_settings, from_task_file
@@ -103,7 +103,7 @@ def main() -> None:
     sys.path.append(str(given.file.resolve().parent))  # for the user's modules beside it
     try:
         settings = Settings(**json.loads(given.archive)) if given.archive else None
-        figures = read_figures(given.figures)
+        figures = parse_overrides(given.figures)
         sizes = given.steps, given.batch_size
         with reporting(report_to_parent) if given.report_progress else nullcontext():
             capture_file(

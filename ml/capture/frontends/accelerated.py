@@ -28,11 +28,13 @@ def unwrap_prepared(part: Any) -> Any:
         return unwrap_prepared(part.scheduler)
     if not is_prepared_optimizer(part):
         return part
-    if (processes := part.accelerator_state.num_processes) > 1:
+    processes = part.accelerator_state.num_processes
+    if processes > 1:
         raise TaskFileError(
             f"the Accelerator has {processes} processes, but one worker trains a task: start the script with `python`"
         )
-    if (batches := part.gradient_state.num_steps) > 1:
+    batches = part.gradient_state.num_steps
+    if batches > 1:
         raise TaskFileError(
             f"the Accelerator has gradient_accumulation_steps={batches}, but a plain loop updates after every batch: "
             f"set it to 1 and make the loader's batches {batches} times as large, or use a Trainer"
@@ -62,5 +64,5 @@ def _is_prepared_loader(loader: Any) -> bool:
 
 
 def _get_class(module_name: str, class_name: str) -> Any:
-    """Return a class of Accelerate for ``isinstance``, without importing it; no class if nobody has."""
+    """Return a class of Accelerate for ``isinstance``, or () if Accelerate has not been imported."""
     return getattr(sys.modules.get(f"accelerate.{module_name}"), class_name, ())

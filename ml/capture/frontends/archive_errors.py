@@ -10,4 +10,5 @@ class ArchiveError(SolventError):
 
 
 def first_line(error: BaseException) -> str:
+    """Return the first line of an error's message, or the name of its type if it has no message."""
     return (str(error) or type(error).__name__).splitlines()[0]

@@ -74,15 +74,18 @@ def from_archive(
     with stage(f"reading {path.name}"):
         archive = open_archive(path)
         initial = infer_draws(archive.model)
-    model, fixed, sizes = archive.model, archive.shape[0], [size for size in archive.shape[1:] if size is not None]
-    if fixed is not None and batch_size not in (None, fixed):
+    model = archive.model
+    exported_batch_size = archive.shape[0]
+    sample_shape = [size for size in archive.shape[1:] if size is not None]
+    if exported_batch_size is not None and batch_size not in (None, exported_batch_size):
         raise ArchiveError(
-            f"{path} was exported with batch size {fixed}, not {batch_size}; omit the batch size, or export the model "
-            "with a dynamic first dimension"
+            f"{path} was exported with batch size {exported_batch_size}, not {batch_size}; omit the batch size, or "
+            "export the model with a dynamic first dimension"
         )
 
     def prepare(batch: Tensor) -> Tensor:
-        return (batch.long() if batch.dtype == torch.int32 else scale_bytes(batch)).reshape(len(batch), *sizes)
+        converted = batch.long() if batch.dtype == torch.int32 else scale_bytes(batch)
+        return converted.reshape(len(batch), *sample_shape)
 
     if settings.data is None:
         warn(NO_DATA_WARNING)
@@ -93,8 +96,8 @@ def from_archive(
         train=train,
         test=test,
         steps=steps or DEFAULT_STEPS,
-        batch_size=fixed or batch_size or DEFAULT_BATCH_SIZE,
-        evaluation_batch=fixed,
+        batch_size=exported_batch_size or batch_size or DEFAULT_BATCH_SIZE,
+        evaluation_batch=exported_batch_size,
         preprocess=prepare,
         initial=initial,
     )
@@ -127,19 +130,20 @@ def open_archive(path: Path) -> Archive:
 
 def switch_mode(module: Any, training: bool) -> Any:
     """Switch an exported module to training or evaluation mode, which PyTorch does not support."""
-    for part in module.modules():
-        part.training = training
+    for layer in module.modules():
+        layer.training = training
     for node in module.graph.nodes:
-        place = TRAINING_FLAG.get(str(node.target))
-        if place is not None:
-            node.args = (*node.args[:place], training, *node.args[place + 1 :])
+        position = TRAINING_FLAG.get(str(node.target))
+        if position is not None:
+            node.args = (*node.args[:position], training, *node.args[position + 1 :])
     module.recompile()
     return module
 
 
 def build_optimizer(model: nn.Module, settings: Settings) -> optim.Optimizer:
     """Build the optimizer that the settings specify."""
-    rate, decay = settings.learning_rate, settings.weight_decay
+    rate = settings.learning_rate
+    decay = settings.weight_decay
     if settings.optimizer == "sgd":
         return optim.SGD(model.parameters(), lr=rate, momentum=settings.momentum, weight_decay=decay)
     kind = optim.Adam if settings.optimizer == "adam" else optim.AdamW
@@ -159,11 +163,13 @@ def infer_draws(model: nn.Module) -> Mapping[str, Draw]:
     draws: dict[str, Draw] = {}
     for name, parameter in model.named_parameters():
         numbers = parameter.detach().double().reshape(-1)
-        count, mean, deviation = len(numbers), float(numbers.mean()), float(numbers.std(correction=0))
+        count = len(numbers)
+        mean = float(numbers.mean())
+        deviation = float(numbers.std(correction=0))
         if bool((numbers == numbers[0]).all()):
             continue
-        flat = float(((numbers - mean) / deviation).pow(4).mean()) < 2.4
-        if flat or count < 100:
+        kurtosis = float(((numbers - mean) / deviation).pow(4).mean())
+        if kurtosis < 2.4 or count < 100:  # a few values cannot tell the two apart
             limit = float(numbers.abs().max()) * (count + 1) / count
             draws[name] = Uniform(-limit, limit)
         else:

@@ -29,7 +29,7 @@ from solvent.ml.training.large_arrays import GrowingArray
 
 @dataclass(frozen=True)
 class Recorded:
-    """The batches of a loader, of which ``epoch`` are one pass, and the held-out data."""
+    """The recorded batches of a loader, and the held-out data. ``epoch`` is the number of batches in one pass."""
 
     recording: Recording
     epoch: int
@@ -47,28 +47,43 @@ class Recorded:
 
     def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
         """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
-        test, given = self.held_out, replace(self.given, loss=getattr(trainer, "loss", None))
-        held_out: list[Fields] = (
-            [one.fields for one in test.batches] if isinstance(test, Recording) else [test.fields] if test else []
-        )
+        given = replace(self.given, loss=getattr(trainer, "loss", None))
+        held_out = self._list_held_out()
         if isinstance(trainer, CustomStep):
             arranged = arrange_unchecked(self.recording, held_out)
         else:
             validate_built((trainer.model, trainer.loss, trainer.optimizer))
-            model, loss = unwrap(trainer.model), _LossOfBatch(trainer, settings.get("preprocess"))
-            may_pack = trainer.loss is None and not any(map(settings.get, ("features", "mapped", "preprocess")))
+            model = unwrap(trainer.model)
+            loss = _LossOfBatch(trainer, settings.get("preprocess"))
+            transforms_samples = any(settings.get(name) for name in ("features", "mapped", "preprocess"))
             arranged = arrange(
-                self.recording, model, loss.fitted, trainer.optimizer, may_pack=may_pack, held_out=held_out,
+                self.recording,
+                model,
+                loss.fitted,
+                trainer.optimizer,
+                may_pack=trainer.loss is None and not transforms_samples,
+                held_out=held_out,
                 int8=settings.get("matmul") == "int8",
-            )  # fmt: skip
+            )
             if arranged.is_packed or arranged.scalars or arranged.is_whole:
                 objective = BatchObjective.of(without_cache(loss) if arranged.is_packed else loss, arranged)
                 trainer = replace(trainer, loss=objective)
         train, test = agreeing(arranged.data, _as_test(arranged, held_out))
         return TrainingConfig(
-            trainer=trainer, train=train, test=test, steps=self.steps, batch_size=arranged.batch_size,
-            arrangement=arranged, given=given, **settings,
-        )  # fmt: skip
+            trainer=trainer,
+            train=train,
+            test=test,
+            steps=self.steps,
+            batch_size=arranged.batch_size,
+            arrangement=arranged,
+            given=given,
+            **settings,
+        )
+
+    def _list_held_out(self) -> list[Fields]:
+        if isinstance(self.held_out, Recording):
+            return [batch.fields for batch in self.held_out.batches]
+        return [self.held_out.fields] if self.held_out else []
 
 
 def record_source(
@@ -79,24 +94,27 @@ def record_source(
     Raises `DataMalformed` or `TaskFileError`.
     """
     train, test = split_source(source)
-    if (loader := find_loader(train, batch_size, DEFAULT_BATCH_SIZE)) is None:
+    loader = find_loader(train, batch_size, DEFAULT_BATCH_SIZE)
+    if loader is None:
         return None
     validate_sizes(steps or 1, 1, 1)
     recording, epoch = record_loader(loader, seed, steps, epochs)
-    rows = max(count_rows(one.fields) for one in recording.batches)
+    rows = max(count_rows(batch.fields) for batch in recording.batches)
     if batch_size and loader.batch_size is None and rows > batch_size:
         raise TaskFileError(
             f"the batch size is set to {batch_size}, but the loader's sampler makes batches of {rows}: set it there"
         )
-    if isinstance(test, DataLoader):
-        return Recorded(recording, epoch, record_loader(test, seed, None, 1)[0], Given(loader, seed))
+    return Recorded(recording, epoch, _load_held_out(test, seed), Given(loader, seed))
+
+
+def _load_held_out(source: Any, seed: int) -> Recording | Dataset | None:
+    if isinstance(source, DataLoader):
+        recording, _ = record_loader(source, seed, None, 1)
+        return recording
+    if source is None or (isinstance(source, dict) and not source):
+        return None
     with seeded(seed):
-        return Recorded(
-            recording,
-            epoch,
-            as_dataset(test) if test is not None and not (isinstance(test, dict) and not test) else None,
-            Given(loader, seed),
-        )
+        return as_dataset(source)
 
 
 @dataclass(frozen=True)
@@ -135,4 +153,4 @@ def _as_test(arranged: Arrangement, batches: list[Fields]) -> Dataset | None:
         for part in chain([first], parts):
             for name, array in part.items():
                 grown[name].append(array)
-        return Dataset({name: one.whole().reshape(-1, *first[name].shape[1:]) for name, one in grown.items()})
+        return Dataset({name: rows.whole().reshape(-1, *first[name].shape[1:]) for name, rows in grown.items()})

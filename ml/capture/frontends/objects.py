@@ -55,24 +55,32 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     if steps is not None and epochs is not None:
         raise WrongLength("`steps` and `epochs` are mutually exclusive; pass only one")
     if not isinstance(model, nn.Module) or not (loss is None or callable(loss)):
-        given = ", ".join(type(one).__name__ for one in (model, loss, optimizer))
-        raise TaskFileError(f"expected (model, loss or None, optimizer) as the first arguments, got ({given})")
+        types = ", ".join(type(argument).__name__ for argument in (model, loss, optimizer))
+        raise TaskFileError(f"expected (model, loss or None, optimizer) as the first arguments, got ({types})")
     if epochs is not None and epochs <= 0:
         raise WrongLength(f"`epochs` must be positive, got {epochs}")
-    steps = None if epochs is not None else steps or DEFAULT_STEPS
+    if epochs is None:
+        steps = steps or DEFAULT_STEPS
+    # An iterator, such as a generator of learning rates, could be read only once.
     settings |= {name: list(value) for name, value in settings.items() if isinstance(value, Iterator)}
     settings["source_file"] = getattr(sys.modules["__main__"], "__file__", None)  # a notebook has none
     trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
     source = call_source(data) if validation is None else (call_source(data), call_source(validation))
     if is_released:
-        batch_size, source = batch_size or find_batch_size(source), tuple(as_released(*split_source(source)))
-    elif recorded := record_source(source, batch_size, steps, epochs, torch.initial_seed() if seed is None else seed):
-        interval = choose_interval(schedule_interval, epochs or 0, recorded.steps, recorded.epoch)
-        return recorded.configure(trainer, interval=interval, **settings)
+        batch_size = batch_size or find_batch_size(source)
+        source = tuple(as_released(*split_source(source)))
+    else:
+        if seed is None:
+            seed = torch.initial_seed()
+        recorded = record_source(source, batch_size, steps, epochs, seed)
+        if recorded:
+            interval = choose_interval(schedule_interval, epochs or 0, recorded.steps, recorded.epoch)
+            return recorded.configure(trainer, interval=interval, **settings)
     with stage("loading the data"):
         train, test = load_data(source, Path(), target)
     batch_size = batch_size or find_batch_size(source) or min(DEFAULT_BATCH_SIZE, len(train))
     steps = steps or math.ceil((epochs or 0) * len(train) / batch_size)
+    steps_per_epoch = max(1, len(train) // batch_size)
     return TrainingConfig(
         trainer=trainer,
         train=train,
@@ -80,6 +88,6 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
         steps=steps,
         batch_size=batch_size,
         given=Given(split_source(source)[0]),
-        interval=choose_interval(schedule_interval, epochs or 0, steps, max(1, len(train) // batch_size)),
+        interval=choose_interval(schedule_interval, epochs or 0, steps, steps_per_epoch),
         **settings,
     )

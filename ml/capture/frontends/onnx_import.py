@@ -23,7 +23,7 @@ from solvent.ml.capture.frontends.archive_errors import ArchiveError, first_line
 OLDEST_OPSET = 13
 Attributes = dict[str, Any]
 Converter = Callable[..., Any]
-"""converter(layer, attributes, *inputs): inputs are tensors, or NumPy arrays where they are known beforehand."""
+"""converter(layer, attributes, *inputs): inputs are tensors, or NumPy arrays where they are constants."""
 
 
 def read_onnx(path: Path) -> tuple[nn.Module, tuple[int | None, ...]]:
@@ -33,18 +33,19 @@ def read_onnx(path: Path) -> tuple[nn.Module, tuple[int | None, ...]]:
         onnx.checker.check_model(model)
     except Exception as error:  # whatever onnx and protobuf raise
         raise ArchiveError(f"{path} is not an ONNX model: {first_line(error)}") from None
-    opset = next((one.version for one in model.opset_import if one.domain in ("", "ai.onnx")), 0)
+    opset = next((entry.version for entry in model.opset_import if entry.domain in ("", "ai.onnx")), 0)
     if opset < OLDEST_OPSET:
         raise ArchiveError(f"{path} has opset {opset}; export it with {OLDEST_OPSET} or later")
     graph = model.graph
-    known = {one.name for one in graph.initializer}
-    inputs = [one for one in graph.input if one.name not in known]
+    initialized = {initializer.name for initializer in graph.initializer}
+    inputs = [value for value in graph.input if value.name not in initialized]
     if len(inputs) != 1 or len(graph.output) != 1:
         raise ArchiveError(f"{path} has {len(inputs)} inputs and {len(graph.output)} outputs; it must have one of each")
     missing = sorted({node.op_type for node in graph.node if node.op_type not in CONVERTERS})
     if missing:
         raise ArchiveError(f"{path} uses unsupported ONNX operators: {', '.join(missing)}")
-    sizes = [one.dim_value if one.HasField("dim_value") else None for one in inputs[0].type.tensor_type.shape.dim]
+    dimensions = inputs[0].type.tensor_type.shape.dim
+    sizes = [dimension.dim_value if dimension.HasField("dim_value") else None for dimension in dimensions]
     if not sizes or None in sizes[1:]:
         raise ArchiveError(f"{path} has dynamic shapes {sizes}; only the batch dimension may be dynamic")
     return OnnxModel(graph, inputs[0].name), tuple(sizes)
@@ -55,35 +56,43 @@ class OnnxModel(nn.Module):
 
     def __init__(self, graph: Any, given: str) -> None:
         super().__init__()
-        self.nodes = [(n.op_type, list(n.input), list(n.output), _attributes(n), n.name) for n in graph.node]
-        self.given, self.result = given, graph.output[0].name
+        # A tensor's name in the task avoids the names of these attributes, so renaming one may change a program.
+        self.nodes = [
+            (node.op_type, list(node.input), list(node.output), _attributes(node), node.name) for node in graph.node
+        ]
+        self.given = given
+        """The name of the graph's input."""
+        self.result = graph.output[0].name
+        """The name of the graph's output."""
         self.constants: dict[str, np.ndarray] = {}
         self.tensors: dict[str, str] = {}
         """Maps ONNX names to attribute names, which have no dots."""
-        running = {name for op, inputs, *_ in self.nodes if op == "BatchNormalization" for name in inputs[3:]}
-        for one in graph.initializer:
-            array = numpy_helper.to_array(one)
+        running_statistics = {
+            name for op, inputs, *_ in self.nodes if op == "BatchNormalization" for name in inputs[3:]
+        }
+        for initializer in graph.initializer:
+            array = numpy_helper.to_array(initializer)
             if array.dtype != np.float32 or array.ndim == 0:
                 if array.dtype in (np.float64, np.float16):
-                    raise ArchiveError(f"tensor {one.name} is {array.dtype}; export the model in float32")
-                self.constants[one.name] = array
+                    raise ArchiveError(f"tensor {initializer.name} is {array.dtype}; export the model in float32")
+                self.constants[initializer.name] = array
                 continue
-            name = one.name.replace(".", "_").replace("/", "_").replace(":", "_")
+            name = initializer.name.replace(".", "_").replace("/", "_").replace(":", "_")
             while hasattr(self, name):  # "a.b" beside "a_b", or a name that every module has
                 name += "_"
-            self.tensors[one.name] = name
+            self.tensors[initializer.name] = name
             tensor = torch.from_numpy(array.copy())
-            if one.name in running:
+            if initializer.name in running_statistics:
                 self.register_buffer(name, tensor)
             else:
                 self.register_parameter(name, nn.Parameter(tensor))
 
     def forward(self, x: Tensor) -> Tensor:
         values: dict[str, Any] = {**self.constants, self.given: x, "": None}
-        values |= {name: getattr(self, own) for name, own in self.tensors.items()}
+        values |= {name: getattr(self, attribute) for name, attribute in self.tensors.items()}
         for op, inputs, outputs, attributes, name in self.nodes:
             try:
-                result = CONVERTERS[op](self, attributes, *(values[one] for one in inputs))
+                result = CONVERTERS[op](self, attributes, *(values[input_name] for input_name in inputs))
             except (TypeError, ValueError, IndexError, AttributeError) as error:
                 raise ArchiveError(f"{op} {name!r} of the ONNX graph: {first_line(error)}") from error
             results = result if isinstance(result, tuple | list) else (result,)
@@ -93,11 +102,11 @@ class OnnxModel(nn.Module):
 
 
 def _attributes(node: Any) -> Attributes:
-    return {one.name: onnx.helper.get_attribute_value(one) for one in node.attribute}
+    return {attribute.name: onnx.helper.get_attribute_value(attribute) for attribute in node.attribute}
 
 
 def _tensor(value: Any) -> Any:
-    """A constant as a tensor; a single number stays a number, which broadcasts."""
+    """Return a constant as a tensor. A single number stays a number, which broadcasts."""
     if isinstance(value, np.ndarray):
         return value.item() if value.ndim == 0 else torch.from_numpy(value)
     return value
@@ -107,22 +116,23 @@ def _numbers(value: Any) -> list[int]:
     """Return sizes or axes, which must be constants."""
     if not isinstance(value, np.ndarray):
         raise ValueError("data-dependent shapes are not supported")
-    return [int(one) for one in value.reshape(-1)]
+    return [int(number) for number in value.reshape(-1)]
 
 
-def _both(on_tensors: Callable[..., Any], on_arrays: Callable[..., Any]) -> Converter:
-    """Return a function that computes on arrays if all inputs are constants, else on tensors."""
+def _foldable(on_tensors: Callable[..., Any], on_arrays: Callable[..., Any]) -> Converter:
+    """Return a converter that computes on arrays if all inputs are constants, else on tensors."""
 
     def convert(layer: nn.Module, attributes: Attributes, *inputs: Any) -> Any:
-        if all(isinstance(one, np.ndarray) for one in inputs):
+        if all(isinstance(value, np.ndarray) for value in inputs):
             return on_arrays(*inputs)
-        return on_tensors(*(_tensor(one) for one in inputs))
+        return on_tensors(*(_tensor(value) for value in inputs))
 
     return convert
 
 
 def _plain(function: Callable[..., Any]) -> Converter:
-    return lambda layer, attributes, *inputs: function(*(_tensor(one) for one in inputs))
+    """Return the converter of an operator that has no attributes, and always computes on tensors."""
+    return lambda layer, attributes, *inputs: function(*(_tensor(value) for value in inputs))
 
 
 def _divide(a: np.ndarray, b: np.ndarray) -> Any:
@@ -135,16 +145,29 @@ def _constant(layer: nn.Module, attributes: Attributes) -> np.ndarray:
     return np.array(next(iter(attributes.values())))
 
 
+def _constant_of_shape(layer: nn.Module, attributes: Attributes, shape: Any) -> np.ndarray:
+    sizes = _numbers(shape)
+    value = numpy_helper.to_array(attributes["value"])[0] if "value" in attributes else np.float32(0)
+    return np.full(sizes, value)
+
+
 def _gemm(layer: nn.Module, attributes: Attributes, a: Tensor, b: Tensor, c: Tensor | None = None) -> Tensor:
     left = a.t() if attributes.get("transA") else a
     right = b.t() if attributes.get("transB") else b
-    result = (left @ right) * attributes["alpha"] if attributes.get("alpha", 1.0) != 1.0 else left @ right
+    alpha = attributes.get("alpha", 1.0)
+    beta = attributes.get("beta", 1.0)
+    # A factor of 1 is left out, or it would become a node of the program.
+    result = left @ right
+    if alpha != 1.0:
+        result = result * alpha
     if c is None:
         return result
-    return result + (c if attributes.get("beta", 1.0) == 1.0 else c * attributes["beta"])
+    if beta != 1.0:
+        c = c * beta
+    return result + c
 
 
-def _sides(attributes: Attributes, rank: int) -> list[int]:
+def _read_padding(attributes: Attributes, rank: int) -> list[int]:
     if attributes.get("auto_pad", b"NOTSET") not in (b"NOTSET", b"VALID"):
         raise ValueError(f"auto_pad {attributes['auto_pad'].decode()} is not supported; export with explicit padding")
     pads = list(attributes.get("pads", [0] * 2 * rank))
@@ -156,20 +179,22 @@ def _sides(attributes: Attributes, rank: int) -> list[int]:
 def _convolution(layer: nn.Module, attributes: Attributes, x: Tensor, w: Tensor, b: Tensor | None = None) -> Tensor:
     rank = w.dim() - 2
     function: Any = functional.conv1d if rank == 1 else functional.conv2d
-    strides, apart = attributes.get("strides", [1] * rank), attributes.get("dilations", [1] * rank)
-    result: Tensor = function(x, w, b, strides, _sides(attributes, rank), apart, attributes.get("group", 1))
+    strides = attributes.get("strides", [1] * rank)
+    dilations = attributes.get("dilations", [1] * rank)
+    result: Tensor = function(x, w, b, strides, _read_padding(attributes, rank), dilations, attributes.get("group", 1))
     return result
 
 
 def _pool(kind: str) -> Converter:
     def convert(layer: nn.Module, attributes: Attributes, x: Tensor) -> Tensor:
         kernel = list(attributes["kernel_shape"])
-        strides, padding = attributes.get("strides", [1] * len(kernel)), _sides(attributes, len(kernel))
+        strides = attributes.get("strides", [1] * len(kernel))
+        padding = _read_padding(attributes, len(kernel))
         ceil = bool(attributes.get("ceil_mode"))
         if kind == "max":
-            apart = attributes.get("dilations", [1] * len(kernel))
+            dilations = attributes.get("dilations", [1] * len(kernel))
             pool: Any = functional.max_pool1d if len(kernel) == 1 else functional.max_pool2d
-            largest: Tensor = pool(x, kernel, strides, padding, apart, ceil)
+            largest: Tensor = pool(x, kernel, strides, padding, dilations, ceil)
             return largest
         average: Any = functional.avg_pool1d if len(kernel) == 1 else functional.avg_pool2d
         result: Tensor = average(x, kernel, strides, padding, ceil, bool(attributes.get("count_include_pad")))
@@ -198,7 +223,7 @@ def _dropout(layer: nn.Module, attributes: Attributes, x: Tensor, ratio: Any = N
 
 
 def _reshape(layer: nn.Module, attributes: Attributes, x: Tensor, shape: Any) -> Any:
-    sizes = [x.shape[place] if size == 0 else size for place, size in enumerate(_numbers(shape))]
+    sizes = [x.shape[axis] if size == 0 else size for axis, size in enumerate(_numbers(shape))]
     return x.reshape(sizes)
 
 
@@ -210,13 +235,14 @@ def _flatten(layer: nn.Module, attributes: Attributes, x: Tensor) -> Tensor:
 def _slice(
     layer: nn.Module, attributes: Attributes, x: Any, starts: Any, ends: Any, axes: Any = None, steps: Any = None
 ) -> Any:
-    first, last = _numbers(starts), _numbers(ends)
-    along = list(range(len(first))) if axes is None else _numbers(axes)
-    by = [1] * len(first) if steps is None else _numbers(steps)
-    if min(by) < 1:
-        raise ValueError(f"slices with steps {by} are not supported")
+    starts = _numbers(starts)
+    ends = _numbers(ends)
+    axes = list(range(len(starts))) if axes is None else _numbers(axes)
+    steps = [1] * len(starts) if steps is None else _numbers(steps)
+    if min(steps) < 1:
+        raise ValueError(f"slices with steps {steps} are not supported")
     index = [slice(None)] * x.ndim
-    for axis, start, end, step in zip(along, first, last, by, strict=True):
+    for axis, start, end, step in zip(axes, starts, ends, steps, strict=True):
         index[axis] = slice(start, min(end, x.shape[axis]), step)
     return x[tuple(index)]
 
@@ -229,14 +255,15 @@ def _gather(layer: nn.Module, attributes: Attributes, table: Any, index: Any) ->
         return table.select(axis, int(index))
     if axis == 0 and table.dim() == 2:
         return functional.embedding(_tensor(index), table)
-    return table[(slice(None),) * (axis % table.dim()) + (_tensor(index),)]
+    leading_axes = (slice(None),) * (axis % table.dim())
+    return table[(*leading_axes, _tensor(index))]
 
 
 def _squeeze(layer: nn.Module, attributes: Attributes, x: Any, axes: Any = None) -> Any:
-    places = tuple(_numbers(axes)) if axes is not None else None
+    dimensions = tuple(_numbers(axes)) if axes is not None else None
     if isinstance(x, np.ndarray):
-        return np.squeeze(x, places)
-    return x.squeeze() if places is None else x.squeeze(places)
+        return np.squeeze(x, dimensions)
+    return x.squeeze() if dimensions is None else x.squeeze(dimensions)
 
 
 def _unsqueeze(layer: nn.Module, attributes: Attributes, x: Any, axes: Any) -> Any:
@@ -249,8 +276,11 @@ def _unsqueeze(layer: nn.Module, attributes: Attributes, x: Any, axes: Any) -> A
 
 
 def _cast(layer: nn.Module, attributes: Attributes, x: Any) -> Any:
-    wanted = onnx.helper.tensor_dtype_to_np_dtype(attributes["to"])
-    return x.astype(wanted) if isinstance(x, np.ndarray) else x.to(torch.from_numpy(np.zeros(0, wanted)).dtype)
+    dtype = onnx.helper.tensor_dtype_to_np_dtype(attributes["to"])
+    if isinstance(x, np.ndarray):
+        return x.astype(dtype)
+    torch_dtype = torch.from_numpy(np.zeros(0, dtype)).dtype
+    return x.to(torch_dtype)
 
 
 def _concat(layer: nn.Module, attributes: Attributes, *parts: Any) -> Any:
@@ -266,8 +296,8 @@ def _split(layer: nn.Module, attributes: Attributes, x: Any, sizes: Any = None) 
 
 def _reduce(function: Callable[..., Tensor]) -> Converter:
     def convert(layer: nn.Module, attributes: Attributes, x: Tensor, axes: Any = None) -> Tensor:
-        given = _numbers(axes) if axes is not None else attributes.get("axes", range(x.dim()))
-        return function(x, tuple(given), keepdim=bool(attributes.get("keepdims", 1)))
+        dimensions = _numbers(axes) if axes is not None else attributes.get("axes", range(x.dim()))
+        return function(x, tuple(dimensions), keepdim=bool(attributes.get("keepdims", 1)))
 
     return convert
 
@@ -280,9 +310,7 @@ CONVERTERS: dict[str, Converter] = {
     "Constant": _constant,
     "Identity": _plain(lambda x: x),
     "Shape": lambda layer, attributes, x: np.array(x.shape, np.int64),
-    "ConstantOfShape": lambda layer, attributes, shape: np.full(
-        _numbers(shape), numpy_helper.to_array(attributes["value"])[0] if "value" in attributes else np.float32(0)
-    ),
+    "ConstantOfShape": _constant_of_shape,
     "Gemm": _gemm,
     "MatMul": _plain(torch.matmul),
     "Conv": _convolution,
@@ -292,13 +320,13 @@ CONVERTERS: dict[str, Converter] = {
     "BatchNormalization": _batch_norm,
     "LayerNormalization": _layer_norm,
     "Dropout": _dropout,
-    "Add": _both(lambda a, b: a + b, np.add),
-    "Sub": _both(lambda a, b: a - b, np.subtract),
-    "Mul": _both(lambda a, b: a * b, np.multiply),
-    "Div": _both(lambda a, b: a / b, _divide),
+    "Add": _foldable(lambda a, b: a + b, np.add),
+    "Sub": _foldable(lambda a, b: a - b, np.subtract),
+    "Mul": _foldable(lambda a, b: a * b, np.multiply),
+    "Div": _foldable(lambda a, b: a / b, _divide),
     "Pow": _plain(lambda a, b: a**b),
     "Neg": _plain(torch.neg),
-    "Sqrt": _both(torch.sqrt, np.sqrt),
+    "Sqrt": _foldable(torch.sqrt, np.sqrt),
     "Reciprocal": _plain(torch.reciprocal),
     "Exp": _plain(torch.exp),
     "Log": _plain(torch.log),

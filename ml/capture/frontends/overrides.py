@@ -25,29 +25,29 @@ VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET", "QUICK_GELU
 MODULE = "__solvent_task__"
 
 
-def read_figures(given: Sequence[str]) -> dict[str, Any]:
+def parse_overrides(given: Sequence[str]) -> dict[str, Any]:
     """Parse ``NAME=VALUE`` strings. A value is a Python literal, such as a number or a tuple, or else text."""
-    found = {}
-    for one in given:
-        name, is_there, value = one.partition("=")
-        if not is_there or not name.isidentifier():
-            raise TaskFileError(f"expected NAME=VALUE, such as lr=0.001 or BATCH_SIZE=32, got {one!r}")
+    overrides = {}
+    for assignment in given:
+        name, separator, value = assignment.partition("=")
+        if not separator or not name.isidentifier():
+            raise TaskFileError(f"expected NAME=VALUE, such as lr=0.001 or BATCH_SIZE=32, got {assignment!r}")
         try:
-            found[name] = ast.literal_eval(value)
+            overrides[name] = ast.literal_eval(value)
         except (ValueError, SyntaxError):
-            found[name] = value
-    return found
+            overrides[name] = value
+    return overrides
 
 
 def run_with(path: Path, figures: Mapping[str, Any]) -> dict[str, Any]:
     """Run a task file with overridden constants. Raises `TaskFileError` if it does not define one of them."""
     tree = ast.parse(path.read_bytes(), str(path))
-    assigned = dict(found for node in tree.body for found in _assigned(node))
+    setters = {name: setter for node in tree.body for name, setter in _find_constants(node)}
     for name, value in figures.items():
-        if name in assigned:
-            assigned[name](ast.parse(repr(value), mode="eval").body)
+        if name in setters:
+            setters[name](ast.parse(repr(value), mode="eval").body)
         elif name not in VARIABLES:
-            raise TaskFileError(f"{path} does not define {name}; its constants are {', '.join(assigned) or 'none'}")
+            raise TaskFileError(f"{path} does not define {name}; its constants are {', '.join(setters) or 'none'}")
     module = ModuleType(MODULE)
     module.__file__ = str(path)
     sys.modules[MODULE] = module
@@ -55,19 +55,23 @@ def run_with(path: Path, figures: Mapping[str, Any]) -> dict[str, Any]:
     return {**vars(module), **figures}
 
 
-def _assigned(node: ast.stmt) -> Iterator[tuple[str, Callable[[ast.expr], None]]]:
-    """Find the upper-case names that a statement assigns to, each with a function that replaces its value."""
+def _find_constants(node: ast.stmt) -> Iterator[tuple[str, Callable[[ast.expr], None]]]:
+    """Yield the upper-case names that a statement assigns to, each with a function that replaces its value."""
     if not isinstance(node, ast.Assign | ast.AnnAssign):
         return
     targets = node.targets if isinstance(node, ast.Assign) else [node.target]
     if len(targets) != 1:
         return
-    found: list[tuple[ast.expr, Callable[[ast.expr], None]]] = [(targets[0], partial(setattr, node, "value"))]
-    if isinstance(targets[0], ast.Tuple) and isinstance(node.value, ast.Tuple):
+    target = targets[0]
+    if isinstance(target, ast.Name) and target.id.isupper():
+        yield target.id, partial(setattr, node, "value")
+    elif isinstance(target, ast.Tuple) and isinstance(node.value, ast.Tuple):
         values = node.value.elts
-        places = enumerate(targets[0].elts) if len(values) == len(targets[0].elts) else ()
-        found = [(target, partial(values.__setitem__, place)) for place, target in places]
-    yield from ((target.id, put) for target, put in found if isinstance(target, ast.Name) and target.id.isupper())
+        if len(values) != len(target.elts):
+            return
+        for index, element in enumerate(target.elts):
+            if isinstance(element, ast.Name) and element.id.isupper():
+                yield element.id, partial(values.__setitem__, index)
 
 
 @contextmanager
@@ -76,9 +80,9 @@ def choosing_options(options: Mapping[str, Any]) -> Iterator[None]:
 
     Raises `TaskFileError` if the optimizer has no such option, or every parameter group sets its own.
     """
-    begin = Optimizer.__init__
+    original_init = Optimizer.__init__
 
-    def begin_with(self: Optimizer, params: Any, defaults: dict[str, Any]) -> None:
+    def init_with_options(self: Optimizer, params: Any, defaults: dict[str, Any]) -> None:
         groups = list(params)
         for name in options:
             if name not in defaults:
@@ -90,7 +94,11 @@ def choosing_options(options: Mapping[str, Any]) -> Iterator[None]:
                     f"cannot override {name!r}, because every parameter group sets its own; make it a constant in the "
                     "task file"
                 )
-        begin(self, groups, {**defaults, **options})
+        original_init(self, groups, {**defaults, **options})
 
-    with mock.patch.object(Optimizer, "__init__", begin_with):
+    with mock.patch.object(Optimizer, "__init__", init_with_options):
         yield
+
+
+read_figures = parse_overrides
+"""The name in releases up to 0.4.0."""

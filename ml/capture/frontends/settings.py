@@ -26,8 +26,16 @@ from solvent.ml.capture.trace.wrappers import unwrap
 
 PREFIX = "SOLVENT_"
 RESERVED = (
-    "build", "DATA", "BATCH_SIZE", "EVALUATION_BATCH", "STEPS", "LEARNING_RATES", "CLIP_NORM", "PREPROCESS", "INITIAL",
-)  # fmt: skip
+    "build",
+    "DATA",
+    "BATCH_SIZE",
+    "EVALUATION_BATCH",
+    "STEPS",
+    "LEARNING_RATES",
+    "CLIP_NORM",
+    "PREPROCESS",
+    "INITIAL",
+)
 """Settings since the first release."""
 SHARED = ("EPOCHS", "SCHEDULE_INTERVAL", "TARGET", "COMPARE", "QUICK_GELU", "MAPPED", "FEATURES", "step")
 """Settings since 0.2.0, and free for any use in 0.1.0."""
@@ -67,20 +75,24 @@ class TaskFile:
             for name, value in namespace.items()
             if name in (*RESERVED, "__file__") or name.startswith(PREFIX)
         }
-        self._warn, self._effects = warn, EFFECTS | ({"EPOCHS": FIXED_LENGTH} if has_steps else {})
+        self._warn = warn
+        self._effects = dict(EFFECTS)
+        if has_steps:
+            self._effects["EPOCHS"] = FIXED_LENGTH
         self._may_be_old = _is_old_data(namespace.get("DATA", "mnist"))
-        self._open: dict[str, Any] = {}
+        self._undecided: dict[str, Any] = {}
+        """The `SHARED` names that the file defines without the prefix, which may be settings or the user's own."""
         for name in SHARED:
             if _prefixed(name) in namespace:
                 if namespace[_prefixed(name)] is not None:
                     self.names[name] = namespace[_prefixed(name)]
             elif namespace.get(name) is not None:
-                self._open[name] = namespace[name]
+                self._undecided[name] = namespace[name]
         self._read_plain(has_steps)
 
     def _read_plain(self, has_steps: bool) -> None:
         """Resolve the names that can be decided from their value alone."""
-        for name, value in self._open.items():
+        for name, value in self._undecided.items():
             match name, value:
                 case ("MAPPED" | "QUICK_GELU" | "FEATURES", False) | ("COMPARE", True):
                     pass  # the default, under either reading
@@ -91,19 +103,20 @@ class TaskFile:
                 case ("MAPPED" | "QUICK_GELU", True) | ("COMPARE", int()) | ("SCHEDULE_INTERVAL", str("epoch")):
                     self._take(name, self._may_be_old)
                 case ("EPOCHS", int() | float()) if has_steps or (type(value) is int and value > 0):
-                    self._take(name, self._may_be_old or ("STEPS" in self.names and not has_steps))
+                    overrides_steps = "STEPS" in self.names and not has_steps
+                    self._take(name, self._may_be_old or overrides_steps)
                 case ("EPOCHS" | "SCHEDULE_INTERVAL" | "COMPARE" | "MAPPED" | "QUICK_GELU", _):
                     self._ignore(name)
 
     def read_built(self, built: Any, fields: list[str]) -> Mapping[str, Any]:
         """Decide ``FEATURES`` and ``step`` by what ``build`` returned and the fields of the data; returns `names`."""
         is_plain = _is_plain(built)
-        first = self._open.get("FEATURES", False)
-        if any(_may_name_part(unwrap(model), first) for model in find_all(built, nn.Module)):
-            self._take("FEATURES", isinstance(first, int) or (self._may_be_old and is_plain))
-        elif first is not False:
+        features = self._undecided.get("FEATURES", False)
+        if any(_may_name_part(unwrap(model), features) for model in find_all(built, nn.Module)):
+            self._take("FEATURES", isinstance(features, int) or (self._may_be_old and is_plain))
+        elif features is not False:
             self._ignore("FEATURES")
-        if callable(self._open.get("step")):
+        if callable(self._undecided.get("step")):
             if is_plain and not self._may_step(built, fields):
                 self._ignore("step")
             else:
@@ -116,14 +129,14 @@ class TaskFile:
         In a file for 0.1.0, settings for learning rates or clipping show that it is not one.
         """
         try:
-            _, data = bind_step(self._open["step"], len(built), fields)
+            _, data = bind_step(self._undecided["step"], len(built), fields)
         except (ObjectiveError, TypeError, ValueError):  # the last two: it has no signature
             return False
-        has_own = any(self.names.get(name) is not None for name in ("LEARNING_RATES", "CLIP_NORM"))
-        return bool(data) and not (has_own and self._may_be_old)
+        has_update_settings = any(self.names.get(name) is not None for name in ("LEARNING_RATES", "CLIP_NORM"))
+        return bool(data) and not (has_update_settings and self._may_be_old)
 
     def _take(self, name: str, is_doubtful: bool) -> None:
-        self.names[name] = self._open[name]
+        self.names[name] = self._undecided[name]
         if is_doubtful:
             self._warn(
                 f"{self._show(name)} is read as a Solvent setting: {self._effects[name].taken}. If the name is your "
@@ -139,8 +152,11 @@ class TaskFile:
         )
 
     def _show(self, name: str) -> str:
-        value = self._open[name]
-        return f"The function {name}" if callable(value) else f"{name} = {' '.join(reprlib.repr(value).split())}"
+        value = self._undecided[name]
+        if callable(value):
+            return f"The function {name}"
+        one_line = " ".join(reprlib.repr(value).split())
+        return f"{name} = {one_line}"
 
 
 def _prefixed(name: str) -> str:
@@ -156,8 +172,8 @@ def _is_plain(built: Any) -> bool:
     """Return whether ``build`` returned (model, loss, optimizer[, scheduler]), which trains without a ``step``."""
     if not isinstance(built, tuple | list) or len(built) not in (3, 4):
         return False
-    is_one = len(list(find_all(built, Optimizer))) == 1 and isinstance(built[2], Optimizer)
-    return is_one and isinstance(built[0], nn.Module) and callable(built[1])
+    has_one_optimizer = len(list(find_all(built, Optimizer))) == 1 and isinstance(built[2], Optimizer)
+    return has_one_optimizer and isinstance(built[0], nn.Module) and callable(built[1])
 
 
 def _may_name_part(model: nn.Module, first: Any) -> bool:

@@ -23,8 +23,11 @@ _CARRIED = ContextVar[Mapping[str, Carried]]("carried", default=MappingProxyType
 
 @contextmanager
 def carrying(parameters: Mapping[str, Carried]) -> Iterator[None]:
-    """Capture in this block with the optimizer state of these parameters, by name: step scalars such as Adam's bias
-    corrections count on from the earlier updates, and the init program reads the tensors as uploads."""
+    """Capture in this block with the optimizer state of these parameters, by name.
+
+    Step scalars, such as Adam's bias corrections, continue from the earlier updates. The init program reads the
+    tensors as uploads.
+    """
     token = _CARRIED.set(parameters)
     try:
         yield
@@ -33,7 +36,7 @@ def carrying(parameters: Mapping[str, Carried]) -> Iterator[None]:
 
 
 def get_carried(parameter: str) -> Carried:
-    """Return what is carried for the parameter with this name."""
+    """Return the optimizer state with which the parameter of this name starts."""
     return _CARRIED.get().get(parameter, Carried())
 
 

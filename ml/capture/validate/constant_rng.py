@@ -41,13 +41,18 @@ class SameDraws(HandedDraws):  # type: ignore[no-untyped-call]
     def hand(self, name: str, func: Any, args: Any, kwargs: Any, result: Tensor) -> Tensor:
         low, high = (-1.0, 1.0) if name in NORMALS else (0.0, 1.0)
         if name == "uniform":
-            given = tuple(args[1:])
-            low, high = given + (low, high)[len(given) :]
+            if len(args) > 1:
+                low = args[1]
+            if len(args) > 2:
+                high = args[2]
         elif name.startswith("randint"):
             bounds = [number for number in args if isinstance(number, int)]
             high = bounds[-1] - sum(bounds[:-1])
         self.draws = [np.full(result.shape, low + SHARE * (high - low), np.float32)]
         if name in ("_standard_gamma", "_sample_dirichlet"):
-            sides = (TRIES, 2 * SHARE - 1), (TRIES + 1, SHARE)
-            self.draws = [np.full((count, *result.shape), number, np.float32) for count, number in sides]
+            # Rejection sampling draws twice: from (-1, 1) for its normal numbers, and from (0, 1).
+            self.draws = [
+                np.full((TRIES, *result.shape), 2 * SHARE - 1, np.float32),
+                np.full((TRIES + 1, *result.shape), SHARE, np.float32),
+            ]
         return super().hand(name, func, args, kwargs, result)

@@ -74,31 +74,34 @@ def compare_recording(
     """
     arranged = config.arrangement
     assert arranged is not None
-    updates, own = _count_updates(captured, training, arranged), arranged.recording.own_loop
+    updates = _count_updates(captured, training, arranged)
+    trainer_loop = arranged.recording.own_loop
     if config.features is not None or config.mapped or not isinstance(training, Training):
         return Compared(0)
     if obstacle := _find_obstacle(captured, arranged, updates):
         return Compared(0, NOT_RUN.format(obstacle))
     try:
-        loop = own or _build_plain_loop(config, training, arranged.recording, updates)
+        loop = trainer_loop or _build_plain_loop(config, training, arranged.recording, updates)
         return Compared(_compare(captured, training, data, halves, loop, updates))
     except LeftByTheCapture:
         return Compared(0)
     except PyTorchFails as error:
         if isinstance(error.__cause__, TooLarge):
             return Compared(0, NOT_RUN.format(error.__cause__))
-        if own:
+        if trainer_loop:
             raise
         return Compared(0, NOT_RUN.format("a plain call of model and loss fails without Solvent's conversions"))
 
 
 def _count_updates(captured: CapturedTask, training: Trainable, arranged: Arrangement) -> int:
     """Return how many updates to compare. They reach past a warm-up's rate of 0, and end before any inexact one."""
-    total, work = len(arranged.recording.updates), step_time(check_program(captured.train))
+    total = len(arranged.recording.updates)
+    update_time = step_time(check_program(captured.train)) * len(arranged.steps.steps_of(0))
     count = FIRST_STEPS + STEPS_AT_THE_TOP
-    if work * len(arranged.steps.steps_of(0)) > LONG_STEP:
+    if update_time > LONG_STEP:
         rates = training.rates or [1.0]
-        count = 2 if total >= 2 * SHARE_OF_TRAINING or not np.any(rates[0]) else 1
+        can_afford_two = total >= 2 * SHARE_OF_TRAINING
+        count = 2 if can_afford_two or not np.any(rates[0]) else 1
     return min(count, total, *arranged.inexact)
 
 
@@ -106,10 +109,13 @@ def _find_obstacle(captured: CapturedTask, arranged: Arrangement, updates: int) 
     """Return why the user's loop is not run for so many updates; empty if it can be."""
     if not updates:
         return "its first update differs from the task's"
-    train, steps = check_program(captured.train), arranged.steps.steps_of(updates - 1).stop
-    if (operations := step_time(train) * steps) > MOST_OPERATIONS:
+    train = check_program(captured.train)
+    steps = arranged.steps.steps_of(updates - 1).stop
+    operations = step_time(train) * steps
+    if operations > MOST_OPERATIONS:
         return f"its first updates take {operations:.1e} operations"
-    if (largest := _measure_largest(train)) > LARGEST_VALUE:
+    largest = _measure_largest(train)
+    if largest > LARGEST_VALUE:
         return str(TooLarge(largest))
     return ""
 
@@ -124,23 +130,28 @@ def _compare(
     captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves, loop: OwnLoop, updates: int
 ) -> int:
     """Compare the first ``updates`` of a loop with the program, and return their number. Raises `DifferentTraining`."""
-    size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
+    batch_size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
     checked = check_program(captured.train)
     job = standalone_job(checked, captured.scalar_names)
-    source = DataSource(RECORDED_ORDER, len(data), data.layout, RECORDED_ORDER, size)
-    inputs = JobInputs(
-        codec.replace(job, data=source, scalar_rows=len(captured.scalars)), data.fields, captured.scalars
-    )
-    ends = find_update_ends(captured.scalar_names, captured.scalars.astype("<f4").tobytes())[:updates]
-    steps = [(step, inputs.batch(step), step + 1 in ends) for step in range(ends[-1])]
-    fixed = replace(captured, train=with_same_draws(captured.train))
-    is_long = step_time(checked) * ends[0] > LONG_STEP
+    source = DataSource(RECORDED_ORDER, len(data), data.layout, RECORDED_ORDER, batch_size)
+    job = codec.replace(job, data=source, scalar_rows=len(captured.scalars))
+    inputs = JobInputs(job, data.fields, captured.scalars)
+    update_ends = find_update_ends(captured.scalar_names, captured.scalars.astype("<f4").tobytes())[:updates]
+    steps = [(step, inputs.batch(step), step + 1 in update_ends) for step in range(update_ends[-1])]
+    with_constant_rng = replace(captured, train=with_same_draws(captured.train))
+    is_long = step_time(checked) * update_ends[0] > LONG_STEP
     sides = Sides(
-        training, captured, updates, partial(_run_loop, training, loop, updates, is_long),
-        partial(run_program, fixed, training, steps, halves), is_long,
-    )  # fmt: skip
+        training,
+        captured,
+        updates,
+        partial(_run_loop, training, loop, updates, is_long),
+        partial(run_program, with_constant_rng, training, steps, halves),
+        is_long,
+    )
     with stage("comparing with PyTorch"):
-        trial = take_trial(training, Dataset(dict(steps[0][1]), data.types)) if sides.is_long else steps[0][1]
+        _, trial, _ = steps[0]
+        if sides.is_long:
+            trial = take_trial(training, Dataset(dict(trial), data.types))
         difference = find_difference(sides, partial(validate_static, training, trial, ()))
         if difference is None:
             return updates
@@ -158,30 +169,32 @@ def _run_loop(
     training: Trainable, loop: OwnLoop, updates: int, is_long: bool, roundings: int, observe: Observe
 ) -> None:
     """Run a loop with constant random numbers, on weights that are perturbed by ``roundings`` rounding errors."""
-    moved: list[tuple[torch.Tensor, torch.Tensor]] = []
+    perturbations: list[tuple[torch.Tensor, torch.Tensor]] = []
+    losses: list[float] = []
 
     def perturb(seed: int) -> None:
-        moved[:] = [(weight, weight.detach() - before) for weight, before in nudge(training.model, roundings, seed)]
+        perturbations[:] = [
+            (weight, weight.detach() - before) for weight, before in nudge(training.model, roundings, seed)
+        ]
 
     def after_update(loss: float) -> None:
         with torch.no_grad():
-            for weight, noise in moved:
+            for weight, noise in perturbations:
                 weight.sub_(noise)
-        done.append(loss)
+        losses.append(loss)
         observe({"loss": torch.tensor(loss), **training.state()})
-        perturb(len(done))
+        perturb(len(losses))
 
     @contextmanager
     def around() -> Iterator[None]:
         with seeded(0), offloader.saving(), SameDraws():  # the loader's later draws are those of the recording
             yield
 
-    done: list[float] = []
     with Offloader(training.tensors.values(), is_long) as offloader, unheard():
         perturb(0)
         loop(updates, after_update, around)
-    if len(done) != updates:
-        raise DifferentTraining(f"your loop ends after {len(done)} updates, but its recording has {updates} or more")
+    if len(losses) != updates:
+        raise DifferentTraining(f"your loop ends after {len(losses)} updates, but its recording has {updates} or more")
 
 
 # -- The plain loop over a loader -------------------------------------------------------------------------------------
@@ -189,7 +202,9 @@ def _run_loop(
 
 def _build_plain_loop(config: TrainingConfig, training: Training, recording: Recording, count: int) -> OwnLoop:
     """Return the loop over a loader's batches, or over those of a recording that has only its own loss."""
-    optimizer, model, objective = training.optimizer, training.model, training.objective
+    optimizer = training.optimizer
+    model = training.model
+    objective = training.objective
     updates = [update.batches for update in recording.updates[:count]]
 
     def call(fields: Mapping[str, np.ndarray]) -> torch.Tensor:
@@ -199,9 +214,8 @@ def _build_plain_loop(config: TrainingConfig, training: Training, recording: Rec
         return objective.loss(model, recording.as_given(fields))
 
     if config.given:
-        updates = [
-            (MicroBatch(one),) for one in _read_first_batches(config.given.data, config.given.seed, recording, count)
-        ]
+        first_batches = _read_first_batches(config.given.data, config.given.seed, recording, count)
+        updates = [(MicroBatch(fields),) for fields in first_batches]
 
     def loop(_: int, after_update: Callable[[float], None], around: Callable[[], Any]) -> None:
         with training_mode(model), torch.enable_grad():
@@ -215,7 +229,7 @@ def _build_plain_loop(config: TrainingConfig, training: Training, recording: Rec
                     loss.backward()  # type: ignore[no-untyped-call]
                     total += float(loss.detach())
                 if training.clip_norm is not None:
-                    trained = [one for group in optimizer.param_groups for one in group["params"]]
+                    trained = [parameter for group in optimizer.param_groups for parameter in group["params"]]
                     nn.utils.clip_grad_norm_(trained, training.clip_norm)
                 optimizer.step()
                 after_update(total)
@@ -235,24 +249,30 @@ def _read_first_batches(loader: Any, seed: int, recording: Recording, count: int
             return [name_fields(batch, list(recorded[0])) or {} for batch in batches]
 
     try:
-        own = read()
+        reread = read()
     except (TypeError, RuntimeError):  # PyTorch cannot collate what Solvent converts, such as images
         return recorded
-    is_usable = all(own) and (_are_equal(own, recorded) or _are_equal(own, read()))
-    return own if is_usable else recorded
+    # A loader that repeats itself but differs from its recording is used, so that the comparison shows that fault.
+    is_usable = all(reread) and (_are_equal(reread, recorded) or _are_equal(reread, read()))
+    return reread if is_usable else recorded
 
 
 def _is_stateless(loader: DataLoader[Any]) -> bool:
     """Return whether nothing but a loader's dataset and ``collate_fn`` can remember an earlier pass."""
-    is_torchs = isinstance(loader.sampler, list | range) or type(loader.sampler).__module__.endswith("data.sampler")
+    sampler = loader.sampler
+    has_stock_sampler = isinstance(sampler, list | range) or type(sampler).__module__.endswith("data.sampler")
     return (
         type(loader) is DataLoader
-        and is_torchs
+        and has_stock_sampler
         and type(loader.batch_sampler) is BatchSampler
         and not loader.persistent_workers
     )
 
 
-def _are_equal(one: Sequence[Fields], other: Sequence[Fields]) -> bool:
-    pairs = zip(one, other, strict=False)
-    return all(x.keys() == y.keys() and all(np.array_equal(x[name], y[name]) for name in x) for x, y in pairs)
+def _are_equal(batches: Sequence[Fields], others: Sequence[Fields]) -> bool:
+    for batch, other in zip(batches, others, strict=False):
+        if batch.keys() != other.keys():
+            return False
+        if not all(np.array_equal(batch[name], other[name]) for name in batch):
+            return False
+    return True

@@ -1,4 +1,4 @@
-"""The reference side for shuffled samples: the user's model, called plainly, on every field of the user's data."""
+"""The PyTorch side of a comparison on shuffled samples: a plain call of the user's model on all fields of the data."""
 
 from __future__ import annotations
 
@@ -40,28 +40,39 @@ class AsGiven:
     @classmethod
     def of(cls, config: TrainingConfig, training: Trainable) -> AsGiven | None:
         """Return the reference; None for a custom step, a recording, or samples that Solvent scales or transforms."""
-        trainer, loaded = config.trainer, config.train
+        trainer = config.trainer
+        loaded = config.train
         if not isinstance(trainer, Supervised) or not isinstance(training, Training) or config.arrangement:
             return None
-        is_scaled = any(one.dtype == np.uint8 and name not in loaded.types for name, one in loaded.fields.items())
+        is_scaled = any(array.dtype == np.uint8 and name not in loaded.types for name, array in loaded.fields.items())
         if is_scaled or config.features is not None or config.mapped or isinstance(trainer.loss, Objective):
             return None
         call = PlainCall(training.model, trainer.loss, config.preprocess)
-        return cls(_PlainTraining(**vars(training), call=call), config.given and config.given.data, loaded)
+        source = config.given.data if config.given else None
+        return cls(_PlainTraining(**vars(training), call=call), source, loaded)
 
     def cut_to(self, short: Dataset) -> AsGiven:
         """Return the reference for shorter rows. Fields that the task drops are cut to the same length."""
-        length, fields = find_length(short), self.loaded.fields
-        if all(fields[name].shape == one.shape for name, one in short.fields.items()):
+        length = find_length(short)
+        fields = self.loaded.fields
+        if all(fields[name].shape == array.shape for name, array in short.fields.items()):
             return self
-        cut = {name: short.fields.get(name, one[:, :length] if one.ndim > 1 else one) for name, one in fields.items()}
+        cut = {}
+        for name, array in fields.items():
+            if name in short.fields:
+                cut[name] = short.fields[name]
+            else:
+                cut[name] = array[:, :length] if array.ndim > 1 else array
         return replace(self, source=None, loaded=replace(self.loaded, fields=cut))
 
     def read(self, rows: np.ndarray) -> Batch:
-        """Return the batch of these samples."""
-        fields, types = self.loaded.fields, self.loaded.types
-        own = read_rows(self.source, rows.tolist(), fields)
-        return own or {name: one[rows].astype(types.get(name, one.dtype)) for name, one in fields.items()}
+        """Return the batch of these samples, from the user's own source if that can be read by index."""
+        fields = self.loaded.fields
+        types = self.loaded.types
+        batch = read_rows(self.source, rows.tolist(), fields)
+        if batch:
+            return batch
+        return {name: array[rows].astype(types.get(name, array.dtype)) for name, array in fields.items()}
 
     def describe(self, used: Collection[str]) -> str:
         """Explain a difference that only the plain call shows."""

@@ -8,7 +8,7 @@ import pytest
 import torch
 from torch import nn, optim
 
-from solvent.ml.capture.frontends.overrides import choosing_options, read_figures, run_with
+from solvent.ml.capture.frontends.overrides import choosing_options, parse_overrides, run_with
 from solvent.ml.samples.sources import TaskFileError
 
 SOURCE = """
@@ -24,7 +24,7 @@ def build():
 def test_a_constant_changes_all_that_is_made_of_it(tmp_path: Path) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE)
-    names = run_with(file, read_figures(["WIDTH=20", "STEPS=2", "EPOCHS=5"]))
+    names = run_with(file, parse_overrides(["WIDTH=20", "STEPS=2", "EPOCHS=5"]))
     assert names["build"]() == (10, 20, str(file))
     assert (names["BATCH_SIZE"], names["RATES"]) == (4, [0, 0.5]), "one of two in a line"
     assert names["EPOCHS"] == 5, "what a file may leave out can be given all the same"
@@ -33,10 +33,10 @@ def test_a_constant_changes_all_that_is_made_of_it(tmp_path: Path) -> None:
 
 
 def test_a_value_is_read_as_python_writes_it() -> None:
-    found = read_figures(["lr=1e-3", "betas=(0.9, 0.5)", "nesterov=True", "TARGET=price"])
+    found = parse_overrides(["lr=1e-3", "betas=(0.9, 0.5)", "nesterov=True", "TARGET=price"])
     assert found == {"lr": 0.001, "betas": (0.9, 0.5), "nesterov": True, "TARGET": "price"}
     with pytest.raises(TaskFileError, match=r"NAME=VALUE.* '0\.1'"):
-        read_figures(["0.1"])
+        parse_overrides(["0.1"])
 
 
 def test_optimizers_and_schedulers_begin_with_the_option_that_was_chosen() -> None:
