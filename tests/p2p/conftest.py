@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import trio
-from tests.p2p.memory_host import MemoryHost, MemoryWorld
 
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.interface import Event, GossipParameters, Host, Incoming, Limits, PeerConnected, PeerDisconnected
 from solvent.p2p.memory import Link, MemoryNetwork
+from tests.p2p.memory_host import MemoryHost, MemoryWorld
 
 TOPICS = ("votes", "blocks", "extrinsics")
 PATIENCE = 30.0
