@@ -10,7 +10,7 @@ import torch
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from solvent.ml.submitter import request
+from solvent.ml.submitter.pricing import task_terms
 
 
 def draw() -> list[int]:
@@ -34,7 +34,7 @@ def test_modules_fixtures_and_tests_draw_fixed_numbers(drawn_in_fixture: list[in
 
 
 def test_a_submitter_draws_a_fixed_seed() -> None:
-    assert request.secrets.randbits(20) == 546752
+    assert task_terms.secrets.randbits(20) == 546752
 
 
 def test_hypothesis_generates_fixed_examples() -> None:

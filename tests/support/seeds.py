@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import numpy as np
 import torch
 
-from solvent.ml.submitter import request, run
+from solvent.ml.submitter import run
+from solvent.ml.submitter.pricing import task_terms
 from solvent.ml.submitter.engine import submission
 from solvent.ml.workers import tolerant_training
 from solvent.ml.workers.audit import withheld_checkpoints
@@ -29,5 +30,5 @@ def seed_secrets(name: str) -> None:
     secrets = SimpleNamespace(
         randbits=generator.getrandbits, randbelow=generator.randrange, token_bytes=generator.randbytes
     )
-    for module in (run, submission, request, tolerant_training, withheld_checkpoints):
+    for module in (run, submission, task_terms, tolerant_training, withheld_checkpoints):
         module.secrets = secrets
