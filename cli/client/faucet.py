@@ -53,7 +53,7 @@ def request_tokens(client: Client, account: bytes) -> dict[str, Any]:
     """Ask the network's faucet for tokens, and wait until the client's own node has them in a block.
 
     :returns: The grant as JSON: ``account``, ``amount``, ``hash`` and ``blockNumber``.
-    :raises NoTokens: There is no faucet, or its transfer failed.
+    :raises FaucetFailed: There is no faucet, or its transfer failed.
     :raises RpcFailed: The faucet refused, for example because of a limit.
     """
     first, url = client.finalized_number() + 1, client.active_url

@@ -33,7 +33,8 @@ def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url
     A dispute can begin only in the challenge window; `task submit --challenge-blocks replay` asks for one that is long
     enough. If this command is interrupted, repeat it: it resumes, also in a dispute.
     """
-    from solvent.ml.submitter.outputs.task_verify import Outcome, verify_task
+    from solvent.ml.submitter.outputs.task_verify import verify_task
+    from solvent.ml.submitter.outputs.verification import Outcome
 
     report = partial(say, err=as_json)
     with Client(url) as client:

@@ -16,9 +16,12 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.start_state import Part, Start, choose_part, with_init
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end, find_end
 from solvent.ml.submitter.plan import UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
+from solvent.ml.submitter.pricing.costs import maximum_cost
 from solvent.ml.submitter.pricing.detection_guarantee import Promise
+from solvent.ml.submitter.pricing.offer import Offer, make_offer, offer_for
+from solvent.ml.submitter.pricing.task_terms import spec_of
 from solvent.ml.submitter.pricing.worker_snapshot import Census, read_census, take_census
-from solvent.ml.submitter.request import Offer, Request, make_offer, most_of, offer_for, spec_of
+from solvent.ml.submitter.request import Request
 from solvent.runtime.codec import Record
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 
@@ -46,7 +49,7 @@ class Quote:
     @property
     def tasks(self) -> int:
         """The most that the tasks cost if they settle."""
-        return sum(most_of(one.offer.estimate) for prices in self.rounds for one in prices)
+        return sum(maximum_cost(one.offer.estimate) for prices in self.rounds for one in prices)
 
     @property
     def deposits(self) -> int:

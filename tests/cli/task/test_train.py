@@ -240,7 +240,7 @@ def test_a_part_that_became_dearer_than_agreed_is_not_submitted(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = count_tasks(market)
-    monkeypatch.setattr("solvent.ml.submitter.engine.builder.most_of", lambda estimate: 1)
+    monkeypatch.setattr("solvent.ml.submitter.engine.builder.maximum_cost", lambda estimate: 1)
     refused = train(bundle, "--part", 2)
     assert (refused.exit_code, "the next task may cost" in refused.stderr) == (1, True)
     assert count_tasks(market) == known
