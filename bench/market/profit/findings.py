@@ -9,6 +9,8 @@ from solvent.runtime.parameters import TOKEN
 
 SLACK = TOKEN // 10
 """Less than this is no gain and no loss: holders' pay and the fees of bets are below it."""
+TOLERATED_FEE_DIVISOR = 4
+"""An honest worker may lose one part in so many of its pay to fees. The workers that are judged do not set this."""
 
 POORER = "an honest worker is poorer"
 UNPAID = "honest work is not paid"

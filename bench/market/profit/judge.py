@@ -18,6 +18,7 @@ from solvent.bench.market.profit.findings import (
     POORER,
     SEATED,
     SLACK,
+    TOLERATED_FEE_DIVISOR,
     UNPAID,
     Fault,
     Outcome,
@@ -25,7 +26,6 @@ from solvent.bench.market.profit.findings import (
 from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import NO_TRAINING, SKIPPING, TAMPERING
 from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
-from solvent.ml.workers.common.demand_costs import PAY_PER_DEMAND_FEE
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.pallets.tasks import reservation_of
@@ -268,7 +268,7 @@ class Judge:
         workers = [name for name in world.roles if name not in world.members and name not in world.offline]
         listing_fee = self.rules.workers.parameters(self.market.state).listing_fee
         for name in workers:
-            tolerated = max(self._wages[name] // PAY_PER_DEMAND_FEE, listing_fee)
+            tolerated = max(self._wages[name] // TOLERATED_FEE_DIVISOR, listing_fee)
             fees = self._fees[name] + self._demand_fees[name] + min(self._duty_fees[name], tolerated)
             loss = self._wages[name] - fees - change[name]
             if loss > SLACK:
