@@ -10,8 +10,8 @@ import numpy as np
 import torch
 
 from solvent.ml.submitter import run
-from solvent.ml.submitter.pricing import task_terms
 from solvent.ml.submitter.engine import submission
+from solvent.ml.submitter.pricing import task_terms
 from solvent.ml.workers import tolerant_training
 from solvent.ml.workers.audit import withheld_checkpoints
 
