@@ -18,7 +18,7 @@ from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
 from solvent.certificates.records import Certified, hash_program
 from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, TOKENIZER_CONFIG, is_configuration
-from solvent.certificates.stamps import VERSION_STAMPS, drop_stamps
+from solvent.certificates.stamps import STAMP_OF_FILE, drop_stamps
 from solvent.formats.model_format import (
     ADAPTER_FILE,
     ADAPTER_NAME,
@@ -198,7 +198,8 @@ def _require_same_settings(name: str, certified_text: bytes, expected_text: byte
         differing = sorted({key for key, _ in _list_settings(name, certified) ^ _list_settings(name, expected)})
         if differing:
             cause += f": it differs in {show_some(differing)}"
-        if any(certified.get(key) != expected.get(key) for key in VERSION_STAMPS):
+        stamp = STAMP_OF_FILE.get(name)
+        if stamp and certified.get(stamp) != expected.get(stamp):
             cause += ". It names another version of its library; compare again with that version"
     raise InvalidCertificate(cause)
 
