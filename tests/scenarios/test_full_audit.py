@@ -122,9 +122,11 @@ def test_a_share_that_nobody_takes_is_not_paid_and_not_in_the_record() -> None:
     with open_market() as market:
         task = market.submit(SUBMITTER, FULL)
         leaver = first_drawn(market, task)
+        left_share = audits(market, task)[0].required
+        assert len(left_share) == 3
         for name in VERIFIERS[:3]:
             market.set_conduct(name, filter=without(proofs.AcceptAudit if name == leaver else proofs.TakeShare))
-        assert joined(replays(market, task)) == EVERY_SEGMENT[3:]
+        assert joined(replays(market, task)) == [segment for segment in EVERY_SEGMENT if segment not in left_share]
         assert sum(one.role == "verifier" for one in market.task(task).payments) == 2
 
 
