@@ -9,7 +9,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import TOKEN
 
-REMAINS = {("tasks", "tasks"), ("proofs", "results"), ("proofs", "settlement_hashes")}
+REMAINS = {("tasks", "tasks"), ("proofs", "results"), ("proofs", "settlement_hashes"), ("proofs", "pools")}
 """What is left of each settled task."""
 BOUNDED = {("system", "links"), ("disputes", "replays")}
 """Hashes of the latest 4096 blocks, and one figure for everybody who had a dispute of late."""
