@@ -38,8 +38,8 @@ class Check:
 
 def refused(name: str, error: SolventError, otherwise: str = "") -> Check:
     """Turn an error of the form "finding: advice" into a failed check. ``otherwise`` is the default advice."""
-    found, _, advice = str(error).partition(": ")
-    return Check(name, found, advice or otherwise)
+    problem, _, advice = str(error).partition(": ")
+    return Check(name, problem, advice or otherwise)
 
 
 def find_disk(folder: Path) -> Path:
@@ -49,16 +49,16 @@ def find_disk(folder: Path) -> Path:
 
 def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
     """Print checks as they complete, then suggest ``command`` if all passed. Exits with 1 if any failed."""
-    found = []
+    results = []
     for check in checks:
-        found.append(check)
+        results.append(check)
         if not as_json:
             colour = {"ok": "green", "wrong": "red"}.get(check.verdict, "dim")
             text = f"{check.found}: {check.advice}" if check.advice else check.found
             say((Styled(f"{check.verdict:<6}", colour), f"{check.name:<9}{text}"))
-    is_good = all(check.is_good for check in found)
+    is_good = all(check.is_good for check in results)
     if as_json:
-        print_json({"ok": is_good, "checks": [check.document() for check in found]})
+        print_json({"ok": is_good, "checks": [check.document() for check in results]})
     elif is_good:
         say(f"No problems found. Start `{command}` with the same options.")
     if not is_good:

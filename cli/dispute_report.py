@@ -54,15 +54,15 @@ class DisputeRecord:
 
 def read_disputes(client: Client, task: bytes) -> list[DisputeRecord]:
     """Read all disputes about a task, with every move."""
-    found = []
+    records = []
     for number, dispute in client.items(disputes.DISPUTES):
         if dispute.task == task:
             moves = [client.read(disputes.MOVES, (number, place)) for place in range(dispute.moves)]
             loss = client.read(proofs.LOSSES, proofs.LossKey(task, dispute.attempt, dispute.defender))
             reward = proofs.share_of(loss, dispute.challenger) if dispute.status == disputes.CHALLENGER_WON else 0
             verdict = client.read(disputes.VERDICTS, number)
-            found.append(DisputeRecord(number, dispute, verdict, tuple(moves), reward))
-    return found
+            records.append(DisputeRecord(number, dispute, verdict, tuple(moves), reward))
+    return records
 
 
 # --- for programs

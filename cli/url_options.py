@@ -38,9 +38,9 @@ url_options = combine(
 """``--allow-url``, ``--ipfs-gateway`` and ``--s3-endpoint``; `take_reach` reads them."""
 
 
-def list_allowed(given: Sequence[str]) -> tuple[str, ...]:
+def list_allowed(option_values: Sequence[str]) -> tuple[str, ...]:
     """Return the prefixes of ``--allow-url`` and those of the environment."""
-    return (*given, *os.environ.get(ALLOWED_VARIABLE, "").split())
+    return (*option_values, *os.environ.get(ALLOWED_VARIABLE, "").split())
 
 
 def take_reach(options: dict[str, Any]) -> Reach:

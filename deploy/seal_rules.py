@@ -101,7 +101,7 @@ def pack(sources: Mapping[str, str]) -> bytes:
 
 def edited(path: Path, pattern: str, addition: str) -> bytes:
     """Return a file with ``addition`` after the pattern's group, in place of the rest of the match."""
-    text, count = re.subn(pattern, lambda found: found[1] + addition, path.read_text("utf-8"), count=1)
+    text, count = re.subn(pattern, lambda match: match[1] + addition, path.read_text("utf-8"), count=1)
     if not count:
         raise CannotSeal(f"{path} has no line that matches {pattern}: add it")
     return text.encode()

@@ -174,10 +174,10 @@ class NetworkNode(BaseNode):
         return len(self.host.peers())
 
     def peers(self) -> Sequence[PeerView]:
-        said = self.chain.sync.peers
+        peer_states = self.chain.sync.peers
         shown = []
         for peer in self.host.peers():
-            status = said.get(peer.id)
+            status = peer_states.get(peer.id)
             best = (status.best_hash, status.best_number, status.finalized_number) if status else (b"", 0, 0)
             shown.append(PeerView(peer.id, self.host.address_of(peer.id), *best))
         return shown

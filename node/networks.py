@@ -94,17 +94,17 @@ def compute_genesis_hash(genesis: dict[str, Any]) -> bytes:
 
 def read_bootnodes(genesis: dict[str, Any]) -> list[Address]:
     """Return the boot nodes that a genesis configuration lists. Raises `GenesisError`."""
-    texts, found = genesis.get("bootnodes", []), []
+    texts, addresses = genesis.get("bootnodes", []), []
     if len(texts) > MAX_BOOTNODES:
         raise GenesisError(f"bootnodes: {len(texts)} are listed; at most {MAX_BOOTNODES} are allowed")
     for index, text in enumerate(texts):
         try:
-            found.append(parse_address(str(text)))
+            addresses.append(parse_address(str(text)))
         except AddressInvalid as error:
             raise GenesisError(f"bootnodes[{index}]: {error}") from None
-        if not found[-1].peer or not found[-1].port:
+        if not addresses[-1].peer or not addresses[-1].port:
             raise GenesisError(f"bootnodes[{index}]: {text} needs a port, and must end with /p2p/ and a peer id")
-    return found
+    return addresses
 
 
 def describe_known_keys(genesis: dict[str, Any]) -> str:

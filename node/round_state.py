@@ -13,22 +13,22 @@ from solvent.runtime.voters import VoterSet
 
 def round_state(voter: GrandpaVoter, set_id: int) -> dict[str, Any]:
     """Return the voter's current round, and the background rounds that it still tracks."""
-    rounds = sorted(voter.rounds.held(), key=lambda held: held.number)
-    best = [held for held in rounds if held.number == voter.round]
-    others = [_round(held, voter.voters) for held in rounds if held.number != voter.round]
+    rounds = sorted(voter.rounds.held(), key=lambda round_: round_.number)
+    best = [round_ for round_ in rounds if round_.number == voter.round]
+    others = [_round(round_, voter.voters) for round_ in rounds if round_.number != voter.round]
     return {"setId": set_id, "best": _round(best[0], voter.voters) if best else None, "background": others}
 
 
-def _round(held: Round, voters: VoterSet) -> dict[str, Any]:
+def _round(round_: Round, voters: VoterSet) -> dict[str, Any]:
     return {
-        "round": held.number,
+        "round": round_.number,
         "totalWeight": voters.total,
         "thresholdWeight": voters.quorum,
-        "prevotes": _stage(held.prevotes, voters),
-        "precommits": _stage(held.precommits, voters),
+        "prevotes": _stage(round_.prevotes, voters),
+        "precommits": _stage(round_.precommits, voters),
     }
 
 
 def _stage(view: View, voters: VoterSet) -> dict[str, Any]:
-    missing = [to_ss58(each.key) for each in voters.authorities if not view.votes_of(each.key)]
+    missing = [to_ss58(authority.key) for authority in voters.authorities if not view.votes_of(authority.key)]
     return {"currentWeight": view.voted, "missing": missing}

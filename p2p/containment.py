@@ -95,7 +95,7 @@ class Guard:
         limits: Limits,
         is_welcome: Callable[[PeerId, str], bool],
         on_violation: Callable[[PeerId, str], None],
-        on_mismatch: Callable[[PeerId, PeerId], None] = lambda expected, found: None,
+        on_mismatch: Callable[[PeerId, PeerId], None] = lambda expected, actual: None,
     ) -> None:
         self.limits, self.is_welcome, self.on_violation = limits, is_welcome, on_violation
         self.on_mismatch = on_mismatch

@@ -88,10 +88,10 @@ async def resolve(address: Address) -> list[Address]:
         return [address]
     try:
         with trio.fail_after(_RESOLVE_SECONDS):
-            found = await trio.socket.getaddrinfo(address.host, address.port, type=trio.socket.SOCK_STREAM)
+            resolved = await trio.socket.getaddrinfo(address.host, address.port, type=trio.socket.SOCK_STREAM)
     except (OSError, UnicodeError, trio.TooSlowError):
         return []
-    hosts = list(dict.fromkeys(str(entry[4][0]) for entry in found))[:_MOST_RESOLVED]
+    hosts = list(dict.fromkeys(str(entry[4][0]) for entry in resolved))[:_MOST_RESOLVED]
     return [Address("ip6" if ":" in host else "ip4", host, address.port, address.peer) for host in hosts]
 
 

@@ -238,13 +238,13 @@ class SocketHost(BaseHost):
         self.report(peer, VIOLATION_POINTS, reason)
         self.disconnect(peer)
 
-    def _on_mismatch(self, expected: PeerId, found: PeerId) -> None:
+    def _on_mismatch(self, expected: PeerId, actual: PeerId) -> None:
         """Warn once if a boot node's address belongs to another peer."""
         if self.book.is_trusted(expected) and expected not in self.mistaken_bootnodes:
-            self.mistaken_bootnodes[expected] = found
+            self.mistaken_bootnodes[expected] = actual
             advice = "correct the address in --bootnodes if that is the node you mean"
             _log.warning(
-                "the boot node %s has the wrong peer id: %s answers there; %s", self.book.get(expected), found, advice
+                "the boot node %s has the wrong peer id: %s answers there; %s", self.book.get(expected), actual, advice
             )
 
     def _on_message(self, peer: PeerId, topic: str, data: bytes, name: bytes) -> bool:

@@ -65,7 +65,7 @@ async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
             addresses.append(Address("ip6" if ":" in seen_at else "ip4", seen_at, address.port, peer))
         elif not addresses and public is None:
             public = Address(address.kind, address.host, address.port, peer)
-    networks = {found[0] for protocol in record.protocols if (found := _NETWORK.match(str(protocol)))}
+    networks = {match[0] for protocol in record.protocols if (match := _NETWORK.match(str(protocol)))}
     return Identity(addresses, networks, public, any(str(protocol).endswith(PACED) for protocol in record.protocols))
 
 

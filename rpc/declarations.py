@@ -58,12 +58,17 @@ def render_declarations(document: dict[str, Any]) -> str:
     methods = [method for method in document["methods"] if "x-notification" not in method]
     told = [method for method in document["methods"] if "x-notification" in method]
     lines = [DECLARATIONS_HEAD, "/** Each method: its parameters by position and by name, and what it returns. */"]
-    lines += ["export interface MethodTypes {", *(_method(each, each["result"]["schema"]) for each in methods), "}", ""]
+    lines += [
+        "export interface MethodTypes {",
+        *(_method(method, method["result"]["schema"]) for method in methods),
+        "}",
+        "",
+    ]
     lines += [
         "/** Each subscription: its parameters, and its notification type. */",
         "export interface SubscriptionTypes {",
     ]
-    lines += [*(_method(each, each["x-notification"]["result"]) for each in told), "}", ""]
+    lines += [*(_method(method, method["x-notification"]["result"]) for method in told), "}", ""]
     lines += ["/** Each call that an account can sign: its arguments. */", "export interface CallTypes {"]
     for name, definition in _calls():
         lines += [*_comment(definition.arguments.__doc__ or definition.handler.__doc__ or "", "  ")]
@@ -76,8 +81,8 @@ def render_declarations(document: dict[str, Any]) -> str:
 
 def render_tables(document: dict[str, Any]) -> str:
     """Render the tables as a JavaScript module."""
-    ends = {each["name"]: each["x-unsubscribe"] for each in document["methods"] if "x-unsubscribe" in each}
-    calls = {name: describe_encoding(each.arguments) for name, each in _calls()}
+    ends = {method["name"]: method["x-unsubscribe"] for method in document["methods"] if "x-unsubscribe" in method}
+    calls = {name: describe_encoding(call.arguments) for name, call in _calls()}
     return "\n".join([TABLES_HEAD, *_table("UNSUBSCRIBE", ends), CALLS_HEAD, *_table("CALLS", calls)]) + "\n"
 
 
@@ -103,8 +108,12 @@ def _comment(text: str, indent: str = "") -> list[str]:
 
 def _method(method: dict[str, Any], result: dict[str, Any]) -> str:
     parameters = [
-        (each["name"], "" if each["required"] else "?", _type(each["schema"]) + ("" if each["required"] else " | null"))
-        for each in method["params"]
+        (
+            parameter["name"],
+            "" if parameter["required"] else "?",
+            _type(parameter["schema"]) + ("" if parameter["required"] else " | null"),
+        )
+        for parameter in method["params"]
     ]
     by_place = ", ".join(f"{name}{mark}: {kind}" for name, mark, kind in parameters)
     by_name = "; ".join(f"{name}{mark}: {kind}" for name, mark, kind in parameters)
@@ -118,9 +127,9 @@ def _type(schema: dict[str, Any]) -> str:
     if "$ref" in schema:
         return str(schema["$ref"].removeprefix(COMPONENTS))
     if "enum" in schema:
-        return _either(json.dumps(each) for each in schema["enum"])
+        return _either(json.dumps(value) for value in schema["enum"])
     if "anyOf" in schema or "oneOf" in schema:
-        return _either(_type(each) for each in schema.get("anyOf") or schema["oneOf"])
+        return _either(_type(option) for option in schema.get("anyOf") or schema["oneOf"])
     if schema.get("type") == "array":
         items = schema["items"]
         return f"[{', '.join(map(_type, items))}]" if isinstance(items, list) else f"Array<{_type(items)}>"
@@ -133,7 +142,9 @@ def _object(schema: dict[str, Any]) -> str:
     if "properties" not in schema:
         return f"{{ [name: string]: {_type(schema['additionalProperties'])} }}"
     required = set(schema["required"])
-    fields = [f"{name}{'' if name in required else '?'}: {_type(each)}" for name, each in schema["properties"].items()]
+    fields = [
+        f"{name}{'' if name in required else '?'}: {_type(member)}" for name, member in schema["properties"].items()
+    ]
     return "{ " + "; ".join(fields) + " }"
 
 
@@ -144,7 +155,7 @@ def _either(kinds: Iterable[str]) -> str:
 def _argument(kind: TypeJson, is_option: bool = False) -> str:
     """Return the TypeScript type of what the package encodes as a type of the chain. A record that is one of several
     says its ``tag``."""
-    items = [_argument(each, kind["name"] == "Either") for each in kind.get("items", [])]
+    items = [_argument(item, kind["name"] == "Either") for item in kind.get("items", [])]
     match kind["name"]:
         case "List":
             return f"Array<{items[0]}>"
@@ -156,7 +167,7 @@ def _argument(kind: TypeJson, is_option: bool = False) -> str:
             return _either(map(json.dumps, kind["words"]))
         case "Record":
             fields = [f'tag: "{kind["tag"]}"'] if is_option else []
-            fields += [f"{each['name']}: {_argument(each['type'])}" for each in kind["fields"]]
+            fields += [f"{field['name']}: {_argument(field['type'])}" for field in kind["fields"]]
             return "{ " + "; ".join(fields) + " }" if fields else "{}"
         case scalar:
             return _SCALARS[scalar]

@@ -171,8 +171,8 @@ def _shape(name: str, kind: Any) -> list[str]:
     if not is_typeddict(cls):
         return [*lines, ", ".join(f"`{field}`" for field in cls.__struct_fields__)]
     fields = [
-        f"`{field}`{'' if is_required(kind, field, each) else '?'}: {describe_type(each)}"
-        for field, each in fields_of(kind).items()
+        f"`{field}`{'' if is_required(kind, field, field_type) else '?'}: {describe_type(field_type)}"
+        for field, field_type in fields_of(kind).items()
     ]
     return [*lines, *textwrap.wrap("; ".join(fields), 120)]
 

@@ -43,7 +43,7 @@ class Components:
         if hasattr(kind, "__metadata__"):
             return self._marked(arguments[0], kind.__metadata__[0])
         if origin in (Union, types.UnionType):
-            return {"anyOf": [self.schema(each) for each in arguments]}
+            return {"anyOf": [self.schema(argument) for argument in arguments]}
         if origin is Literal:
             return {"type": "string", "enum": list(arguments)}
         if origin is NotRequired:
@@ -82,8 +82,8 @@ class Components:
         return {
             "type": "object",
             "description": inspect.cleandoc(cls.__doc__ or "").replace("\n", " "),
-            "properties": {name: self.schema(each) for name, each in fields.items()},
-            "required": [name for name, each in fields.items() if is_required(kind, name, each)],
+            "properties": {name: self.schema(field_type) for name, field_type in fields.items()},
+            "required": [name for name, field_type in fields.items() if is_required(kind, name, field_type)],
             "additionalProperties": False,
         }
 
@@ -92,7 +92,7 @@ def fields_of(kind: Any) -> dict[str, Any]:
     """Return the fields of a typed dictionary with their types, those of its bases first."""
     cls = get_origin(kind) or kind
     bound: dict[Any, Any] = dict(zip(getattr(cls, "__parameters__", ()), get_args(kind), strict=False))
-    return {name: _bind(each, bound) for name, each in get_type_hints(cls, include_extras=True).items()}
+    return {name: _bind(field_type, bound) for name, field_type in get_type_hints(cls, include_extras=True).items()}
 
 
 def is_required(kind: Any, name: str, field: Any) -> bool:
@@ -126,12 +126,12 @@ def describe_type(kind: Any) -> str:
     if hasattr(kind, "__metadata__"):
         mark = kind.__metadata__[0]
         if isinstance(mark, Word):
-            return " or ".join(f"`{each}`" for each in mark.words)
+            return " or ".join(f"`{word}`" for word in mark.words)
         return mark.name if isinstance(mark, Form) else _link(mark.record)
     if origin in (Union, types.UnionType):
-        return " or ".join(describe_type(each) for each in arguments)
+        return " or ".join(describe_type(argument) for argument in arguments)
     if origin is Literal:
-        return " or ".join(f"`{each}`" for each in arguments)
+        return " or ".join(f"`{argument}`" for argument in arguments)
     if origin is list:
         return f"list of {describe_type(arguments[0])}"
     if origin is NotRequired:
@@ -154,7 +154,9 @@ def _is_record(kind: Any) -> bool:
 
 def _record(kind: type[Record]) -> Schema:
     written = {
-        name: each for base in reversed(kind.__mro__) for name, each in vars(base).get("__annotations__", {}).items()
+        name: field_type
+        for base in reversed(kind.__mro__)
+        for name, field_type in vars(base).get("__annotations__", {}).items()
     }
     fields = get_type_hints(kind)
     accounts: dict[str, Schema] = {
@@ -181,15 +183,15 @@ def _rendered(kind: Any) -> Schema:
     if kind in (bool, str, type(None)):
         return {"type": _PRIMITIVES[kind]}
     if origin in (Union, types.UnionType):
-        return {"anyOf": [_rendered(each) for each in arguments]}
+        return {"anyOf": [_rendered(argument) for argument in arguments]}
     if origin is Literal:
         return {"type": "string", "enum": list(arguments)}
     if origin is tuple and arguments[1:] == (...,):
         return {"type": "array", "items": _rendered(arguments[0])}
     if origin is tuple:
-        return {"type": "array", "items": [_rendered(each) for each in arguments], "additionalItems": False}
+        return {"type": "array", "items": [_rendered(argument) for argument in arguments], "additionalItems": False}
     if _is_record(kind):
         return _record(kind)
     if isinstance(kind, type) and issubclass(kind, str):
-        return {"type": "string", "enum": [str(each) for each in kind]}  # type: ignore[attr-defined]
+        return {"type": "string", "enum": [str(member) for member in kind]}  # type: ignore[attr-defined]
     raise TypeError(f"no schema for {kind!r}")

@@ -163,15 +163,15 @@ def _bind(method: Method, params: Any) -> list[Any]:
     if isinstance(params, list):
         if len(params) > len(names):
             raise InvalidParameter(f"#{len(names)}", f"{method.name} takes at most {len(names)} parameters")
-        given = dict(zip(names, params, strict=False))
+        arguments = dict(zip(names, params, strict=False))
     elif isinstance(params, dict):
         unknown = next((name for name in params if name not in names), None)
         if unknown is not None:
             raise InvalidParameter(unknown[:80], f"{method.name} takes {', '.join(names) or 'no parameters'}")
-        given = params
+        arguments = params
     else:
         raise InvalidRequest("params must be a list or an object")
-    return [_parse(name, kind, given.get(name)) for name, kind in method.parameters.items()]
+    return [_parse(name, kind, arguments.get(name)) for name, kind in method.parameters.items()]
 
 
 def _parse(name: str, kind: ParamType, value: Any) -> Any:

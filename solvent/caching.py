@@ -160,9 +160,9 @@ class CachingClient(Client):
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
         """Return requested blobs as `Client.wanted_blobs` does. Each node is asked only once about no roots."""
         node = self.active_url
-        found = super().wanted_blobs(roots) if roots or node not in self._reporting else set()
+        wanted = super().wanted_blobs(roots) if roots or node not in self._reporting else set()
         self._reporting.add(node)
-        return found
+        return wanted
 
     def wait(self, submitted: Submitted, timeout: float = 60.0) -> Outcome:
         """Wait for an extrinsic as `Client.wait` does. Later reads see its effects."""

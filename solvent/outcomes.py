@@ -97,7 +97,7 @@ def describe_failure(failure: Failure | None) -> str:
     summary = " ".join(error.__doc__.split("\n\n")[0].replace("`", "").split()) if error and error.__doc__ else ""
     amount = r"(\d+)(?: units)?" if failure.code in ABOUT_MONEY else AMOUNT
     message = mark_padded_amounts(failure.message)
-    details = re.sub(amount, lambda found: format_amount(int(found[1].replace(",", ""))), message)
+    details = re.sub(amount, lambda match: format_amount(int(match[1].replace(",", ""))), message)
     explanation = f"{summary} Details: {details}" if summary else details
     return printable(f"{failure.pallet}.{failure.code}: {explanation}")
 

@@ -49,14 +49,16 @@ def find_proxy(chain: Reader, seed: bytes) -> caps.Proxy | None:
     if not isinstance(seed, ProxySeed):
         return None
     key = public_key(seed)
-    found: caps.Proxy | None = next((listed for listed in list_proxies(chain, seed.account) if listed.key == key), None)
-    if found is None:
+    registered: caps.Proxy | None = next(
+        (listed for listed in list_proxies(chain, seed.account) if listed.key == key), None
+    )
+    if registered is None:
         require_proxies(chain)
         raise BadArgument(
             f"{to_ss58(key)} is not a proxy of {to_ss58(seed.account)}: it was revoked, or never added; its owner "
             "adds one with `solvent proxy add`"
         )
-    return found
+    return registered
 
 
 def list_proxies(chain: Reader, account: bytes) -> tuple[caps.Proxy, ...]:

@@ -185,7 +185,7 @@ def run_attacks(data: Dataset, task: ExactTask, quick: bool, progress: Progress)
 def measure_detection(task: ExactTask, runs: int, progress: Progress) -> list[dict[str, float]]:
     """Cheat in a share of the segments, find them all by replay, and draw audits."""
     generator = random.Random(0)
-    found: list[dict[str, float]] = []
+    results: list[dict[str, float]] = []
     for count in CHEATED:
         bads = []
         for _ in range(runs):
@@ -197,9 +197,9 @@ def measure_detection(task: ExactTask, runs: int, progress: Progress) -> list[di
             shares = [caught_share(bad, audits, DRAWS, f"{count} {run}") for run, bad in enumerate(bads)]
             share, p = sum(shares) / runs, count / SEGMENTS
             figures = {"cheated": p, "audits": audits, "measured": share}
-            found.append({**figures, "exact": expected_chance(count, audits), "formula": 1 - (1 - p) ** audits})
+            results.append({**figures, "exact": expected_chance(count, audits), "formula": 1 - (1 - p) ** audits})
         progress(f"{count} of {SEGMENTS} segments cheated, {runs} times")
-    return found
+    return results
 
 
 def run(
@@ -232,8 +232,8 @@ def run(
         f"Probability that an audit detects cheating in some of {SEGMENTS} segments ({runs * DRAWS} draws each)",
         (">cheated", ">audits", ">measured", ">exact", ">1-(1-p)^q"),
         tuple(
-            (f"{one['cheated']:.1%}", f"{one['audits']:.0f}", *(f"{one[key]:.3f}" for key in CHANCES))
-            for one in detection
+            (f"{result['cheated']:.1%}", f"{result['audits']:.0f}", *(f"{result[key]:.3f}" for key in CHANCES))
+            for result in detection
         ),
     )
     remarks = [

@@ -99,7 +99,7 @@ def prove(start: Tensor, segments: Sequence[Segment], segments_per_epoch: int, r
     weights = [start]
     for segment in segments:
         weights.append(train(weights[-1], segment, rounded))
-    return Proof(tuple(weights), tuple(segments), segments_per_epoch, sum(len(one.batches) for one in segments))
+    return Proof(tuple(weights), tuple(segments), segments_per_epoch, sum(len(proved.batches) for proved in segments))
 
 
 def replay_error(proof: Proof, index: int) -> float:

@@ -51,10 +51,10 @@ def measure_baselines(steps: int) -> Baselines:
         sides, seconds = (plain, exact), [0.0, 0.0]
         for side in sides:
             side.ask("use", 1)
-        each = max(1, min(steps, TIMED_STEPS) // TURNS)
+        steps_per_turn = max(1, min(steps, TIMED_STEPS) // TURNS)
         for _ in range(TURNS):
             for place, side in enumerate(sides):
-                seconds[place] += side.ask("run", each).cpu * steps / TURNS
+                seconds[place] += side.ask("run", steps_per_turn).cpu * steps / TURNS
     return Baselines(*seconds)
 
 
@@ -110,7 +110,7 @@ def summarise(
         "over_ethereum": bare.seconds / total,
         "fees": fees / estimate.solver_fee,
         "dispute": {"moves": dispute.moves, "blocks": dispute.blocks, "seconds": dispute.seconds},
-        "latency": [vars(one) for one in latencies],
+        "latency": [vars(latency) for latency in latencies],
     }
 
 
@@ -124,16 +124,23 @@ def compare_modes(modes: dict[str, MarketRun]) -> dict[str, dict[str, float]]:
     }
 
 
-def tables(found: dict[str, object]) -> tuple[Table, ...]:
+def tables(results: dict[str, object]) -> tuple[Table, ...]:
     """Format the results as tables."""
-    return _costs(found), _additions(found), _comparison(found), _prices(found), _latencies(found), *_modes(found)
+    return (
+        _costs(results),
+        _additions(results),
+        _comparison(results),
+        _prices(results),
+        _latencies(results),
+        *_modes(results),
+    )
 
 
-def _modes(found: dict[str, object]) -> tuple[Table, ...]:
+def _modes(results: dict[str, object]) -> tuple[Table, ...]:
     """Tabulate the short task in both modes, if they were measured."""
-    if "modes" not in found:
+    if "modes" not in results:
         return ()
-    modes = _group(found, "modes")
+    modes = _group(results, "modes")
     exact, tolerant = (cast(dict[str, float], modes[mode]) for mode in ("exact", "tolerant"))
     rows = tuple(
         (
@@ -150,91 +157,96 @@ def _modes(found: dict[str, object]) -> tuple[Table, ...]:
 COLUMNS = ("", ">exact", ">tolerant, bf16", ">times")
 
 
-def _number(found: dict[str, object], name: str) -> float:
-    value = found[name]
+def _number(results: dict[str, object], name: str) -> float:
+    value = results[name]
     assert isinstance(value, (int, float))
     return float(value)
 
 
-def _group(found: dict[str, object], name: str) -> dict[str, float]:
-    value = found[name]
+def _group(results: dict[str, object], name: str) -> dict[str, float]:
+    value = results[name]
     assert isinstance(value, dict)
     return value
 
 
-def _costs(found: dict[str, object]) -> Table:
-    plain, roles, idle = _number(found, "plain"), _group(found, "roles"), _group(found, "idle")
+def _costs(results: dict[str, object]) -> Table:
+    plain, roles, idle = _number(results, "plain"), _group(results, "roles"), _group(results, "idle")
     labels = {"solver": "solver: training and proof", "verifier": "audit", "node": "chain"}
-    rows = [("plain PyTorch", plain, ""), ("exact kernels, no protocol", _number(found, "exact"), "")]
-    rows += [(labels.get(role, role), roles[role], f"{idle[role] * _number(found, 'wall'):.1f}") for role in ROLES]
-    rows.append(("all of Solvent", _number(found, "total"), ""))
+    rows = [("plain PyTorch", plain, ""), ("exact kernels, no protocol", _number(results, "exact"), "")]
+    rows += [(labels.get(role, role), roles[role], f"{idle[role] * _number(results, 'wall'):.1f}") for role in ROLES]
+    rows.append(("all of Solvent", _number(results, "total"), ""))
     lines = tuple((name, f"{seconds:.1f}", waiting, f"{seconds / plain:.1%}") for name, seconds, waiting in rows)
-    title = f"CPU seconds for {_number(found, 'steps'):,.0f} steps"
+    title = f"CPU seconds for {_number(results, 'steps'):,.0f} steps"
     return Table(title, ("", ">seconds", ">of which idle", ">of plain PyTorch"), lines)
 
 
-def _additions(found: dict[str, object]) -> Table:
+def _additions(results: dict[str, object]) -> Table:
     """Tabulate the overhead of verification compared with the training itself."""
     labels = {
         "overhead_exact": "everything except the solver's kernels",
-        "without_replays": f"excluding the {found['replayed']} of {found['segments']} segments that were replayed",
+        "without_replays": f"excluding the {results['replayed']} of {results['segments']} segments that were replayed",
         "waiting": "idle time of all four processes",
     }
-    rows = tuple((labels[name], f"{_number(found, name):.1%}", f"{goal:.0%}") for name, goal in GOALS.items())
+    rows = tuple((labels[name], f"{_number(results, name):.1%}", f"{goal:.0%}") for name, goal in GOALS.items())
     return Table("Protocol overhead, relative to the exact kernels", ("", ">found", ">goal"), rows)
 
 
-def _comparison(found: dict[str, object]) -> Table:
+def _comparison(results: dict[str, object]) -> Table:
     rows = (
-        ("overhead over plain PyTorch", f"{_number(found, 'overhead'):+.0%}", f"{LITEPAPER['overhead']:+.0%}"),
+        ("overhead over plain PyTorch", f"{_number(results, 'overhead'):+.0%}", f"{LITEPAPER['overhead']:+.0%}"),
         (
             f"times cheaper than replication by {REPLICAS} verifiers",
-            f"{_number(found, 'over_replication'):.1f}",
+            f"{_number(results, 'over_replication'):.1f}",
             f"{(1 + REPLICAS) / (1 + LITEPAPER['overhead']):.1f} ({LITEPAPER['over_replication']:.1f} claimed)",
         ),
-        ("times cheaper than replication on the exact kernels", f"{_number(found, 'over_exact_replication'):.1f}", ""),
+        (
+            "times cheaper than replication on the exact kernels",
+            f"{_number(results, 'over_exact_replication'):.1f}",
+            "",
+        ),
         (
             "times cheaper than Ethereum",
-            f"{_number(found, 'over_ethereum'):,.0f}",
+            f"{_number(results, 'over_ethereum'):,.0f}",
             f"{LITEPAPER['over_ethereum']:,.0f}",
         ),
     )
     return Table("Compared with the litepaper", ("", ">Solvent", ">litepaper"), rows)
 
 
-def _prices(found: dict[str, object]) -> Table:
+def _prices(results: dict[str, object]) -> Table:
     """Tabulate the dollar price of a V100 hour, from the cost of owning one."""
-    slowdown = _number(found, "ethereum_seconds") / _number(found, "plain")
+    slowdown = _number(results, "ethereum_seconds") / _number(results, "plain")
     ours = {
         "Ethereum": slowdown * CARD_HOUR,
         "Truebit (and Ethereum)": (1 + REPLICAS) * CARD_HOUR,
         "single personal GPU": CARD_HOUR,
     }
     rows = [(name, f"{ours[name]:,.2f}" if name in ours else "", f"{price:,.2f}") for name, price in LITEPAPER_PRICES]
-    rows.insert(2, ("Solvent: all fees", f"{_number(found, 'fees') * CARD_HOUR:.2f}", "0.40"))
+    rows.insert(2, ("Solvent: all fees", f"{_number(results, 'fees') * CARD_HOUR:.2f}", "0.40"))
     return Table("Dollars for an hour of verified training on a V100", ("", ">computed", ">litepaper"), tuple(rows))
 
 
-def _latencies(found: dict[str, object]) -> Table:
-    measured = cast(list[dict[str, int]], found["latency"])
+def _latencies(results: dict[str, object]) -> Table:
+    measured = cast(list[dict[str, int]], results["latency"])
     rows = tuple(
-        (f"{one['slot_seconds']} s", str(one["moves"]), str(one["blocks"]), f"{one['seconds']} s") for one in measured
+        (f"{latency['slot_seconds']} s", str(latency["moves"]), str(latency["blocks"]), f"{latency['seconds']} s")
+        for latency in measured
     )
     return Table(
         "Time to the verdict of a dispute, with three validators", ("block time", ">moves", ">blocks", ">time"), rows
     )
 
 
-def remarks(found: dict[str, object]) -> tuple[str, ...]:
+def remarks(results: dict[str, object]) -> tuple[str, ...]:
     """Return the remarks that go with the tables."""
-    phases = ", ".join(f"{name} {seconds:.1f} s" for name, seconds in _group(found, "phases").items())
-    dispute = _group(found, "dispute")
+    phases = ", ".join(f"{name} {seconds:.1f} s" for name, seconds in _group(results, "phases").items())
+    dispute = _group(results, "dispute")
     return (
-        f"Wall time: {_number(found, 'wall'):.1f} s from submission to settlement ({phases}).",
-        f"On Ethereum: {_number(found, 'ethereum_gas'):.2g} gas for the bare multiply-adds, "
-        f"{_number(found, 'ethereum_seconds') / 86400:,.0f} days of the whole chain, "
-        f"${_number(found, 'ethereum_dollars'):,.0f}; in straight-line code "
-        f"{_number(found, 'ethereum_straight_seconds') / 86400:,.0f} days.",
+        f"Wall time: {_number(results, 'wall'):.1f} s from submission to settlement ({phases}).",
+        f"On Ethereum: {_number(results, 'ethereum_gas'):.2g} gas for the bare multiply-adds, "
+        f"{_number(results, 'ethereum_seconds') / 86400:,.0f} days of the whole chain, "
+        f"${_number(results, 'ethereum_dollars'):,.0f}; in straight-line code "
+        f"{_number(results, 'ethereum_straight_seconds') / 86400:,.0f} days.",
         "Dispute latencies are in virtual time and exclude the players' computation. With instant blocks, a dispute "
         f"of {dispute['moves']:.0f} moves takes {dispute['seconds']:.1f} s.",
     )

@@ -135,14 +135,14 @@ def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
 
 def _moment(stage: Stage, worker: str, event: str, last: bool = True) -> float:
     """Return when a worker logged an event, in seconds."""
-    found = stage.events(worker, event)
-    return datetime.fromisoformat(str(found[-1 if last else 0]["time"])).timestamp()
+    events = stage.events(worker, event)
+    return datetime.fromisoformat(str(events[-1 if last else 0]["time"])).timestamp()
 
 
 def _count_replayed(stage: Stage, task: bytes) -> int:
     """Count the training segments that others than the solver ran. The initialisation is negligible."""
-    found = [*stage.events("verifier", "audit_drawn"), *stage.events("whistleblower", "finding")]
-    lists = [cast(list[int], one.get("segments", [])) for one in found if one["task"] == task.hex()]
+    events = [*stage.events("verifier", "audit_drawn"), *stage.events("whistleblower", "finding")]
+    lists = [cast(list[int], event.get("segments", [])) for event in events if event["task"] == task.hex()]
     return sum(segment > 0 for segments in lists for segment in segments)
 
 
@@ -156,5 +156,5 @@ def _phases(stage: Stage) -> dict[str, float]:
 def _measure_dispute(stage: Stage, client: Client, bundle: Bundle) -> DisputeRun:
     _, record = cheated_act(stage, client, bundle)
     seconds = _moment(stage, "verifier", "move") - _moment(stage, "verifier", "dispute_opened", last=False)
-    found = record.dispute
-    return DisputeRun(found.moves, found.ended - found.opened, seconds)
+    dispute = record.dispute
+    return DisputeRun(dispute.moves, dispute.ended - dispute.opened, seconds)

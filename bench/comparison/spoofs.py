@@ -130,8 +130,8 @@ def matching(target: Target) -> Proof:
         move = there - here
         objective = partial(_turned_away, move)
         batch, cost = forge(here, target.batch(index), objective, TURNING_RATE, enough, enough)
-        found = compute_gradient(here, batch)
-        segments.append(Segment((batch,), float((-found * move).sum() / (found * found).sum())))
+        gradient = compute_gradient(here, batch)
+        segments.append(Segment((batch,), float((-gradient * move).sum() / (gradient * gradient).sum())))
         gradients += cost
     return Proof(tuple(weights), tuple(segments), target.segments_per_epoch, gradients)
 
@@ -151,7 +151,7 @@ def vanishing(target: Target, reuse: bool = False) -> Proof:
         source = batch if reuse and index else _agreeing(here, target.batch(index))
         enough = FORGED_SHARE * target.threshold
         goal = enough * (LASTING if reuse else 1)
-        batch, cost = forge(here, source, lambda found: target.rate * found.norm(), SHRINKING_RATE, enough, goal)
+        batch, cost = forge(here, source, lambda gradient: target.rate * gradient.norm(), SHRINKING_RATE, enough, goal)
         segments.append(Segment((batch,), target.rate))
         gradients += cost
     return Proof(tuple(weights), tuple(segments), target.segments_per_epoch, gradients)

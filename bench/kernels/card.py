@@ -41,13 +41,13 @@ def run(
     figures: Row = {"card": None, "error": "", "kernels": [], "products": [], "training": [], "counts": None}
     with process or CardProcess(QUICK_SECONDS if quick else LIMIT_SECONDS) as card:
         try:
-            found = card.describe()
+            properties = card.describe()
             figures["card"] = {
-                "model": found.model,
-                "capability": found.capability / 10,
-                "driver": "{}.{}".format(*found.cuda),
+                "model": properties.model,
+                "capability": properties.capability / 10,
+                "driver": "{}.{}".format(*properties.cuda),
             }
-            progress(f"{found.model}, compute capability {found.capability / 10}; compiling the kernels")
+            progress(f"{properties.model}, compute capability {properties.capability / 10}; compiling the kernels")
             card.ask("compile", seconds=CASE_SECONDS)
         except CardError as error:
             figures["error"] = str(error)
@@ -83,7 +83,7 @@ def compare_kernels(card: CardProcess, progress: Progress) -> list[Row]:
     cases = number_cases()
     progress(f"comparing {len({case.kernel for _, case in cases})} kernels with the CPU in {len(cases)} cases")
     rows = []
-    for kernel, group in groupby(cases, lambda one: one[1].kernel):
+    for kernel, group in groupby(cases, lambda pair: pair[1].kernel):
         row: Row = {"kernel": kernel, "result": SAME, "cases": 0}
         for number, case in group:
             outcome = _ask(card, "compare", number, CASE_SECONDS)
@@ -101,24 +101,24 @@ def measure_product(card: CardProcess, sizes: Sizes) -> Row:
     row: Row = {"sizes": list(sizes), "solvent_gflops": None, "int8_gflops": None, "cublas_gflops": None, "cublas": ""}
     operations = 2 * sizes[0] * sizes[1] * sizes[2]
     try:
-        found = card.ask("multiply", sizes, seconds=PRODUCT_SECONDS)
+        timings = card.ask("multiply", sizes, seconds=PRODUCT_SECONDS)
     except CardError as error:
         return {**row, "result": NOT_TRIED if isinstance(error, TimeUp) else FAILED, "error": str(error)}
     for name in ("solvent", "int8", "cublas"):
-        if found[f"{name}_s"]:
-            row[f"{name}_gflops"] = operations / found[f"{name}_s"] / 1e9
-    return {**row, "cublas": found["cublas"], **_ask(card, "compare_product", sizes, PRODUCT_SECONDS)}
+        if timings[f"{name}_s"]:
+            row[f"{name}_gflops"] = operations / timings[f"{name}_s"] / 1e9
+    return {**row, "cublas": timings["cublas"], **_ask(card, "compare_product", sizes, PRODUCT_SECONDS)}
 
 
 def measure_training(card: CardProcess, model: str) -> Row:
     """Return a training step's milliseconds on the GPU, the CPU and in PyTorch, and whether the bits match."""
     try:
-        found = card.ask("train", model, seconds=LIMIT_SECONDS)
+        measured = card.ask("train", model, seconds=LIMIT_SECONDS)
     except CardError as error:
         return {"model": model, "result": NOT_TRIED if isinstance(error, TimeUp) else FAILED, "error": str(error)}
-    times = {"card_ms": 1e3 * found["card_s"], "cpu_ms": 1e3 * found["cpu_s"]}
-    times["torch_ms"] = found["torch_s"] and 1e3 * found["torch_s"]
-    return {"model": model, **times, **_judge(found["difference"])}
+    times = {"card_ms": 1e3 * measured["card_s"], "cpu_ms": 1e3 * measured["cpu_s"]}
+    times["torch_ms"] = measured["torch_s"] and 1e3 * measured["torch_s"]
+    return {"model": model, **times, **_judge(measured["difference"])}
 
 
 def _ask(card: CardProcess, method: str, argument: Any, seconds: float) -> Row:
@@ -136,10 +136,11 @@ def describe(row: Row) -> str:
     """Describe what is wrong with a row; empty if the bits match."""
     case = f"{row['case']}: " if "case" in row else ""
     if row["result"] == DIFFERENT:
-        found = row["difference"]
+        difference = row["difference"]
         return (
-            f"{case}{found['value']}, element {found['element']} is {found['card']} instead of {found['cpu']}; "
-            f"{found['differing']:,} of {found['elements']:,} elements differ"
+            f"{case}{difference['value']}, element {difference['element']} "
+            f"is {difference['card']} instead of {difference['cpu']}; "
+            f"{difference['differing']:,} of {difference['elements']:,} elements differ"
         )
     return case + row["error"] if row["result"] != SAME else ""
 

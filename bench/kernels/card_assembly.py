@@ -55,7 +55,7 @@ class Assembly(NamedTuple):
         """Return the share of FFMA in the inner loop: of the loops that hold no other, the one with most FFMA."""
         branches = [(re.search(r"0x([0-9a-f]+)", line.rest), line) for line in self.lines if line.opcode == "BRA"]
         loops = [(int(to[1], 16), line.address) for to, line in branches if to and int(to[1], 16) < line.address]
-        inner = [one for one in loops if not any(one[0] <= other[0] and other[1] < one[1] for other in loops)]
+        inner = [loop for loop in loops if not any(loop[0] <= other[0] and other[1] < loop[1] for other in loops)]
         bodies = [[line.opcode for line in self.lines if first <= line.address <= last] for first, last in inner]
         body = max(bodies, key=lambda opcodes: opcodes.count("FFMA"))
         return body.count("FFMA") / len(body)
@@ -92,10 +92,10 @@ def find_tools() -> list[Path]:
 
 
 def _find_tool(name: str) -> Path:
-    found = next(iter(find_in_wheels(f"cu[0-9]*/bin/{name}")), None) or shutil.which(name)
-    if found is None:
+    path = next(iter(find_in_wheels(f"cu[0-9]*/bin/{name}")), None) or shutil.which(name)
+    if path is None:
         raise DisassemblerError(f"{name} is not installed: run `pip install '.[cuda-tools]'` in a clone")
-    return Path(found)
+    return Path(path)
 
 
 def _dump(cubin: bytes, options: list[str], cuobjdump: Path, nvdisasm: Path) -> bytes:

@@ -38,28 +38,36 @@ def all_cases() -> list[Case]:
         *_broadcasts(),
         ("transpose", example("u8[5, 7]")),
     ]
-    nodes = [_node(*one, selftest.example_array) for one in examples]
-    products = [_node("matmul", one, _ordinary) for one in _products()]
+    nodes = [_node(*operands, selftest.example_array) for operands in examples]
+    products = [_node("matmul", product, _ordinary) for product in _products()]
     fixed = map(_instruction, (*SELF_TEST, *selftest.LATER_CASES))
     return sorted([*fixed, *nodes, *products], key=lambda case: case.kernel)
 
 
-def _instruction(one: Instruction) -> Case:
-    details = {"scalars": one.scalars, "strides": one.strides, "offsets": one.offsets, "code": one.code}
+def _instruction(instruction: Instruction) -> Case:
+    details = {
+        "scalars": instruction.scalars,
+        "strides": instruction.strides,
+        "offsets": instruction.offsets,
+        "code": instruction.code,
+    }
     words = ", ".join(f"{name} {list(value)}" for name, value in details.items() if value)
     return Case(
-        one.op, f"{one.op} of sizes {list(one.sizes)}{words and ', '}{words}", partial(_run, one), one in SELF_TEST
+        instruction.op,
+        f"{instruction.op} of sizes {list(instruction.sizes)}{words and ', '}{words}",
+        partial(_run, instruction),
+        instruction in SELF_TEST,
     )
 
 
-def _run(one: Instruction, backend: Backend) -> list[Array]:
-    return selftest.run_case(selftest.open_cases(backend, (one,)), 0)
+def _run(instruction: Instruction, backend: Backend) -> list[Array]:
+    return selftest.run_case(selftest.open_cases(backend, (instruction,)), 0)
 
 
-def _node(op: str, one: Example, fill: Callable[[TensorType, int], Array]) -> Case:
-    checked = apply_once(op, one.attributes, one.inputs)
-    arrays = [fill(kind, number) for number, kind in enumerate(one.inputs)]
-    words = f"{op} {list(one.attributes)} of {', '.join(map(str, one.inputs)) or 'nothing'}"
+def _node(op: str, operands: Example, fill: Callable[[TensorType, int], Array]) -> Case:
+    checked = apply_once(op, operands.attributes, operands.inputs)
+    arrays = [fill(kind, number) for number, kind in enumerate(operands.inputs)]
+    words = f"{op} {list(operands.attributes)} of {', '.join(map(str, operands.inputs)) or 'nothing'}"
     return Case(
         build_instruction(checked, 0).op,
         words,
@@ -85,10 +93,10 @@ def _products() -> Iterator[Example]:
             yield Example((ta, tb), (TensorType("f32", left), TensorType("f32", right)))
 
 
-def first_difference(found: Mapping[str, Array], wanted: Mapping[str, Array]) -> dict[str, Any] | None:
+def first_difference(actual: Mapping[str, Array], wanted: Mapping[str, Array]) -> dict[str, Any] | None:
     """Return where arrays of the same names first differ, with both bit patterns; None if they are equal."""
     for name, array in wanted.items():
-        ours, theirs = (one.reshape(-1).view(f"u{one.itemsize}") for one in (found[name], array))
+        ours, theirs = (side.reshape(-1).view(f"u{side.itemsize}") for side in (actual[name], array))
         places = np.flatnonzero(ours != theirs)
         if places.size:
             at = int(places[0])

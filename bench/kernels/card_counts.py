@@ -47,7 +47,7 @@ ADDITIONS = (
 def list_steps() -> dict[str, Placement]:
     """Return a training step of each large model, and of GPT-2 in int8. Repeated layers are left out."""
     builders = (lambda: resnet50((2, 2, 2, 2)), lambda: Gpt(50257, 128, 768, 1, 64, True))
-    resnet, gpt = (_capture(replace(one, build=build)) for one, build in zip(LARGE, builders, strict=True))
+    resnet, gpt = (_capture(replace(product, build=build)) for product, build in zip(LARGE, builders, strict=True))
     programs = resnet, gpt, check_program(convert_program(gpt).program)
     return dict(zip((LARGE[0].name, LARGE[1].name, f"{LARGE[1].name}, int8"), map(_place, programs), strict=True))
 
@@ -91,23 +91,25 @@ def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = sil
 
 def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
     """Return the worst counts among the kernels of these steps, of ``kernels.cu``, and of both int8 matmuls."""
-    one, tiles = matmul.Product(1, 1, 1, 1), (matmul.LARGE, matmul.SMALL)
-    units = [[int8.plan_matmul(one, tile, unit) for tile in tiles] for unit in ("FASTEST", "DP4A")]
-    used = {launch.kernel: launch for some in chain(units, *(each.launches for each in layouts)) for launch in some}
+    unit_product, tiles = matmul.Product(1, 1, 1, 1), (matmul.LARGE, matmul.SMALL)
+    units = [[int8.plan_matmul(unit_product, tile, unit) for tile in tiles] for unit in ("FASTEST", "DP4A")]
+    used = {launch.kernel: launch for some in chain(units, *(layout.launches for layout in layouts)) for launch in some}
     tiled = [launch for kernel, launch in used.items() if _is_tiled(kernel)]
-    found = disassemble(join_sources([kernel for kernel in used if kernel.is_map]), architecture, with_lines=False)
+    assemblies = disassemble(join_sources([kernel for kernel in used if kernel.is_map]), architecture, with_lines=False)
     for text in dict.fromkeys(kernel.source for kernel in (Kernel(""), *used) if not kernel.is_map):
-        found |= disassemble(text, architecture, with_lines="solvent_matmul" in text)
-    opcodes = [{line.opcode for launch in some for line in found[launch.kernel.name].lines} for some in units]
-    in_float32 = [kernel for name, kernel in found.items() if kernel.lines and "int8" not in name]
-    adding = [plan_map(one, (0, 0, 0)).kernel for one in ADDITIONS]
+        assemblies |= disassemble(text, architecture, with_lines="solvent_matmul" in text)
+    opcodes = [{line.opcode for launch in some for line in assemblies[launch.kernel.name].lines} for some in units]
+    in_float32 = [kernel for name, kernel in assemblies.items() if kernel.lines and "int8" not in name]
+    adding = [plan_map(addition, (0, 0, 0)).kernel for addition in ADDITIONS]
     additions: Iterable[Assembly] = disassemble(join_sources(adding), architecture).values()
     return {
         "architecture": architecture,
-        "kernels": len(found),
-        "spilling": sorted(name for name, kernel in found.items() if kernel.local_bytes),
-        "registers": max(found[launch.kernel.name].registers for launch in tiled),
-        "resident_blocks": min(found[launch.kernel.name].count_resident_blocks(launch.threads) for launch in tiled),
+        "kernels": len(assemblies),
+        "spilling": sorted(name for name, kernel in assemblies.items() if kernel.local_bytes),
+        "registers": max(assemblies[launch.kernel.name].registers for launch in tiled),
+        "resident_blocks": min(
+            assemblies[launch.kernel.name].count_resident_blocks(launch.threads) for launch in tiled
+        ),
         "ffma_share": min(kernel.compute_ffma_share() for kernel in in_float32),
         "per_addition": max(kernel.count_instructions() for kernel in additions) / 4,
         "int8_opcodes": ["+".join(sorted(some.intersection(INT8_OPCODES))) for some in opcodes],
@@ -117,7 +119,9 @@ def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
 def count_launches(placement: Placement) -> Row:
     """Count the blocks that matmuls and convolutions launch, and the driver calls that launch a step."""
     layout = Layout(placement)
-    matmuls = [blocks for some in layout.launches if (blocks := [one.blocks for one in some if _is_tiled(one.kernel)])]
+    matmuls = [
+        blocks for some in layout.launches if (blocks := [launch.blocks for launch in some if _is_tiled(launch.kernel)])
+    ]
     device = _CountingDevice()
     machine = CudaBackend(device).open(placement, ())
     device.calls.clear()

@@ -80,16 +80,16 @@ class CardWorker:
         def wait() -> None:
             self.device.download(result, memoryview(bytearray(4)))
 
-        found: dict[str, Any] = {"int8_s": _seconds(lambda: machine.run(1, 4, 0), wait), "cublas_s": None}
-        found["solvent_s"] = _seconds(lambda: machine.run(0, 1, 0), wait)
+        timings: dict[str, Any] = {"int8_s": _seconds(lambda: machine.run(1, 4, 0), wait), "cublas_s": None}
+        timings["solvent_s"] = _seconds(lambda: machine.run(0, 1, 0), wait)
         ours = machine.read(2)
         try:
             cublas = self.cublas
-            found["cublas_s"] = _seconds(lambda: cublas.multiply(sizes, *machine.addresses[:3]), wait)
+            timings["cublas_s"] = _seconds(lambda: cublas.multiply(sizes, *machine.addresses[:3]), wait)
         except CublasError as error:
-            return {**found, "cublas": str(error)}
+            return {**timings, "cublas": str(error)}
         apart = float(np.abs(machine.read(2) - ours).max() / np.abs(ours).max())
-        return {**found, "cublas": "" if apart < 1e-3 else f"the result differs from that of cuBLAS by {apart:.1e}"}
+        return {**timings, "cublas": "" if apart < 1e-3 else f"the result differs from that of cuBLAS by {apart:.1e}"}
 
     def compare_product(self, sizes: Sizes) -> dict[str, Any] | None:
         """Return where the GPU's bits of a whole matmul, in float32 and in int8, first differ from the CPU's."""

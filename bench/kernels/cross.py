@@ -154,23 +154,23 @@ def execute(command: Sequence[str]) -> bytes:
     """Run a command, and return its output. Raises `CrossError` with its error output."""
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=LIMIT, check=False)
     if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
-        raise CrossError(f"{command[0]} exited with code {done.returncode}: {said[:600]}")
+        stderr = done.stderr.decode(errors="replace").strip()
+        raise CrossError(f"{command[0]} exited with code {done.returncode}: {stderr[:600]}")
     return done.stdout
 
 
 def replay(build: Build, driver: Path, suite: Suite, file: Path) -> list[Outcome]:
     """Replay with every instruction set, on one thread and on three. Also return the sets that this CPU lacks."""
     start = (*_emulator(build), str(driver))
-    found = execute(start).decode().split()
+    digests = execute(start).decode().split()
     outcomes = []
-    for number, name in enumerate(found):
+    for number, name in enumerate(digests):
         for threads in (1, 3) if number == 0 else (1,):
             begun = time.monotonic()
             output = execute([*start, str(file), str(number), str(threads)])
             result = "equal" if output == suite.expected else f"DIFFERENT: {suite.locate(output)}"
             outcomes.append(Outcome(build, name, threads, result, time.monotonic() - begun))
-    lacking = [name for name in build.sets if name not in found]
+    lacking = [name for name in build.sets if name not in digests]
     return outcomes + [Outcome(build, name, 1, LACKING, 0.0) for name in lacking]
 
 

@@ -123,10 +123,10 @@ class RecordedMachine:
         return array
 
     def read_bytes(self, value: int, start: int, stop: int) -> Array:
-        found = self.machine.read_bytes(value, start, stop)
-        self._note(READ, self.case.placement.offset[value] + start, len(found))
-        self.case.expected.append(found.tobytes())
-        return found
+        content = self.machine.read_bytes(value, start, stop)
+        self._note(READ, self.case.placement.offset[value] + start, len(content))
+        self.case.expected.append(content.tobytes())
+        return content
 
     def write_bytes(self, value: int, start: int, data: bytes) -> None:
         self._note(WRITE, self.case.placement.offset[value] + start, len(data), 0, data)

@@ -195,37 +195,39 @@ def check(name: str, words: Array) -> Count:
     function = FUNCTIONS[name]
     x = np.zeros(BLOCK, np.uint32)
     x[: len(words)] = words
-    found = []
+    outputs = []
     for machine in _machines(name):
         machine.write(0, x.view(np.float32))
         machine.run(0, 1, 0)
-        found.append(machine.read(1).view(np.uint32)[: len(words)])
+        outputs.append(machine.read(1).view(np.uint32)[: len(words)])
     with np.errstate(all="ignore"):
         if function.unit is None:
-            wanted, count = _count_misses(function, words, found[0])
+            wanted, count = _count_misses(function, words, outputs[0])
             wrong = np.zeros(len(words), bool)
         else:
-            errors = _errors(function.reference, function.unit, words, found[0])
+            errors = _errors(function.reference, function.unit, words, outputs[0])
             count, wrong = Count(len(words), error=float(errors.max())), ~(errors <= QUICK_ERROR)
         if function.program is not None:
             wanted = numpy_math.canonical(function.program(words.view(np.float32))).view(np.uint32)
-    for result in found:
+    for result in outputs:
         wrong |= result != wanted
-    examples = tuple(f"{words[i]:08x}: {found[0][i]:08x} for {wanted[i]:08x}" for i in np.flatnonzero(wrong)[:EXAMPLES])
+    examples = tuple(
+        f"{words[i]:08x}: {outputs[0][i]:08x} for {wanted[i]:08x}" for i in np.flatnonzero(wrong)[:EXAMPLES]
+    )
     return replace(count, wrong=int(wrong.sum()), examples=examples)
 
 
-def _count_misses(function: Function, words: Array, found: Array) -> tuple[Array, Count]:
+def _count_misses(function: Function, words: Array, actual: Array) -> tuple[Array, Count]:
     """Return the bits of the correctly rounded results, and how those that were found differ from them."""
     nearest, undecided = _nearest(function, words)
-    missed = found != nearest
-    distance = np.abs(_ordered(found[missed]) - _ordered(nearest[missed]))
+    missed = actual != nearest
+    distance = np.abs(_ordered(actual[missed]) - _ordered(nearest[missed]))
     return nearest, Count(len(words), undecided, inexact=len(distance), farthest=int(distance.max(initial=0)))
 
 
-def _errors(reference: Reference, unit: Callable[[Array], Array], words: Array, found: Array) -> Array:
+def _errors(reference: Reference, unit: Callable[[Array], Array], words: Array, actual: Array) -> Array:
     """Return the results' errors, in units."""
-    x, y = (bits.view(np.float32).astype(np.float64) for bits in (words, found))
+    x, y = (bits.view(np.float32).astype(np.float64) for bits in (words, actual))
     true, _ = reference(x)
     return np.where((y == true) | (x != x), 0, np.abs(y - true) / unit(x))
 

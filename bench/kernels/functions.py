@@ -53,6 +53,6 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
         figures = {name: measure_function(name, 5 if quick else 100) for name in FUNCTIONS}
     finally:
         torch.set_num_threads(threads)
-    rows = tuple((name, *(f"{figure:.2f}" for figure in found.values())) for name, found in figures.items())
+    rows = tuple((name, *(f"{figure:.2f}" for figure in timings.values())) for name, timings in figures.items())
     table = Table("CPU nanoseconds per element", ("function", ">exact", ">PyTorch", ">ratio"), rows)
     return Report("functions", figures, (table,), ())

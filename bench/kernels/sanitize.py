@@ -53,7 +53,7 @@ def record(quick: bool, progress: Progress) -> Suite:
     selftest.check(recorder.backend)
     selftest.compute_digests(recorder, (*selftest.CASES, *selftest.INT8_CASES))
     recorder.title, recorder.guarded = "a program of the tests", True
-    usual, kernel_cases.BACKENDS = kernel_cases.BACKENDS, (recorder,)
+    default_backends, kernel_cases.BACKENDS = kernel_cases.BACKENDS, (recorder,)
     try:
         for name in TESTS[-1:] if quick else TESTS:
             progress(f"recording tests/ml/exact/test_{name}.py")
@@ -64,7 +64,7 @@ def record(quick: bool, progress: Progress) -> Suite:
             if failed:
                 raise TestsFailed(f"tests/ml/exact/test_{name}.py fails")
     finally:
-        kernel_cases.BACKENDS = usual
+        kernel_cases.BACKENDS = default_backends
     return suite_of(recorder)
 
 
@@ -75,7 +75,7 @@ def check_hashes(arguments: tuple[str, ...], driver: Path) -> bool:
     cross.execute(["gcc", *arguments, f"-I{ROOT / 'runtime'}", str(source), "-o", str(driver)])
     digests = cross.execute([str(driver), *(str(number) for pair in HASHED for number in pair)])
     expected = (hash_each(b"sanitize", bytes(i * i % 251 for i in range(size)), row) for row, size in HASHED)
-    return digests == b"".join(2 * one for one in expected)
+    return digests == b"".join(2 * value for value in expected)
 
 
 def is_clean(results: list[str]) -> bool:

@@ -77,7 +77,7 @@ class Work(PalletMarket):
     def work(self) -> None:
         """Run one task with a new program, in `PERIOD` blocks."""
         number = self.ended.total() + 1
-        inputs = tuple(replace(one, name=f"lr{number}") if one.kind == "scalar" else one for one in TRAINING.inputs)
+        inputs = tuple(replace(spec, name=f"lr{number}") if spec.kind == "scalar" else spec for spec in TRAINING.inputs)
         plan = TaskPlan(segments=self.segments, interval=1, audits=1, price_limit=PRICE, salt=number)
         task = self.submit(SUBMITTER, plan._replace(program=replace(TRAINING, inputs=inputs)))
         self.step(last=[(SUBMITTER, tasks.Cancel(task))] if number % ROUND == CANCELLED else [])
@@ -96,11 +96,11 @@ class Work(PalletMarket):
             for pallet in self.rules.module("registry").PALLETS
             for name, item in pallet.storage.items()
         }
-        found: dict[tuple[str, str], Size] = dict.fromkeys(names.values(), Size(0, 0))
+        totals: dict[tuple[str, str], Size] = dict.fromkeys(names.values(), Size(0, 0))
         for key, value in self.chain.backend.entries.items():
             item = names[key[:PREFIX_BYTES]]
-            found[item] = Size(found[item].entries + 1, found[item].bytes + len(key) + len(value))
-        return found
+            totals[item] = Size(totals[item].entries + 1, totals[item].bytes + len(key) + len(value))
+        return totals
 
 
 @contextmanager
@@ -108,36 +108,36 @@ def forgetting_after(version: int, blocks: int) -> Iterator[None]:
     """Make the runtime prune ended tasks after ``blocks``. Version 1 never prunes."""
     rules = Rules.of(version)
     names = (("pallets.tasks.storage", "RETENTION"), ("pallets.nonces", "REMEMBERED")) if version > 1 else ()
-    usual = [(rules.module(module), name, getattr(rules.module(module), name)) for module, name in names]
-    for module, name, _ in usual:
+    originals = [(rules.module(module), name, getattr(rules.module(module), name)) for module, name in names]
+    for module, name, _ in originals:
         setattr(module, name, blocks)
     try:
         yield
     finally:
-        for module, name, value in usual:
+        for module, name, value in originals:
             setattr(module, name, value)
 
 
 def by_pallet(sizes: dict[tuple[str, str], Size]) -> dict[str, Size]:
     """Return each pallet's size and the total, largest first."""
-    found: dict[str, Size] = defaultdict(lambda: Size(0, 0))
+    totals: dict[str, Size] = defaultdict(lambda: Size(0, 0))
     for (pallet, _), size in sizes.items():
         for name in (pallet, "all"):
-            found[name] = Size(found[name].entries + size.entries, found[name].bytes + size.bytes)
-    return dict(sorted(found.items(), key=lambda one: -one[1].bytes))
+            totals[name] = Size(totals[name].entries + size.entries, totals[name].bytes + size.bytes)
+    return dict(sorted(totals.items(), key=lambda item: -item[1].bytes))
 
 
 def measure(version: int, marks: tuple[int, ...], seed: int, progress: Progress) -> dict[int, dict[str, Size]]:
     """Return the state's size at each of the heights ``marks``."""
-    found = {}
+    sizes_at = {}
     with forgetting_after(version, RETENTION), Work(version, seed) as work:
         for number in range(PERIOD, marks[-1] + 1, PERIOD):
             work.work()
             if number in marks:
-                found[number] = by_pallet(work.sizes())
+                sizes_at[number] = by_pallet(work.sizes())
                 ended = ", ".join(f"{count} {status}" for status, count in sorted(work.ended.items()))
-                progress(f"version {version}, block {number:,}: {found[number]['all'].bytes:,} bytes; {ended}")
-    return found
+                progress(f"version {version}, block {number:,}: {sizes_at[number]['all'].bytes:,} bytes; {ended}")
+    return sizes_at
 
 
 def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
@@ -145,13 +145,13 @@ def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
     marks = QUICK_MARKS if quick else MARKS
     figures, tables = {}, []
     for version in VERSIONS:
-        found = measure(version, marks, seed, progress)
+        sizes_at = measure(version, marks, seed, progress)
         figures[f"rules_{version}"] = {
-            str(mark): {name: size._asdict() for name, size in sizes.items()} for mark, sizes in found.items()
+            str(mark): {name: size._asdict() for name, size in sizes.items()} for mark, sizes in sizes_at.items()
         }
         rows = tuple(
-            (name, *(f"{found[mark][name].entries:,} / {found[mark][name].bytes / 1000:,.1f}" for mark in marks))
-            for name, size in found[marks[-1]].items()
+            (name, *(f"{sizes_at[mark][name].entries:,} / {sizes_at[mark][name].bytes / 1000:,.1f}" for mark in marks))
+            for name, size in sizes_at[marks[-1]].items()
             if size.bytes >= LEAST_SHOWN
         )
         columns = ("pallet", *(f">block {mark:,}" for mark in marks))

@@ -71,7 +71,7 @@ class Ending(NamedTuple):
 def play_tales(folder: Path, progress: Progress = silent) -> dict[str, Ending]:
     """Play each fault scenario on its own network. The submitter's files also stay in ``folder``."""
     (folder / "model.py").write_text(SOURCE)
-    whole, found = capture(folder / "model.py", folder / "whole", shards=4), {}
+    whole, endings = capture(folder / "model.py", folder / "whole", shards=4), {}
     for title, tale in FAULTS.items():
         progress(title)
         stage = SimulatedStage(folder / title / "people")
@@ -80,8 +80,8 @@ def play_tales(folder: Path, progress: Progress = silent) -> dict[str, Ending]:
             play = Play(stage, make_workload(line, seed(SUBMITTER), whole, tale), tale)
             merged, verdict = play.run(), play.verdict()
         operation = verdict.evidence.opcode if verdict else ""
-        found[title] = Ending(len(play.rounds), play.is_proven(merged), operation, play.lost())
-    return found
+        endings[title] = Ending(len(play.rounds), play.is_proven(merged), operation, play.lost())
+    return endings
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
@@ -90,11 +90,17 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     if quick:
         return report
     with tempfile.TemporaryDirectory() as folder:
-        found = play_tales(Path(folder), progress)
+        endings = play_tales(Path(folder), progress)
     rows = tuple(
-        (title, str(one.merges), "yes" if one.is_proven else "NO", one.operation or "-", format_amount(one.lost))
-        for title, one in found.items()
+        (
+            title,
+            str(ending.merges),
+            "yes" if ending.is_proven else "NO",
+            ending.operation or "-",
+            format_amount(ending.lost),
+        )
+        for title, ending in endings.items()
     )
     table = Table("two rounds of four shards", ("", ">merges", "model proven", "decided at", ">stake lost"), rows)
-    figures = report.figures | {"tales": {title: one._asdict() for title, one in found.items()}}
+    figures = report.figures | {"tales": {title: ending._asdict() for title, ending in endings.items()}}
     return replace(report, figures=figures, tables=(*report.tables, table))

@@ -74,7 +74,7 @@ def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]
                 time.sleep(0.5)
 
         workers = [_start(family, role, url, folder, executable) for role in ("solver", "verifier")]
-        until(lambda: all("rules declared" in one.tail() for one in workers), "the workers have registered")
+        until(lambda: all("rules declared" in child.tail() for child in workers), "the workers have registered")
         for worker in workers:
             worker.signal(signal.SIGSTOP)
         (folder / "tiny.py").write_text(TINY, encoding="utf-8")
@@ -114,12 +114,12 @@ def run(quick: bool = False, progress: Progress = silent, baseline: Path | None 
     rows = tuple(
         (
             name,
-            f"{one['calls']:,}",
-            f"{one['calls'] / count:,.0f}",
-            f"{one['seconds']:.0f}",
-            f"{one['calls_per_minute']:,.0f}",
+            f"{result['calls']:,}",
+            f"{result['calls'] / count:,.0f}",
+            f"{result['seconds']:.0f}",
+            f"{result['calls_per_minute']:,.0f}",
         )
-        for name, one in figures.items()
+        for name, result in figures.items()
     )
     columns = ("workers", ">calls", ">per task", ">seconds", ">per minute")
     remarks = (

@@ -102,7 +102,7 @@ def answers(event: Record) -> Iterator[tuple[bytes, Record]]:
         commitments = (proofs.draw_commitment(*bound), proofs.forcing_commitment(*bound))
         yield event.verifier, proofs.AcceptAudit(event.task, *commitments)
     elif isinstance(event, proofs.AuditOpened):
-        seals = sorted(proofs.witness_seal(one, SECRET, event.verifier, event.task) for one in WITNESSES)
+        seals = sorted(proofs.witness_seal(witness, SECRET, event.verifier, event.task) for witness in WITNESSES)
         yield event.verifier, proofs.SubmitVerdict(event.task, SECRET, (), tuple(seals))
     elif isinstance(event, proofs.WitnessCalled):
         yield event.verifier, proofs.OpenWitness(event.task, WITNESSES[0], SECRET)
@@ -199,7 +199,7 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Measure the runtime that a new chain would run, at 1,024 workers a role and at 10,000 if it takes so many."""
     sizes = (100,) if quick else (1_024, 10_000)
     runs = [measure(count, 260 if quick else 400, progress) for count in sizes]
-    rows = tuple(tuple(show(one[name]) for name, (_, show) in COLUMNS.items()) for one in runs)
+    rows = tuple(tuple(show(result[name]) for name, (_, show) in COLUMNS.items()) for result in runs)
     title = f"Runtime {describe_version(newest_version())}, {OFFERED} tasks offered a block"
     table = Table(title, tuple(heading for heading, _ in COLUMNS.values()), rows)
     remark = (

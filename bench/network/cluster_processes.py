@@ -70,9 +70,9 @@ class ProcessCluster:
         members = write_network(folder, ports)
         _add_balances(folder / "genesis.json", balances)
         if isolated:
-            members = [replace(one, host=f"{SUBNET}.{number}") for number, one in enumerate(members, start=11)]
+            members = [replace(member, host=f"{SUBNET}.{number}") for number, member in enumerate(members, start=11)]
         self.members = {member.name: member for member in members}
-        self.clients = {name: Client(one.url, timeout=1.0, patience=0.0) for name, one in self.members.items()}
+        self.clients = {name: Client(member.url, timeout=1.0, patience=0.0) for name, member in self.members.items()}
         assert tuple(self.members) == NODES
 
     def close(self) -> None:
@@ -84,7 +84,9 @@ class ProcessCluster:
         try:
             client = self.clients[node]
             hashes = client.call("chain_getBlockHash", list(heights))
-            known = {height: one for height, one in zip(heights, hashes, strict=True) if one is not None}
+            known = {
+                height: block_hash for height, block_hash in zip(heights, hashes, strict=True) if block_hash is not None
+            }
             return Sight(client.finalized_number(), known)
         except ClientError:
             return None

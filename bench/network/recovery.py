@@ -198,13 +198,20 @@ def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Rep
     def cell(seconds: float | None) -> str:
         return f"> {PATIENCE_SECONDS:.0f}" if seconds is None else f"{seconds:.1f}"
 
-    def row(one: Outcome) -> tuple[str, ...]:
-        where, outage = describe(one.fault.nodes), f"{one.fault.outage:.0f}"
-        return (one.fault.kind, where, outage, cell(one.answering), cell(one.seconds), str(one.lost or "none"))
+    def row(outcome: Outcome) -> tuple[str, ...]:
+        where, outage = describe(outcome.fault.nodes), f"{outcome.fault.outage:.0f}"
+        return (
+            outcome.fault.kind,
+            where,
+            outage,
+            cell(outcome.answering),
+            cell(outcome.seconds),
+            str(outcome.lost or "none"),
+        )
 
     columns = ("fault", "node", ">outage, s", ">RPC back after, s", ">finality back after, s", ">finalized lost")
-    table = Table(f"Recovery from faults, in {kind}", columns, tuple(row(one) for one in outcomes))
-    worst = [one.seconds for one in outcomes]
+    table = Table(f"Recovery from faults, in {kind}", columns, tuple(row(outcome) for outcome in outcomes))
+    worst = [outcome.seconds for outcome in outcomes]
     faults = [
         {
             "fault": outcome.fault.kind,
@@ -218,8 +225,10 @@ def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Rep
     ]
     figures = {
         "faults": faults,
-        "worst_recovery_seconds": None if None in worst else round(max(one for one in worst if one is not None), 1),
-        "finalized_lost": sum(one.lost for one in outcomes),
+        "worst_recovery_seconds": None
+        if None in worst
+        else round(max(seconds for seconds in worst if seconds is not None), 1),
+        "finalized_lost": sum(outcome.lost for outcome in outcomes),
         "goal_seconds": GOAL_SECONDS,
         "cluster": kind,
     }

@@ -61,8 +61,8 @@ def vote(network: Voting, progress: Progress) -> Report:
         progress(f"  block {seen[-1][0]}: {what}")
 
     def is_held(number: int) -> bool:
-        found = network.call(FULL, "governance_referendum", number)
-        return bool(found) and found["status"] == "voting"
+        referendum = network.call(FULL, "governance_referendum", number)
+        return bool(referendum) and referendum["status"] == "voting"
 
     wait("a first block is final", lambda: height(FULL) >= 1)
     treasury = network.call(FULL, "governance_treasury")["account"]
@@ -96,4 +96,4 @@ def vote(network: Voting, progress: Progress) -> Report:
     require(len(hashes) == 1, f"the nodes disagree on block {begun + 1}: {hashes}")
     note("every validator has authored finalized blocks since the upgrade, and all nodes agree")
     table = Table("Referenda in containers", (">final block", "seen"), tuple((str(at), what) for at, what in seen))
-    return Report("referendum", {"seen": [list(one) for one in seen]}, (table,))
+    return Report("referendum", {"seen": [list(sighting) for sighting in seen]}, (table,))

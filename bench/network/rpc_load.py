@@ -74,8 +74,8 @@ TRANSPORTS: dict[str, type[OverHttp] | type[OverWebSocket]] = {"http": OverHttp,
 
 def calls(job: dict[str, Any]) -> dict[str, Any]:
     """Send requests over ``connections`` for ``seconds``. Return the responses, their latencies, and the CPU time."""
-    one = {"jsonrpc": "2.0", "id": 1, "method": job["method"], "params": job["params"]}
-    body = json.dumps([one] * job["batch"] if job["batch"] > 1 else one)
+    request = {"jsonrpc": "2.0", "id": 1, "method": job["method"], "params": job["params"]}
+    body = json.dumps([request] * job["batch"] if job["batch"] > 1 else request)
     waits: list[float] = []
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
         begun, processor = time.perf_counter(), time.process_time()
@@ -114,13 +114,13 @@ def calls(job: dict[str, Any]) -> dict[str, Any]:
 def heads(job: dict[str, Any]) -> dict[str, Any]:
     """Subscribe ``subscriptions`` times to new heads over ``connections``. Return each block's number of notifications,
     and the time from the first to the last."""
-    each = job["subscriptions"] // job["connections"]
+    per_connection = job["subscriptions"] // job["connections"]
     subscribe = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "chain_subscribeNewHeads", "params": []})
     heard: dict[str, list[float]] = {}
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
         for _ in range(job["connections"]):
             websocket = stack.enter_context(WebSocket(job["url"], 30.0))
-            for _ in range(each):
+            for _ in range(per_connection):
                 websocket.send(subscribe)
             selector.register(websocket._socket, selectors.EVENT_READ, websocket)
         begun, processor = time.perf_counter(), time.process_time()

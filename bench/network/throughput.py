@@ -222,8 +222,8 @@ class Landed:
 def count_final(client: Client, start: int, wanted: int) -> Landed:
     """Wait until ``wanted`` transfers are in finalized blocks above ``start``, or `DRAIN_SECONDS` brought no more."""
     deadline = time.monotonic() + DRAIN_SECONDS
-    number, held = start, dict[int, int]()
-    while sum(held.values()) < wanted and time.monotonic() < deadline:
+    number, count_at = start, dict[int, int]()
+    while sum(count_at.values()) < wanted and time.monotonic() < deadline:
         if client.finalized_number() <= number:
             time.sleep(0.2)
             continue
@@ -232,13 +232,13 @@ def count_final(client: Client, start: int, wanted: int) -> Landed:
         assert hash_ is not None
         body = client.call("chain_getBlock", "0x" + hash_.hex())["block"]["extrinsics"]
         if len(body) > INHERENTS:
-            held[slot_of(client.header(hash_).digest).slot] = len(body) - INHERENTS
+            count_at[slot_of(client.header(hash_).digest).slot] = len(body) - INHERENTS
             deadline = time.monotonic() + DRAIN_SECONDS
-    if not held:
+    if not count_at:
         return Landed(0, 0, 0, 0)
-    first, last = min(held), max(held)
-    between = sum(count for slot, count in held.items() if first < slot < last)
-    return Landed(sum(held.values()), last - first + 1, max(held.values()), between)
+    first, last = min(count_at), max(count_at)
+    between = sum(count for slot, count in count_at.items() if first < slot < last)
+    return Landed(sum(count_at.values()), last - first + 1, max(count_at.values()), between)
 
 
 def block_capacity(length: int) -> int:
@@ -314,45 +314,45 @@ class Measured:
         return f"CPU time: nodes and generator used {used:.1f} of {cores} cores of a machine that others may use, too"
 
 
-def _report(found: Measured) -> Report:
-    costs = {node: round(found.cost(node)) for node in NODES}
+def _report(measured: Measured) -> Report:
+    costs = {node: round(measured.cost(node)) for node in NODES}
     mean = statistics.mean(costs.values())
-    lags = found.load.lags
+    lags = measured.load.lags
     figures: dict[str, Any] = {
-        "offered_per_second": found.rate,
-        "offered": found.transfers,
-        "final": found.landed.count,
-        "final_per_second": round(found.per_second, 1),
-        "no_room": found.load.refused,
-        "generator_seconds": round(found.load.seconds, 1),
-        "generator_cpu_us": round(1e6 * found.load.cpu / found.transfers),
+        "offered_per_second": measured.rate,
+        "offered": measured.transfers,
+        "final": measured.landed.count,
+        "final_per_second": round(measured.per_second, 1),
+        "no_room": measured.load.refused,
+        "generator_seconds": round(measured.load.seconds, 1),
+        "generator_cpu_us": round(1e6 * measured.load.cpu / measured.transfers),
         "finality_lag_blocks": {"median": statistics.median(lags), "p95": percentile(lags, 95), "most": max(lags)},
-        "finality_lag_percent": found.load.lag_shares,
+        "finality_lag_percent": measured.load.lag_shares,
         "cpu_us_per_transfer": costs,
         "cpu_us_per_transfer_and_node": round(mean),
-        "libsodium_verifications_per_second": round(found.floor),
-        "verifications_worth_of_cpu": round(mean * found.floor / 1e6, 1),
-        "share_of_libsodium": round(found.per_second / found.floor, 4),
-        "largest_block": found.landed.largest,
-        "block_capacity": block_capacity(found.length),
-        "capacity_per_second": round(block_capacity(found.length) / SLOT_SECONDS),
-        "idle_cpu_percent": {node: round(100 * found.idle.cpu[node] / found.idle.seconds, 1) for node in NODES},
-        "idle_memory_mib": {node: round(found.idle.memory[node]) for node in NODES},
-        "memory_mib": {node: round(found.busy.memory[node]) for node in NODES},
-        "memory_mib_over_time": [round(mean, 1) for mean in found.load.memory],
-        "memory_growth_percent": found.load.growth,
-        "bottleneck": found.bottleneck,
+        "libsodium_verifications_per_second": round(measured.floor),
+        "verifications_worth_of_cpu": round(mean * measured.floor / 1e6, 1),
+        "share_of_libsodium": round(measured.per_second / measured.floor, 4),
+        "largest_block": measured.landed.largest,
+        "block_capacity": block_capacity(measured.length),
+        "capacity_per_second": round(block_capacity(measured.length) / SLOT_SECONDS),
+        "idle_cpu_percent": {node: round(100 * measured.idle.cpu[node] / measured.idle.seconds, 1) for node in NODES},
+        "idle_memory_mib": {node: round(measured.idle.memory[node]) for node in NODES},
+        "memory_mib": {node: round(measured.busy.memory[node]) for node in NODES},
+        "memory_mib_over_time": [round(mean, 1) for mean in measured.load.memory],
+        "memory_growth_percent": measured.load.growth,
+        "bottleneck": measured.bottleneck,
     }
-    return Report("network", figures, _tables(found, figures), (f"Bottleneck: {found.bottleneck}.",))
+    return Report("network", figures, _tables(measured, figures), (f"Bottleneck: {measured.bottleneck}.",))
 
 
-def _tables(found: Measured, figures: dict[str, Any]) -> tuple[Table, ...]:
+def _tables(measured: Measured, figures: dict[str, Any]) -> tuple[Table, ...]:
     lag, growth = figures["finality_lag_blocks"], figures["memory_growth_percent"]
     whole = (
-        ("offered, per second", f"{found.rate}", ""),
-        ("final, per second", f"{found.per_second:.0f}", f"{GOAL_PER_SECOND}"),
-        ("final, of those offered", f"{found.landed.count:,} of {found.transfers:,}", ""),
-        ("submissions refused by a full pool", f"{found.load.refused}", ""),
+        ("offered, per second", f"{measured.rate}", ""),
+        ("final, per second", f"{measured.per_second:.0f}", f"{GOAL_PER_SECOND}"),
+        ("final, of those offered", f"{measured.landed.count:,} of {measured.transfers:,}", ""),
+        ("submissions refused by a full pool", f"{measured.load.refused}", ""),
         ("block capacity, per second", f"{figures['capacity_per_second']}", "600"),
         (
             "finality lag in blocks: median, p95, max",
@@ -374,7 +374,7 @@ def _tables(found: Measured, figures: dict[str, Any]) -> tuple[Table, ...]:
             node,
             f"{figures['idle_cpu_percent'][node]:.1f}",
             f"{figures['idle_memory_mib'][node]}",
-            f"{100 * found.busy.cpu[node] / found.busy.seconds:.0f}",
+            f"{100 * measured.busy.cpu[node] / measured.busy.seconds:.0f}",
             f"{figures['memory_mib'][node]}",
             f"{figures['cpu_us_per_transfer'][node]}",
         )

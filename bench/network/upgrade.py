@@ -166,4 +166,4 @@ def upgrade(network: MixedNetwork, progress: Progress) -> Report:
     table = Table(
         "A runtime upgrade in containers", (">final block", "seen"), tuple((str(at), what) for at, what in seen)
     )
-    return Report("upgrade", {"height": height, "seen": [list(one) for one in seen]}, (table,))
+    return Report("upgrade", {"height": height, "seen": [list(sighting) for sighting in seen]}, (table,))

@@ -81,12 +81,14 @@ def upload(kind: SampleSet, choice: str, seed: int, public: nn.Sequential) -> Re
 def compare(kind: SampleSet, seed: int, public: nn.Sequential) -> dict[tuple[str, str], float]:
     """Return the accuracy of each choice by optimizer, and of plain training."""
     own, test = kind.share_out(seed)
-    found = {("plain", one): score(train(build(kind, seed), one, own, seed), test) for one in OPTIMIZERS}
+    accuracies = {
+        ("plain", optimizer): score(train(build(kind, seed), optimizer, own, seed), test) for optimizer in OPTIMIZERS
+    }
     for choice, optimizers in CHOICES.items():
         rest = upload(kind, choice, seed, public)
-        for one in optimizers:
-            found[choice, one] = score(train(deepcopy(rest.model), one, rest.train, seed), rest.test)
-    return found
+        for optimizer in optimizers:
+            accuracies[choice, optimizer] = score(train(deepcopy(rest.model), optimizer, rest.train, seed), rest.test)
+    return accuracies
 
 
 def read(kind: SampleSet, public: nn.Sequential) -> Guesses:
@@ -134,8 +136,8 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
                 scores[way].append(accuracy)
         progress(f"{kind.name}: reconstructing samples from the upload")
         guesses = read(kind, public)
-        figures[kind.name] = found = summarise(scores, guesses)
-        rows += [describe(kind, name, one) for name, one in found.items()]
+        figures[kind.name] = summary = summarise(scores, guesses)
+        rows += [describe(kind, name, result) for name, result in summary.items()]
         if pictures is not None:
             from solvent.bench.privacy.plot import draw
 
@@ -149,30 +151,30 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
 
 def summarise(scores: dict[tuple[str, str], list[float]], read: Guesses) -> dict[str, dict[str, Any]]:
     """Summarize the results for one data set."""
-    found = {}
+    summary = {}
     for (choice, optimizer), accuracies in scores.items():
         apart = np.subtract(accuracies, scores["plain", optimizer])
         error = apart.std(ddof=1) / len(apart) ** 0.5 * STUDENT[len(apart)]
-        found[f"{choice}, {optimizer}"] = {
+        summary[f"{choice}, {optimizer}"] = {
             "accuracy": float(np.mean(accuracies)),
             "beside_plain": float(apart.mean()),
             "interval": float(error),
             "recovered": _shares(read, choice),
         }
-    return found | {CHOSEN: found["plain, SGD"] | {"recovered": _shares(read, CHOSEN)}}
+    return summary | {CHOSEN: summary["plain, SGD"] | {"recovered": _shares(read, CHOSEN)}}
 
 
 def _shares(read: Guesses, choice: str) -> dict[str, float]:
     """Return how much is recovered, by the number of known samples."""
     if choice == "plain":
         return dict.fromkeys(map(str, KNOWN), 1.0)
-    return {str(one): recovered(read.samples, read.guesses[choice, one], read.kind.similar[0]) for one in KNOWN}
+    return {str(known): recovered(read.samples, read.guesses[choice, known], read.kind.similar[0]) for known in KNOWN}
 
 
-def describe(kind: SampleSet, name: str, one: dict[str, Any]) -> tuple[str, ...]:
+def describe(kind: SampleSet, name: str, result: dict[str, Any]) -> tuple[str, ...]:
     """Format one row of the table."""
     is_plain, numbers = name.startswith(("plain", "chosen")), HIDDEN if name.startswith("features") else kind.x.shape[1]
-    beside = "" if is_plain else f"{100 * one['beside_plain']:+.2f} ± {100 * one['interval']:.2f}"
-    shares: Iterable[str] = (f"{share:.0%}" for share in one["recovered"].values())
+    beside = "" if is_plain else f"{100 * result['beside_plain']:+.2f} ± {100 * result['interval']:.2f}"
+    shares: Iterable[str] = (f"{share:.0%}" for share in result["recovered"].values())
     size = kind.plain_bytes if is_plain else 4 * numbers
-    return kind.name, name, f"{one['accuracy']:.1%}", beside, f"{size:,}", *shares
+    return kind.name, name, f"{result['accuracy']:.1%}", beside, f"{size:,}", *shares

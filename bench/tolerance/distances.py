@@ -45,10 +45,10 @@ def judge(measured: Measured) -> list[Claim]:
     def claim(kind: str, column: int) -> Claim:
         others = [other for other in range(2, 2 + REPLAYS) if other != column][:2]
         chosen = figures[:, [0, column, *others]].tobytes()
-        found = judge_figures(chosen, measured.tensors, 2, TAU[measured.precision])
+        verdict = judge_figures(chosen, measured.tensors, 2, TAU[measured.precision])
         whole = figures[-1].astype(np.float64)  # squares, of the state as a whole
         beyond = bool(whole[column] > NOISE_FACTOR**2 * whole[others].max())
-        reach = found.distance / found.threshold
+        reach = verdict.distance / verdict.threshold
         return Claim(measured.model, measured.precision, measured.segment, kind, reach, beyond)
 
     noisy = range(2, 2 + REPLAYS) if measured.claim == HONEST else ()
@@ -58,13 +58,13 @@ def judge(measured: Measured) -> list[Claim]:
 def collect(quick: bool, progress: Progress) -> list[Measured]:
     """Train every task at every precision and audit some of its segments."""
     torch.manual_seed(0)
-    found: list[Measured] = []
+    measurements: list[Measured] = []
     for name, path in list(TASKS.items())[: 2 if quick else None]:
         subject = Subject(name, path, INTERVAL, 4 if quick else SEGMENTS)
         for precision in PRECISIONS:
             progress(f"{name} in {precision}")
-            found += subject.measure(precision, (4,) if quick else AUDITED)
-    return found
+            measurements += subject.measure(precision, (4,) if quick else AUDITED)
+    return measurements
 
 
 GROUPS = ("honest", "noisy", "deviation", "spoof")
@@ -94,11 +94,13 @@ def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
     figures: dict[str, Any] = {}
     rows = []
     for model, precision in dict.fromkeys((claim.model, claim.precision) for claim in claims):
-        one = summarise([claim for claim in claims if (claim.model, claim.precision) == (model, precision)])
-        figures.setdefault(model, {})[precision] = one
+        summary = summarise([claim for claim in claims if (claim.model, claim.precision) == (model, precision)])
+        figures.setdefault(model, {})[precision] = summary
         shown = ("farthest_honest", "farthest_noisy", "nearest_deviation", "nearest_spoof")
-        alarms = (f"{one[name]} of {one['honest_ends']}" for name in ("false_alarms", "beyond_noise"))
-        rows.append((model, precision, *(short(one[name]) for name in shown), f"{one['margin']:,.0f}x", *alarms))
+        alarms = (f"{summary[name]} of {summary['honest_ends']}" for name in ("false_alarms", "beyond_noise"))
+        rows.append(
+            (model, precision, *(short(summary[name]) for name in shown), f"{summary['margin']:,.0f}x", *alarms)
+        )
     columns = (
         "task",
         "precision",
@@ -114,7 +116,9 @@ def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
     table = Table("Distance from the exact replay, relative to the tolerance", columns, tuple(rows))
     remark = f"Tolerance, as a fraction of the segment's update: {limits}. Segments of {INTERVAL} steps."
     least = nearest(claims)
-    cheats = tuple((kind, *(short(one[precision]) for precision in PRECISIONS)) for kind, one in least.items())
+    cheats = tuple(
+        (kind, *(short(by_precision[precision]) for precision in PRECISIONS)) for kind, by_precision in least.items()
+    )
     title = "Smallest distance of each cheat over all tasks and segments, relative to the tolerance"
     beside = Table(title, ("claim", *(f">{precision}" for precision in PRECISIONS)), cheats)
     return Report("tolerance", {"tasks": figures, "claims": least}, (table, beside), (remark,))
@@ -127,9 +131,9 @@ def short(reach: float) -> str:
 
 def nearest(claims: Sequence[Claim]) -> dict[str, dict[str, float]]:
     """Return the smallest distance of each kind of cheat, by precision."""
-    found: dict[str, dict[str, float]] = {}
+    least_by_kind: dict[str, dict[str, float]] = {}
     for claim in claims:
         if claim.group in ("deviation", "spoof"):
-            least = found.setdefault(claim.kind, {})
+            least = least_by_kind.setdefault(claim.kind, {})
             least[claim.precision] = min(claim.reach, least.get(claim.precision, claim.reach))
-    return found
+    return least_by_kind

@@ -39,10 +39,10 @@ class Course:
 
     def train(self, start: State, first: int) -> list[Tensors]:
         """Return the checkpoints from segment ``first`` to the last one, trained from a state."""
-        found: list[Tensors] = []
+        states: list[Tensors] = []
         for segment in range(first, self.subject.segments + 1):
-            found.append(replay(self.runner, self.subject.segment(segment), found[-1] if found else start))
-        return found
+            states.append(replay(self.runner, self.subject.segment(segment), states[-1] if states else start))
+        return states
 
     def rank(self, place: int, end: State) -> int:
         """Return the rank of segment ``place`` by its magnitude, 1 for the largest, if it were to end in that state."""
@@ -52,7 +52,7 @@ class Course:
 
     def measure(self, places: Sequence[int]) -> dict[str, Any]:
         """Ranks by place of each kind of leap, and how much the largest honest segment stands out."""
-        honest = [to_float(one) for one in measure_path(self.ruler, self.states)]
+        honest = [to_float(magnitude) for magnitude in measure_path(self.ruler, self.states)]
         nothing = {name: np.zeros_like(array) for name, array in self.subject.start.items()}
         return {
             "largest_over_median": max(honest) / median(honest),
@@ -74,11 +74,11 @@ def run(quick: bool, progress: Progress) -> Report:
     rows = tuple(
         (
             name,
-            f"{one['largest_over_median']:.1f}x, segment {one['largest_segment']}",
-            ", ".join(map(str, one["to_a_dead_model"])),
-            ", ".join(map(str, one["to_the_final_model"])),
+            f"{result['largest_over_median']:.1f}x, segment {result['largest_segment']}",
+            ", ".join(map(str, result["to_a_dead_model"])),
+            ", ".join(map(str, result["to_the_final_model"])),
         )
-        for name, one in figures.items()
+        for name, result in figures.items()
     )
     columns = ("task", ">largest honest segment over the median", ">leap to a dead model", ">to the final model")
     where = ", ".join(map(str, places))

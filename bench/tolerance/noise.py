@@ -86,28 +86,30 @@ def judge(figures: np.ndarray, precision: str, segment: int) -> Noise:
 
     judged = [judge_figures(choose(at), tensors, 2, most) for at in range(REPLAYS)]
     profiles = [judge_noise(choose(at), tensors, 2, most) for at in range(0, REPLAYS - 2, 3)]
-    fit = sum(is_fit(one, DEV_MARKET.profile_limit) for one in profiles)
-    return Noise(precision, segment, tuple(one.distance / one.threshold for one in judged), fit, len(profiles))
+    fit = sum(is_fit(profile, DEV_MARKET.profile_limit) for profile in profiles)
+    return Noise(
+        precision, segment, tuple(verdict.distance / verdict.threshold for verdict in judged), fit, len(profiles)
+    )
 
 
-def summarise(found: Sequence[Noise]) -> dict[str, Any]:
+def summarise(noises: Sequence[Noise]) -> dict[str, Any]:
     """Summarize one task at one precision: the first segment compared with all later ones."""
     first, later = (
-        [reach for one in found if (one.segment == 1) is is_first for reach in one.reaches]
+        [reach for noise in noises if (noise.segment == 1) is is_first for reach in noise.reaches]
         for is_first in (True, False)
     )
-    profiles = [one for one in found if one.segment == 1]
+    profiles = [noise for noise in noises if noise.segment == 1]
     return {
         "first_median": median(first),
         "later_median": median(later),
         "later_farthest": max(later),
         "later_ends": len(later),
         "later_beyond": sum(reach > 1 for reach in later),
-        "profiles": sum(one.profiles for one in profiles),
-        "profiles_fit": sum(one.fit for one in profiles),
+        "profiles": sum(noise.profiles for noise in profiles),
+        "profiles_fit": sum(noise.fit for noise in profiles),
         "by_segment": {
-            str(segment): median(reach for one in found if one.segment == segment for reach in one.reaches)
-            for segment in sorted({one.segment for one in found})
+            str(segment): median(reach for noise in noises if noise.segment == segment for reach in noise.reaches)
+            for segment in sorted({noise.segment for noise in noises})
         },
     }
 
@@ -119,13 +121,13 @@ def run(quick: bool, progress: Progress) -> Report:
     rows = []
     for course in courses:
         progress(f"{course.task}, segments of {course.interval} steps")
-        found = [one for seed in seeds for one in measure(course, TASKS[course.task], seed)]
+        noises = [noise for seed in seeds for noise in measure(course, TASKS[course.task], seed)]
         for precision in TAU:
-            one = summarise([noise for noise in found if noise.precision == precision])
-            figures.setdefault(f"{course.task}, {course.interval} steps", {})[precision] = one
-            shown = (short(one[name]) for name in ("first_median", "later_median", "later_farthest"))
+            summary = summarise([noise for noise in noises if noise.precision == precision])
+            figures.setdefault(f"{course.task}, {course.interval} steps", {})[precision] = summary
+            shown = (short(summary[name]) for name in ("first_median", "later_median", "later_farthest"))
             fit, beyond = (
-                f"{one[part]} of {one[whole]}"
+                f"{summary[part]} of {summary[whole]}"
                 for part, whole in (("profiles_fit", "profiles"), ("later_beyond", "later_ends"))
             )
             rows.append((course.task, str(course.interval), precision, *shown, fit, beyond))

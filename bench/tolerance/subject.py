@@ -64,11 +64,11 @@ class Subject:
             capture_file(path, Path(folder), interval * segments)
             bundle = Bundle.open(Path(folder))
             self.train, init = programs(bundle)
-            job, given = local_job(bundle, self.train, seed)
+            job, inputs = local_job(bundle, self.train, seed)
             brought = bundle.start
         self.job = job
-        self.inputs = Inputs(given.arrays, given.table)
-        self.start = Executor(init).run_step(brought, job, 0, {}, given.scalars(0)).state
+        self.inputs = Inputs(inputs.arrays, inputs.table)
+        self.start = Executor(init).run_step(brought, job, 0, {}, inputs.scalars(0)).state
         self.exact = StepRunner(self.train, job, self.inputs, executor=Executor(self.train, backend=open_backend()))
 
     def measure(self, precision: str, segments: Sequence[int]) -> Iterator[Measured]:

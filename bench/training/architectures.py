@@ -181,7 +181,7 @@ def _sgd(model: nn.Module) -> torch.optim.Optimizer:
 
 
 def _adamw(model: nn.Module) -> torch.optim.Optimizer:
-    return torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], lr=1e-3)
+    return torch.optim.AdamW([parameter for parameter in model.parameters() if parameter.requires_grad], lr=1e-3)
 
 
 _LAYERS = (784, 128, 64, 10)
@@ -232,4 +232,4 @@ LLAMA = Architecture(
 
 def find_architecture(name: str) -> Architecture:
     """Return the model with that name, large or not."""
-    return next(one for one in (*ARCHITECTURES, *LARGE, LLAMA) if one.name == name)
+    return next(architecture for architecture in (*ARCHITECTURES, *LARGE, LLAMA) if architecture.name == name)

@@ -28,7 +28,7 @@ def gpt2_layout(blocks: int = BLOCKS, words: int = WORDS) -> Layout:
     shapes: dict[str, tuple[int, ...]] = {"wte": (words, WIDTH), "wpe": (PLACES, WIDTH), "norm": (2, WIDTH)}
     products = {"attention": (1, 3), "projection": (1, 1), "wide": (1, 4), "narrow": (4, 1)}
     for block in range(blocks):
-        shapes |= {f"{block}.norm{one}.{kind}": (WIDTH,) for one in (1, 2) for kind in ("weight", "bias")}
+        shapes |= {f"{block}.norm{number}.{kind}": (WIDTH,) for number in (1, 2) for kind in ("weight", "bias")}
         for name, (inputs, outputs) in products.items():
             shapes[f"{block}.{name}.weight"] = (inputs * WIDTH, outputs * WIDTH)
             shapes[f"{block}.{name}.bias"] = (outputs * WIDTH,)

@@ -87,8 +87,8 @@ def measure(architecture: Architecture) -> dict[str, float]:
     optimizer, loss = architecture.optimizer(model), architecture.loss
     objective = find_objective(model, loss, list(data.fields), None, {})
     first = next(iter(data.fields.values()))[: architecture.batch]
-    given = torch.as_tensor(first)
-    example = given.float() / 255 if given.dtype == torch.uint8 else given
+    inputs = torch.as_tensor(first)
+    example = inputs.float() / 255 if inputs.dtype == torch.uint8 else inputs
     exporting, _ = _timed(lambda: torch.export.export(model, (example,)).run_decompositions())
     compiling, captured = _timed(
         lambda: capture_task(model, loss, optimizer, data.layout, batch_size=architecture.batch, steps=10)
@@ -118,13 +118,13 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     rows = tuple(
         (
             name,
-            f"{found['nodes']:,.0f}",
-            f"{found['export_s']:.2f}",
-            f"{found['compile_s']:.2f}",
-            f"{found['compile_s'] / found['export_s']:.1f}",
-            f"{found['compare_s']:.2f}",
+            f"{result['nodes']:,.0f}",
+            f"{result['export_s']:.2f}",
+            f"{result['compile_s']:.2f}",
+            f"{result['compile_s'] / result['export_s']:.1f}",
+            f"{result['compare_s']:.2f}",
         )
-        for name, found in figures.items()
+        for name, result in figures.items()
     )
     columns = ("model", ">nodes", ">torch.export", ">compile", ">ratio", ">comparison, once")
     return Report("compiling", figures, (Table("CPU seconds", columns, rows),))

@@ -110,10 +110,10 @@ def plant(segment: Segment, step: int, value: int, before: State) -> MisreadingR
     elements = segment.checked.values[value].elements
     for attempt in range(min(elements, SEARCHED)):
         element = (elements // 2 + 7919 * attempt) % elements
-        found = find_misread(element_recipe(segment.checked, segment.job, step, value, element), read)
-        if found is None:
+        misreading = find_misread(element_recipe(segment.checked, segment.job, step, value, element), read)
+        if misreading is None:
             continue
-        operand, bits = found
+        operand, bits = misreading
         runner = MisreadingRunner(segment.runner, Fault(step, value, element, 0, FLIP, bits), operand)
         if compute_state_root(runner.step(before, step).state) != truth:
             return runner
@@ -326,10 +326,10 @@ def _summary(game: Played) -> dict[str, Any]:
 
 def _kinds(games: list[Played]) -> dict[str, dict[str, float]]:
     """Per kind of move: how many, mean and largest bytes, mean and largest chain time."""
-    found: dict[str, list[tuple[int, float]]] = defaultdict(list)
+    by_kind: dict[str, list[tuple[int, float]]] = defaultdict(list)
     for game in games:
         for kind, size, seconds in zip(game.kinds, game.sizes, game.seconds, strict=True):
-            found[kind].append((size, seconds))
+            by_kind[kind].append((size, seconds))
     return {
         kind: {
             "count": len(rows),
@@ -337,7 +337,7 @@ def _kinds(games: list[Played]) -> dict[str, dict[str, float]]:
             "chain_us_mean": round(1e6 * sum(seconds for _, seconds in rows) / len(rows), 1),
             "chain_us_max": round(1e6 * max(seconds for _, seconds in rows), 1),
         }
-        for kind, rows in sorted(found.items())
+        for kind, rows in sorted(by_kind.items())
     }
 
 

@@ -30,16 +30,16 @@ def run(quick: bool, progress: Progress) -> Report:
     rows = [
         (
             name,
-            f"{found['estimated_s']:.2f}",
-            f"{found['actual_s']:.2f}",
-            f"{found['ratio']:.2f}",
-            f"{found['gas_per_second']:,.0f}",
-            f"{found['memory_mb']:.1f}",
+            f"{result['estimated_s']:.2f}",
+            f"{result['actual_s']:.2f}",
+            f"{result['ratio']:.2f}",
+            f"{result['gas_per_second']:,.0f}",
+            f"{result['memory_mb']:.1f}",
         )
-        for name, found in figures.items()
+        for name, result in figures.items()
     ]
     columns = ("task", ">estimated s", ">actual s", ">estimated / actual", ">gas/s", ">memory MB")
-    worst = max(abs(found["ratio"] - 1) for found in figures.values())
+    worst = max(abs(result["ratio"] - 1) for result in figures.values())
     table = Table("Estimated and actual training time", columns, tuple(rows))
     return Report("estimates", {**figures, "worst_error": round(worst, 4)}, (table,))
 

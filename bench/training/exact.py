@@ -49,8 +49,8 @@ def compare(measured: dict[str, list[Pair]]) -> Row:
     measured = {**measured, "eager": [(theirs, theirs) for _, theirs in measured["exact"]]}
     row: Row = {}
     for name, pairs in measured.items():
-        row[f"{name}_us"] = 1e6 * median(one.wall for one, _ in pairs)
-        row[f"{name}_cpu_us"] = 1e6 * median(one.cpu for one, _ in pairs)
+        row[f"{name}_us"] = 1e6 * median(timed.wall for timed, _ in pairs)
+        row[f"{name}_cpu_us"] = 1e6 * median(timed.cpu for timed, _ in pairs)
         for ours, key in (("exact", name), (INT8, f"{INT8}_{name}")):
             if ours in measured and name not in (ours, INT8):
                 both = list(zip(measured[ours], pairs, strict=True))
@@ -93,7 +93,10 @@ def measure_model(architecture: Architecture, names: tuple[str, ...], device: st
                 eager.ask("use", 2, int(name == "exact"))
                 measured[2][name] = measure(side, eager, pairs, steps)
     sizes = facts["exact"] | {f"{INT8}_{key}": value for key, value in facts.get(INT8, {}).items()}
-    return {**row, "times": [{"threads": threads, **sizes, **compare(found)} for threads, found in measured.items()]}
+    return {
+        **row,
+        "times": [{"threads": threads, **sizes, **compare(timings)} for threads, timings in measured.items()],
+    }
 
 
 def choose_sides(quick: bool, matmuls: dict[str, Matmul]) -> tuple[str, ...]:
@@ -124,7 +127,11 @@ def run(
         matmuls = probe.ask("matmuls")
     names = choose_sides(quick, matmuls)
     models = []
-    chosen = [one for one in (*ARCHITECTURES, *(() if quick else (*LARGE, LLAMA))) if only.lower() in one.name.lower()]
+    chosen = [
+        architecture
+        for architecture in (*ARCHITECTURES, *(() if quick else (*LARGE, LLAMA)))
+        if only.lower() in architecture.name.lower()
+    ]
     for architecture in chosen:
         times = pairs or (3 if quick else architecture.pairs)
         count = steps or max(1, architecture.steps // (2 if quick else 1))
@@ -247,7 +254,9 @@ def _int8_times(models: list[Row]) -> Table:
 
 
 def _libraries(matmuls: dict[str, Matmul]) -> Table:
-    rows = tuple((name, one["library"], one["instructions"], f"{one['gflops']:.1f}") for name, one in matmuls.items())
+    rows = tuple(
+        (name, result["library"], result["instructions"], f"{result['gflops']:.1f}") for name, result in matmuls.items()
+    )
     return Table("PyTorch's matmuls, one thread", ("dtype", "library", "instructions", ">GFLOP/s"), rows)
 
 

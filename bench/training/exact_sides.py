@@ -131,10 +131,10 @@ class ExactSide:
                 start = time.perf_counter()
                 run.machine.run(index, index + 1, number)
                 times.append(time.perf_counter() - start)
-        found: dict[str, float] = defaultdict(float)
+        seconds_by_kind: dict[str, float] = defaultdict(float)
         for instruction, times in zip(run.placement.schedule[setup:], taken, strict=True):
-            found[EXACT_KINDS.get(instruction.op, "element-wise")] += median(times[1:])
-        return dict(found)
+            seconds_by_kind[EXACT_KINDS.get(instruction.op, "element-wise")] += median(times[1:])
+        return dict(seconds_by_kind)
 
 
 class TorchSide:
@@ -149,14 +149,14 @@ class TorchSide:
             torch.set_default_device("cuda")
         model = architecture.build()
 
-        def loss_of(given: torch.Tensor, target: torch.Tensor) -> torch.Tensor:
-            with torch.autocast(given.device.type, torch.bfloat16) if autocast else nullcontext():
-                return architecture.loss(model(scale_bytes(given)), target)
+        def loss_of(inputs: torch.Tensor, target: torch.Tensor) -> torch.Tensor:
+            with torch.autocast(inputs.device.type, torch.bfloat16) if autocast else nullcontext():
+                return architecture.loss(model(scale_bytes(inputs)), target)
 
         self.loss_of = torch.compile(loss_of) if compiled else loss_of
         self.optimizer = architecture.optimizer(model)
-        given, target = (data.fields[field.name] for field in data.layout[:2])
-        self.given, self.target = torch.as_tensor(given), torch.as_tensor(target).long()
+        inputs, target = (data.fields[field.name] for field in data.layout[:2])
+        self.given, self.target = torch.as_tensor(inputs), torch.as_tensor(target).long()
         self.batch = architecture.batch
         self.order = np.random.default_rng(0)
 
@@ -180,11 +180,11 @@ class TorchSide:
         for number in range(steps):
             with torch.profiler.profile(activities=[torch.profiler.ProfilerActivity.CPU]) as profile:
                 self.step(number)
-            found: dict[str, float] = defaultdict(float)
+            seconds_by_kind: dict[str, float] = defaultdict(float)
             for entry in profile.key_averages():
-                found[torch_kind(entry.key)] += entry.self_cpu_time_total / 1e6
+                seconds_by_kind[torch_kind(entry.key)] += entry.self_cpu_time_total / 1e6
             for kind, times in taken.items():
-                times.append(found[kind])
+                times.append(seconds_by_kind[kind])
         return {kind: median(times) for kind, times in taken.items()}
 
 

@@ -43,8 +43,8 @@ def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
 
     def run_script(role: str, job: str) -> tuple[dict[str, Any], float]:
         case.progress(f"{steps} steps: {role}")
-        began, given = time.monotonic(), (job, model, str(steps), str(BATCH_SIZE), str(TOKENS), str(case.folder))
-        return json.loads(case.execute(role, (*SCRIPT, *given)).splitlines()[-1]), time.monotonic() - began
+        began, arguments = time.monotonic(), (job, model, str(steps), str(BATCH_SIZE), str(TOKENS), str(case.folder))
+        return json.loads(case.execute(role, (*SCRIPT, *arguments)).splitlines()[-1]), time.monotonic() - began
 
     prefix = run_script("download", "download")[0]["prefix"]  # which may be a mirror at a private address
     case.usage.clear()
@@ -55,7 +55,10 @@ def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
         ours, seconds = run_script(SUBMITTER, "solvent")
     roles = {role: usage._asdict() for role, usage in case.usage.items()}
     network = [usage for role, usage in case.usage.items() if role != PYTORCH]
-    roles[ALL] = {"cpu_seconds": sum(one[0] for one in network), "peak_bytes": sum(one[1] for one in network)}
+    roles[ALL] = {
+        "cpu_seconds": sum(sample[0] for sample in network),
+        "peak_bytes": sum(sample[1] for sample in network),
+    }
     return {
         "model": model,
         "steps": steps,
@@ -70,14 +73,19 @@ def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
 
 
 def _summarise(case: dict[str, Any]) -> str:
-    return "  CPU seconds: " + ", ".join(f"{role} {one['cpu_seconds']:,.0f}" for role, one in case["roles"].items())
+    return "  CPU seconds: " + ", ".join(f"{role} {usage['cpu_seconds']:,.0f}" for role, usage in case["roles"].items())
 
 
 def _tabulate(case: dict[str, Any]) -> Table:
     baseline = case["roles"][PYTORCH]["cpu_seconds"]
     rows = [
-        (role, f"{one['cpu_seconds']:,.0f}", f"{one['cpu_seconds'] / baseline:.2f}", f"{one['peak_bytes'] / 1e9:.2f}")
-        for role, one in case["roles"].items()
+        (
+            role,
+            f"{usage['cpu_seconds']:,.0f}",
+            f"{usage['cpu_seconds'] / baseline:.2f}",
+            f"{usage['peak_bytes'] / 1e9:.2f}",
+        )
+        for role, usage in case["roles"].items()
     ]
     title = (
         f"{case['steps']} steps of {BATCH_SIZE} x {TOKENS} tokens: {case['wall_seconds']:,.0f} s to a last loss of "

@@ -41,9 +41,12 @@ def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> 
     places = _download(frozen, folder)
 
     def find(wanted: Sequence[Elsewhere]) -> Tensors:
-        return {one.name: cut_tensor((folder / one.blob.hex()).read_bytes(), one, is_checked=True) for one in wanted}
+        return {
+            listed.name: cut_tensor((folder / listed.blob.hex()).read_bytes(), listed, is_checked=True)
+            for listed in wanted
+        }
 
-    found = {}
+    results = {}
     for kind, (is_lean, is_sealed) in KINDS.items():
         state = frozen | {name: draw.random(parameters // TRAINED, np.float32) for name in KEPT}
         picture, parts = Picture(layout_of(state), frozen, places if is_lean else ()), dict[str, Spent]()
@@ -61,8 +64,8 @@ def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> 
         with timing(parts, "fetch", node):
             stored = StoredState(0, root, blob, path.stat().st_size)
             fetch_state(sealed if is_sealed else client, stored, layout_of(state), find)
-        found[kind] = stored.size, parts
-    return found
+        results[kind] = stored.size, parts
+    return results
 
 
 def _download(frozen: Tensors, folder: Path) -> list[Elsewhere]:

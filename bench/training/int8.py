@@ -44,15 +44,18 @@ def run(quick: bool, progress: Progress, results: Path | None = None, only: str 
 
     workloads = [replace(WORKLOADS[0], steps=QUICK_STEPS)] if quick else WORKLOADS
     losses = {
-        one.name: {
+        workload.name: {
             mode: [
-                measure(f"{one.name}, {one.steps} steps, {mode}, seed {seed}", partial(train, one, mode, seed))
+                measure(
+                    f"{workload.name}, {workload.steps} steps, {mode}, seed {seed}",
+                    partial(train, workload, mode, seed),
+                )
                 for seed in (SEEDS[:1] if quick else SEEDS)
             ]
             for mode in MODES
         }
-        for one in workloads
-        if only.lower() in one.name.lower()
+        for workload in workloads
+        if only.lower() in workload.name.lower()
     }
     models = [model for model in (() if quick else (GPT2, LLAMA)) if only.lower() in f"variants of {model}".lower()]
     variants = {model: measure(f"variants of {model}", partial(list_variants, model)) for model in models}
@@ -63,20 +66,27 @@ def run(quick: bool, progress: Progress, results: Path | None = None, only: str 
 
 def _tabulate_losses(losses: dict[str, dict[str, list[float]]]) -> Table:
     rows = []
-    for name, found in losses.items():
-        usual = found["float32"]
-        changes = (
-            f"{mean(found[mode]) / mean(usual) - 1:+.2%} "
-            f"({', '.join(f'{ours / theirs - 1:+.2%}' for ours, theirs in zip(found[mode], usual, strict=True))})"
-            for mode in MODES[1:]
+    for name, by_mode in losses.items():
+        float32_losses = by_mode["float32"]
+        changes = []
+        for mode in MODES[1:]:
+            pairs = zip(by_mode[mode], float32_losses, strict=True)
+            by_seed = ", ".join(f"{ours / theirs - 1:+.2%}" for ours, theirs in pairs)
+            changes.append(f"{mean(by_mode[mode]) / mean(float32_losses) - 1:+.2%} ({by_seed})")
+        rows.append(
+            (
+                name,
+                f"{mean(float32_losses):.4f}",
+                f"{(max(float32_losses) - min(float32_losses)) / mean(float32_losses):.2%}",
+                *changes,
+            )
         )
-        rows.append((name, f"{mean(usual):.4f}", f"{(max(usual) - min(usual)) / mean(usual):.2%}", *changes))
     title = "Held-out loss in float32, and its change: in the mean (and for each seed)"
     return Table(title, ("training", ">float32", ">spread", ">bfloat16", ">int8"), (*rows,))
 
 
 def _tabulate_variants(variants: dict[str, dict[str, dict[str, float]]]) -> Table:
     cell = "{median:.1%}, {largest:.1%}, {loss_change:+.4f}"
-    rows = [(name, *(cell.format(**one[name]) for one in variants.values())) for name in VARIANTS if variants]
+    rows = [(name, *(cell.format(**variant[name]) for variant in variants.values())) for name in VARIANTS if variants]
     title = "Error of the weight gradients (median, largest) and change of the loss, on 256 tokens"
     return Table(title, ("definition", *(f">{model.partition('/')[2]}" for model in variants)), (*rows,))

@@ -117,7 +117,7 @@ class _WideMatmuls(TorchDispatchMode):  # type: ignore[no-untyped-call]
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         if func.overloadpacket.__name__ in ("mm", "addmm", "bmm") and args[0].dtype == torch.bfloat16:
-            return func(*(one.float() for one in args), **kwargs or {}).bfloat16()
+            return func(*(operand.float() for operand in args), **kwargs or {}).bfloat16()
         return func(*args, **kwargs or {})
 
 
@@ -165,7 +165,9 @@ def score(model: nn.Module, samples: Samples) -> float:
 
 
 def _optimize(model: nn.Module) -> torch.optim.Optimizer:
-    return torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], betas=(0.9, 0.95))
+    return torch.optim.AdamW(
+        [parameter for parameter in model.parameters() if parameter.requires_grad], betas=(0.9, 0.95)
+    )
 
 
 @cache
@@ -191,7 +193,7 @@ def _compile(workload: Workload) -> tuple[BundleRecord, np.ndarray]:
 def _train_int8(workload: Workload, model: nn.Module, batches: Sequence[Samples]) -> None:
     record, scalars = _compile(workload)
     program, own = check_bytes(record.train), dict(model.named_parameters()) | dict(model.named_buffers())
-    tensors = {one.state: own[one.name].detach() for one in record.model_tensors}
+    tensors = {tensor.state: own[tensor.name].detach() for tensor in record.model_tensors}
     state = {name: np.zeros(kind.shape, DTYPES[kind.dtype]) for name, _, kind in program.start_state}
     executor, job = Executor(program, torch.get_num_threads()), standalone_job(program, record.scalar_names)
     executor.load(state | {name: tensor.numpy() for name, tensor in tensors.items()})

@@ -69,8 +69,13 @@ class _Linear(torch.autograd.Function):
 
     @staticmethod
     def backward(ctx: Any, *gradients: Tensor) -> tuple[Tensor, Tensor, None, None]:
-        (x, weight), (given,) = ctx.saved_tensors, gradients
-        return multiply(given, weight.t(), ctx.variant), multiply(given.t(), x.t(), ctx.variant), None, None
+        (x, weight), (output_gradient,) = ctx.saved_tensors, gradients
+        return (
+            multiply(output_gradient, weight.t(), ctx.variant),
+            multiply(output_gradient.t(), x.t(), ctx.variant),
+            None,
+            None,
+        )
 
 
 def _forward(layer: Any, variant: Variant, centered: bool, x: Tensor) -> Tensor:
@@ -92,11 +97,11 @@ def measure_variants(name: str) -> Iterator[tuple[str, dict[str, float]]]:
     """Yield each variant's median and largest relative error of the weight gradients, and its change of the loss."""
     torch.manual_seed(0)
     model, batch = load_pretrained(name), {field: rows[:2] for field, rows in load_text(name, 16)[0].items()}
-    matrices: list[Any] = [one for one in model.parameters() if one.dim() == 2]
-    loss, wanted = compute_gradients(model, batch), [one.grad for one in matrices]
+    matrices: list[Any] = [parameter for parameter in model.parameters() if parameter.dim() == 2]
+    loss, wanted = compute_gradients(model, batch), [matrix.grad for matrix in matrices]
     for label, variant in VARIANTS.items():
         _route(model, variant)
         change = compute_gradients(model, batch, bfloat16=variant is None) - loss
         pairs = zip(matrices, wanted, strict=True)
-        errors = [float((one.grad - true).norm() / true.norm()) for one, true in pairs]
+        errors = [float((matrix.grad - true).norm() / true.norm()) for matrix, true in pairs]
         yield label, {"median": median(errors), "largest": max(errors), "loss_change": change}

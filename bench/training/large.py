@@ -79,7 +79,7 @@ def _settle(case: Case) -> dict[str, Any]:
 def _refute(case: Case) -> dict[str, Any]:
     """Have the solver change the first gradient of attention scores, and wait for the verifier to win its dispute."""
     program = check_bytes(Bundle.open(case.folder / "task").record.train)
-    node = next(index for index, one in enumerate(program.program.nodes) if one.op == "softmax_backward")
+    node = next(index for index, candidate in enumerate(program.program.nodes) if candidate.op == "softmax_backward")
     lie = ("--strategy", "corrupt", "--corrupt-value", str(program.node_starts[node + 1] - 1))
     with Family(case.folder) as family, Client(case.url, patience=120.0) as client:
         family.start(NODE, *case.node, "--quiet")

@@ -48,7 +48,7 @@ def build_lora(folder: str, dtype: torch.dtype = torch.bfloat16) -> tuple[Any, t
     torch.manual_seed(0)
     base = transformers.AutoModelForCausalLM.from_pretrained(folder, dtype=dtype)
     model = peft.get_peft_model(base, peft.LoraConfig(task_type="CAUSAL_LM", r=8, target_modules="all-linear"))
-    return model, torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], lr=1e-4)
+    return model, torch.optim.AdamW([parameter for parameter in model.parameters() if parameter.requires_grad], lr=1e-4)
 
 
 def train_with_pytorch(name: str, folder: str, length: str, steps: str) -> None:

@@ -53,8 +53,8 @@ class _Listing(Walk):
 
     def constant(self, node: torch.fx.Node) -> Ref:
         try:
-            found: Ref = super().constant(node)
-            return found
+            ref: Ref = super().constant(node)
+            return ref
         except UnsupportedOperator as error:
             self.use.refused.setdefault("constant", str(error))
         zeros: Ref = self._zeros(getattr(self.graph, str(node.target)))
@@ -62,7 +62,7 @@ class _Listing(Walk):
 
     def _zeros(self, example: Any) -> Any:
         if isinstance(example, tuple | list):
-            return tuple(self._zeros(one) for one in example)
+            return tuple(self._zeros(item) for item in example)
         if not isinstance(example, Tensor):
             return None
         number = self.builder.constant(0.0, tuple(example.shape))
@@ -80,14 +80,14 @@ class _Steps:
 
     @property
     def trained(self) -> list[str]:
-        return [name for name, one in self.model.named_parameters() if one.requires_grad]
+        return [name for name, parameter in self.model.named_parameters() if parameter.requires_grad]
 
     def output(self, state: dict[str, Tensor], values: Sequence[Tensor]) -> Tensor:
         """Return the predictions. An input without a name goes by its place."""
         pairs = zip(self.inputs.items(), values, strict=True)
-        given = {name: value.to(example.dtype) for (name, example), value in pairs}
-        places = (given.pop(ALONE),) if ALONE in given else ()
-        result = functional_call(self.model, state, places, given)
+        inputs = {name: value.to(example.dtype) for (name, example), value in pairs}
+        places = (inputs.pop(ALONE),) if ALONE in inputs else ()
+        result = functional_call(self.model, state, places, inputs)
         logits = find_logits(result)
         return own_loss(result) if logits is None else logits
 
@@ -97,7 +97,7 @@ class _Steps:
         state = state | {name: state[name].clone() for name in buffers}
         loss = self.output(state, values).square().mean()
         gradients = torch.autograd.grad(loss, [state[name] for name in self.trained], allow_unused=True)
-        return [loss, *(one for one in gradients if one is not None), *(state[name] for name in buffers)]
+        return [loss, *(gradient for gradient in gradients if gradient is not None), *(state[name] for name in buffers)]
 
     def predict(self, state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
         with torch.no_grad():
@@ -107,7 +107,7 @@ class _Steps:
 def _is_open(example: Any) -> bool:
     """Return whether a shape depends on data."""
     parts = example if isinstance(example, tuple | list) else (example,)
-    return any(isinstance(one, Tensor) and not all(isinstance(size, int) for size in one.shape) for one in parts)
+    return any(isinstance(part, Tensor) and not all(isinstance(size, int) for size in part.shape) for part in parts)
 
 
 def list_operators(model: nn.Module, inputs: Mapping[str, Tensor]) -> Use:
@@ -124,7 +124,9 @@ def list_operators(model: nn.Module, inputs: Mapping[str, Tensor]) -> Use:
 
 def _walk(steps: _Steps, function: Callable[..., list[Tensor]], trained: Sequence[str], use: Use) -> None:
     tensors = {**dict(steps.model.named_parameters()), **dict(steps.model.named_buffers())}
-    other = next((f"{name} is {one.dtype}" for name, one in tensors.items() if one.dtype not in STATE_DTYPES), None)
+    other = next(
+        (f"{name} is {tensor.dtype}" for name, tensor in tensors.items() if tensor.dtype not in STATE_DTYPES), None
+    )
     if other is not None:
         use.refused.setdefault("a tensor of the model", f"{other}; a program has float32, integers and bool")
         return

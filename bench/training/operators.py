@@ -52,17 +52,17 @@ class NothingChosen(SolventError):
 
 def run(quick: bool, progress: Progress, only: str = "", models: Sequence[PublicModel] | None = None) -> Report:
     """Trace all models whose libraries are here, or those of one library, or one; or the given ones."""
-    chosen = [one for one in models or list_models() if only in ("", one.library, one.name)]
+    chosen = [model for model in models or list_models() if only in ("", model.library, model.name)]
     if not chosen:
         raise NothingChosen(f"no library or architecture is named {only!r}; libraries are {', '.join(LIBRARIES)}")
-    missing = [] if models else sorted({one.library for one in chosen if not _is_installed(one.library)})
-    present = [one for one in chosen if one.library not in missing]
+    missing = [] if models else sorted({model.library for model in chosen if not _is_installed(model.library)})
+    present = [model for model in chosen if model.library not in missing]
     if not present:
         raise NothingChosen("; ".join(map(_advice, missing)))
     present = present[::QUICK] if quick and not only and models is None else present
     outcomes = []
     with _one_thread():
-        _load({one.library for one in present})
+        _load({model.library for model in present})
         for number, model in enumerate(present, 1):
             outcomes.append(examine(model))
             progress(f"{number} of {len(present)}: {model.library} {model.name}: {outcomes[-1].summary}")
@@ -129,20 +129,26 @@ def _examine(answer: Connection, model: PublicModel) -> None:
 
 
 def _report(outcomes: Sequence[Outcome], missing: Sequence[str]) -> Report:
-    traced = [one for one in outcomes if not one.failed]
-    calls = Counter(name for one in traced for name in one.operators)
-    refusals = Counter(name for one in traced for name, _ in one.refused)
+    traced = [outcome for outcome in outcomes if not outcome.failed]
+    calls = Counter(name for outcome in traced for name in outcome.operators)
+    refusals = Counter(name for outcome in traced for name, _ in outcome.refused)
     order = sorted({*calls, *refusals}, key=lambda name: (-refusals[name], -calls[name], name))
-    libraries = sorted({one.model.library for one in traced})
-    shares = {library: _share([one for one in traced if one.model.library == library]) for library in libraries}
+    libraries = sorted({outcome.model.library for outcome in traced})
+    shares = {
+        library: _share([outcome for outcome in traced if outcome.model.library == library]) for library in libraries
+    }
     whole = _share(traced)
-    failed = {f"{one.model.library} {one.model.name}": one.failed for one in outcomes if one.failed}
+    failed = {f"{outcome.model.library} {outcome.model.name}": outcome.failed for outcome in outcomes if outcome.failed}
     figures = {
         "models": whole[1],
         "lowered": whole[0],
         "libraries": {library: {"models": of, "lowered": lowered} for library, (lowered, of) in shares.items()},
         "operators": {name: {"models": calls[name], "refused": refusals[name]} for name in order},
-        "refused": {f"{one.model.library} {one.model.name}": dict(one.refused) for one in traced if one.refused},
+        "refused": {
+            f"{outcome.model.library} {outcome.model.name}": dict(outcome.refused)
+            for outcome in traced
+            if outcome.refused
+        },
         "failed": failed,
         "missing": list(missing),
     }
@@ -161,4 +167,4 @@ def _report(outcomes: Sequence[Outcome], missing: Sequence[str]) -> Report:
 
 
 def _share(outcomes: Sequence[Outcome]) -> tuple[int, int]:
-    return sum(one.lowers for one in outcomes), len(outcomes)
+    return sum(outcome.lowers for outcome in outcomes), len(outcomes)

@@ -49,7 +49,7 @@ def build(name: str, layers: int | None = None) -> tuple[Any, torch.optim.Optimi
     with torch.device("meta"):
         adapters = peft.LoraConfig(task_type="CAUSAL_LM", r=8, target_modules="all-linear")
         model = peft.get_peft_model(transformers.LlamaForCausalLM(config), adapters)
-    return model, torch.optim.AdamW([one for one in model.parameters() if one.requires_grad])
+    return model, torch.optim.AdamW([parameter for parameter in model.parameters() if parameter.requires_grad])
 
 
 def compile_gas(name: str, lengths: np.ndarray) -> tuple[int, float]:

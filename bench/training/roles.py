@@ -75,8 +75,8 @@ class Case:
     def submit(self) -> str:
         """Submit the compiled task, and return its id."""
         self._await_node()
-        given = (str(self.folder / "task"), "--suri", "//Submitter", "--yes", "--url", self.url)
-        return str(self.ask("submit", *given)["task"])
+        arguments = (str(self.folder / "task"), "--suri", "//Submitter", "--yes", "--url", self.url)
+        return str(self.ask("submit", *arguments)["task"])
 
     def _await_node(self) -> None:
         with Client(self.url, patience=PATIENCE) as client:

@@ -67,7 +67,7 @@ class Way(NamedTuple):
         return f"{self.bytes / 1e6:,.1f} MB, {self.waited:,.1f} s, {self.processor:,.1f} s"
 
 
-def compare(size: int, one: dict[str, Spent]) -> dict[str, Way]:
+def compare(size: int, costs: dict[str, Spent]) -> dict[str, Way]:
     """Return a task's cost under each transfer strategy. All states are hashed during training, so only the last one's
     hash is waited for."""
     states = SEGMENTS + 1
@@ -79,23 +79,23 @@ def compare(size: int, one: dict[str, Spent]) -> dict[str, Way]:
     return {
         name: Way(
             moved * size,
-            one["name"].wall + sum(one[part].wall for part in parts),
-            states * one["name"].cpu + sum(one[part].cpu for part in parts),
+            costs["name"].wall + sum(costs[part].wall for part in parts),
+            states * costs["name"].cpu + sum(costs[part].cpu for part in parts),
         )
         for name, (moved, parts) in uses.items()
-        if one.keys() >= set(parts)
+        if costs.keys() >= set(parts)
     }
 
 
-def compare_frozen(found: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, Way]:
+def compare_frozen(measured: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, Way]:
     """Return the cost of a mostly frozen task, from `measure_frozen`. CPU seconds include saving, which partial
     checkpoints also reduce. A result that release 0.1.0 can read is also uploaded as a full file."""
     ways = {}
-    for kind, (size, one) in found.items():
-        way, saving = compare(size, one)["all" if kind == "whole, sealed" else "needed"], one["save"]
+    for kind, (size, costs) in measured.items():
+        way, saving = compare(size, costs)["all" if kind == "whole, sealed" else "needed"], costs["save"]
         ways[kind] = Way(way.bytes, way.waited + saving.wall, way.processor + (SEGMENTS + 1) * saving.cpu)
-    (size, one), lean = found["whole"], ways["lean"]
-    once = [one["save"], one["send"]]
+    (size, costs), lean = measured["whole"], ways["lean"]
+    once = [costs["save"], costs["send"]]
     waited, processor = (sum(figures) for figures in zip(*once, strict=True))
     return ways | {"lean, the result whole": Way(lean.bytes + size, lean.waited + waited, lean.processor + processor)}
 
@@ -111,23 +111,23 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
             measure(client, node, ROWS, folder / "first")  # so that both programs have begun
             for label, parameters in list(SIZES.items())[: 1 if quick else None]:
                 progress(f"{label} parameters")
-                size, one = measure(client, node, parameters, folder / label)
-                ways = compare(size, one)
+                size, costs = measure(client, node, parameters, folder / label)
+                ways = compare(size, costs)
                 figures[label] = {
                     "state_bytes": size,
-                    "one": {name: spent._asdict() for name, spent in one.items()},
+                    "one": {name: spent._asdict() for name, spent in costs.items()},
                     "task": {name: way._asdict() for name, way in ways.items()},
                 }
                 rows.append((label, f"{size / 1e6:,.0f} MB", *map(str, ways.values())))
                 progress(f"{label} frozen parameters")
-                found = measure_frozen(client, node, parameters, folder / label / "frozen")
-                ways = compare_frozen(found)
+                frozen_costs = measure_frozen(client, node, parameters, folder / label / "frozen")
+                ways = compare_frozen(frozen_costs)
                 figures[label]["frozen"] = {name: way._asdict() for name, way in ways.items()}
-                sizes = " or ".join(f"{found[kind][0] / 1e6:,.2f}" for kind in ("whole", "lean"))
+                sizes = " or ".join(f"{frozen_costs[kind][0] / 1e6:,.2f}" for kind in ("whole", "lean"))
                 adapters.append((label, f"{sizes} MB", *map(str, ways.values())))
             progress("a checkpoint, part by part")
             whole, parts = measure_parts(client, node, folder, gpt2_layout(1, ROWS) if quick else gpt2_layout())
-    figures["checkpoint"] = {"bytes": whole, **{name: one._asdict() for name, one in parts.items()}}
+    figures["checkpoint"] = {"bytes": whole, **{name: spent._asdict() for name, spent in parts.items()}}
     columns = ("parameters", ">state size", ">upload all", ">upload on demand", ">shared disk")
     title = "State transfers of a task with ten segments, three of them audited: bytes, wall time, CPU time"
     table = Table(title, columns, tuple(rows))

@@ -32,13 +32,13 @@ def probe_matmuls(device: str = "cpu") -> dict[str, Matmul]:
     torch.set_num_threads(1)
     x = torch.rand(SIZE, SIZE, device=device)
     half = x.bfloat16()
-    found = {FLOAT32: _probe(lambda: _multiply(x)), BFLOAT16: _probe(lambda: _multiply(half))}
+    matmuls = {FLOAT32: _probe(lambda: _multiply(x)), BFLOAT16: _probe(lambda: _multiply(half))}
     if x.is_cuda:
-        return {name: {**one, "library": "cuBLAS", "instructions": "CUDA"} for name, one in found.items()}
+        return {name: {**matmul, "library": "cuBLAS", "instructions": "CUDA"} for name, matmul in matmuls.items()}
     if torch.backends.mkldnn.is_available():  # type: ignore[no-untyped-call]
         blocked = x.to_mkldnn()
-        found[ONEDNN] = _probe(lambda: [functional.linear(blocked, blocked) for _ in range(3)])
-    return found
+        matmuls[ONEDNN] = _probe(lambda: [functional.linear(blocked, blocked) for _ in range(3)])
+    return matmuls
 
 
 def _multiply(x: torch.Tensor) -> float:
@@ -59,9 +59,9 @@ def _probe(three_matmuls: Callable[[], object]) -> Matmul:
 def _trace(work: Callable[[], object]) -> str:
     """Return what MKL and oneDNN print about some work in their verbose modes."""
     with tempfile.TemporaryFile("w+") as file, ExitStack() as stack:
-        usual = os.dup(1)
-        stack.callback(os.close, usual)
-        stack.callback(os.dup2, usual, 1)
+        saved_stdout = os.dup(1)
+        stack.callback(os.close, saved_stdout)
+        stack.callback(os.dup2, saved_stdout, 1)
         os.dup2(file.fileno(), 1)
         for library in (torch.backends.mkl, torch.backends.mkldnn):
             if library.is_available():

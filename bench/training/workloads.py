@@ -107,7 +107,7 @@ def train_in_turn(course: Course) -> tuple[Tensors, list[list[Timed]]]:
     """Do all rounds of a training, one shard after the other. Returns the last mean, and the times round by round."""
     scheme, ends, rounds = course.scheme, list[dict[int, Tensors]](), []
     for number in scheme.numbers:
-        read = [ends[one] for one in scheme.read_by(number)]
+        read = [ends[task] for task in scheme.read_by(number)]
         trained = {
             shard: _train(course.bundle(number, shard, *read), scheme.seed(SEED, number, shard))
             for shard in scheme.shards_of(number)
@@ -130,12 +130,12 @@ def add_up(rounds: Sequence[Sequence[Timed]]) -> Times:
     """Add up a training's times. Tasks of equally wide rounds have the same step time."""
     steps = added = workers = 0.0
     for width in {len(tasks) for tasks in rounds}:
-        alike = [one for tasks in rounds if len(tasks) == width for one in tasks]
-        step = float(np.quantile([seconds for one in alike for seconds in one.steps], UNDISTURBED))
-        for one in alike:
-            trained, rest = step * (len(one.steps) + 1), max(0.0, one.rest - step)
+        alike = [timed for tasks in rounds if len(tasks) == width for timed in tasks]
+        step = float(np.quantile([seconds for timed in alike for seconds in timed.steps], UNDISTURBED))
+        for timed in alike:
+            trained, rest = step * (len(timed.steps) + 1), max(0.0, timed.rest - step)
             steps, added = steps + trained / width, added + rest / width
-            workers += trained * (1 + one.audited) + 2 * rest
+            workers += trained * (1 + timed.audited) + 2 * rest
     return Times(steps, added, workers)
 
 
@@ -154,7 +154,7 @@ def length_for(speed: float, alone: dict[str, float], shared: dict[str, float]) 
     """For how many seconds one trainer must train so that shards in as many rounds are that many times as fast on a
     testnet; None where no length is enough."""
     gained = 1 - speed * shared["steps_s"] / alone["steps_s"]
-    ours, theirs = (one["added_s"] + one["waited_s"] for one in (shared, alone))
+    ours, theirs = (result["added_s"] + result["waited_s"] for result in (shared, alone))
     return (speed * ours - theirs) / gained if gained > 0 else None
 
 
@@ -191,21 +191,21 @@ def steps_for(speed: float, times: dict[str, float], alone: float = 0.0) -> int 
 
 def compare(case: Case, progress: Progress = silent) -> dict[int, dict[str, float]]:
     """Return a case's results, by the number of shards."""
-    found, scorer = dict[int, dict[str, float]](), None
+    results, scorer = dict[int, dict[str, float]](), None
     with tempfile.TemporaryDirectory() as folder:
         for shards in case.shards:
             progress(f"{case.title}, {shards} shard{'s' if shards > 1 else ''}")
-            found[shards], scorer = measure(case, shards, scorer, Path(folder) / str(shards))
-    return found
+            results[shards], scorer = measure(case, shards, scorer, Path(folder) / str(shards))
+    return results
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Each example with 1, 2, 4 and 8 shards, one with long rounds, and rounds by the size of a model."""
     figures, tables = dict[str, Any](), []
     for case in QUICK if quick else CASES:
-        found = compare(case, progress)
-        figures[case.title] = {str(shards): one for shards, one in found.items()}
-        tables += [_table_of_losses(case, found), _table_of_times(case, found)]
+        results = compare(case, progress)
+        figures[case.title] = {str(shards): result for shards, result in results.items()}
+        tables += [_table_of_losses(case, results), _table_of_times(case, results)]
     times = []
     for width, blocks in SIZES[:1] if quick else SIZES:
         progress(f"rounds of a GPT of {blocks} blocks, {width} wide")
@@ -215,18 +215,18 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     return Report("workloads", figures, (*tables, _table_of_rounds(times)))
 
 
-def _table_of_rounds(found: Sequence[dict[str, float]]) -> Table:
+def _table_of_rounds(results: Sequence[dict[str, float]]) -> Table:
     rows = []
-    for one in found:
-        needed = [steps_for(speed, one, alone) for speed, alone in AIMS.values()]
-        minutes = [count and count * one["shard_step_s"] / 60 for count in needed]
+    for result in results:
+        needed = [steps_for(speed, result, alone) for speed, alone in AIMS.values()]
+        minutes = [count and count * result["shard_step_s"] / 60 for count in needed]
         rows.append(
             (
-                f"{one['parameters'] / 1e6:.1f} million",
-                f"{one['step_s']:.3f}",
-                f"{one['shard_step_s']:.3f}",
-                f"{one['round_s']:.1f}",
-                f"{one['state_bytes'] / 1e6:.0f}",
+                f"{result['parameters'] / 1e6:.1f} million",
+                f"{result['step_s']:.3f}",
+                f"{result['shard_step_s']:.3f}",
+                f"{result['round_s']:.1f}",
+                f"{result['state_bytes'] / 1e6:.0f}",
                 *(
                     f"{count:,} ({length:.1f} min)" if count and length else "-"
                     for count, length in zip(needed, minutes, strict=True)
@@ -243,29 +243,30 @@ def _table_of_rounds(found: Sequence[dict[str, float]]) -> Table:
     )
 
 
-def _table_of_losses(case: Case, found: dict[int, dict[str, float]]) -> Table:
+def _table_of_losses(case: Case, results: dict[int, dict[str, float]]) -> Table:
     rows = [
         (
             str(shards),
-            f"{one['loss']:.4f}",
-            f"{one['loss'] / found[1]['loss'] - 1:+.1%}",
+            f"{result['loss']:.4f}",
+            f"{result['loss'] / results[1]['loss'] - 1:+.1%}",
             f"{PUBLISHED.get(shards, 0):+.1%}",
-            f"{one['accuracy']:.1%}",
+            f"{result['accuracy']:.1%}",
         )
-        for shards, one in found.items()
+        for shards, result in results.items()
     ]
     columns = ("shards", ">held-out loss", ">vs one shard", ">published", ">accuracy")
     return Table(f"{case.title}, {case.steps:,} steps, merged {case.rounds} times", columns, tuple(rows))
 
 
-def _table_of_times(case: Case, found: dict[int, dict[str, float]]) -> Table:
-    alone, rows = found[1], []
-    for shards, one in found.items():
+def _table_of_times(case: Case, results: dict[int, dict[str, float]]) -> Table:
+    alone, rows = results[1], []
+    for shards, result in results.items():
         paths = [
-            f"{path:.1f} s, {speed:.2f} x" for path, speed in zip(paths_of(one), speeds_of(alone, one), strict=True)
+            f"{path:.1f} s, {speed:.2f} x"
+            for path, speed in zip(paths_of(result), speeds_of(alone, result), strict=True)
         ]
-        lengths = [f"{s / 3600:.1f} h" if (s := length_for(speed, alone, one)) else "-" for speed in (1, 3)]
-        rows.append((str(shards), f"{one['workers_s']:.1f}", *paths, *lengths))
+        lengths = [f"{s / 3600:.1f} h" if (s := length_for(speed, alone, result)) else "-" for speed in (1, 3)]
+        rows.append((str(shards), f"{result['workers_s']:.1f}", *paths, *lengths))
     path_columns = (">steps", ">with merges", ">on a development chain", ">on a testnet", ">faster from", ">3 x from")
     title = f"{case.title}: critical path, and the single-worker time above which shards are faster on a testnet"
     return Table(title, ("shards", ">all workers, s", *path_columns), tuple(rows))

@@ -122,10 +122,10 @@ def validators(world: World) -> Iterator[Case]:
     members = tuple(Member(holder(number), holder(count + number), TOKEN) for number in range(count))
 
     def prepare(state: State) -> None:
-        seats = tuple(blobs.Seat(one.account, False) for one in members)
+        seats = tuple(blobs.Seat(member.account, False) for member in members)
         deadline = FINALIZED + 9
         blobs.PLACEMENTS.put(state, name, blobs.Placement(fat.SUBMITTER, "placing", 2, 0, deadline, seats, 0, 0, 0))
-        blobs.FALLBACKS.put(state, name, Fallback(members, tuple(one.account for one in members[:-1])))
+        blobs.FALLBACKS.put(state, name, Fallback(members, tuple(member.account for member in members[:-1])))
         system.CLOCK.put(state, FINALIZED)
 
     world.write(prepare)

@@ -108,8 +108,8 @@ def market_workers(world: World) -> Iterator[Case]:
     world.write(prepare)
     world.write(lambda state: workers.UNBONDING.put(state, (leaving, "solver"), chunks[1:]))
     world.write(lambda state: workers.UNBONDING.put(state, (gone, "solver"), chunks))
-    held = {workers.bond_reason("solver"): 16 * TOKEN}
-    world.write(lambda state: give_held(state, gone, TOKEN, held))
+    holds = {workers.bond_reason("solver"): 16 * TOKEN}
+    world.write(lambda state: give_held(state, gone, TOKEN, holds))
     world.write(lambda state: workers.KNOWLEDGE.put(state, (gone, "solver"), workers.Knowledge(2, 1)))
     world.write(lambda state: workers.LIMITS.put(state, (gone, "solver"), fat.LIMITS))
     members = (*(account(fat.FIRST_OTHER + number) for number in range(fat.ROSTER_SIZE - 2)), leaving)
@@ -228,7 +228,7 @@ def due_appointment(name: bytes, status: str) -> Action:
     def run(ctx: Context) -> None:
         board = proofs.AUDITS.get(ctx.state, name)
         assert board is not None
-        audits = tuple(one if one.status != status else _overdue(one) for one in board.audits)
+        audits = tuple(audit if audit.status != status else _overdue(audit) for audit in board.audits)
         kept = audits[:56] if status == "searching" else audits
         changed = replace(board, audits=kept, since=NUMBER - 10, window=min(board.window, FINALIZED))
         proofs.AUDITS.put(ctx.state, name, changed)

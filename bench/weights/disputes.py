@@ -86,16 +86,16 @@ def play_positions(cheat: ReferenceTracer, honest: ReferenceTracer) -> list[Posi
 
 def heaviest_positions() -> dict[str, Position]:
     """Return the longest move of each kind that continues the game (``Kind``), and one that decides it (``Kind!``)."""
-    found: dict[str, Position] = {}
+    positions: dict[str, Position] = {}
     honest = replay()
     for name, fault in FAULTS.items():
         for position in play_positions(replay(fault), honest):
             kind = type(position.move).__name__ + ("!" if position.decides else "")
             if kind == "PostGroup":
-                found[f"{kind} {name}"] = position
-            elif kind not in found or len(encode(position.move)) > len(encode(found[kind].move)):
-                found[kind] = position
-    return found
+                positions[f"{kind} {name}"] = position
+            elif kind not in positions or len(encode(position.move)) > len(encode(positions[kind].move)):
+                positions[kind] = position
+    return positions
 
 
 def moves(world: World) -> Iterator[Case]:
@@ -113,21 +113,21 @@ def moves(world: World) -> Iterator[Case]:
 
 def put_disputed_task(world: World) -> bytes:
     """Store a disputed task whose eight verifiers have all passed the wrong segment, and its other disputes."""
-    found = list[bytes]()
+    task_ids = list[bytes]()
     program = fat.wide_program(PADDING)
-    world.write(lambda state: found.append(fat.put_task(state, program, "disputed", 70)))
-    world.write(lambda state: fat.put_board(state, found[0], "auditing", ("passed",) * 8))
+    world.write(lambda state: task_ids.append(fat.put_task(state, program, "disputed", 70)))
+    world.write(lambda state: fat.put_board(state, task_ids[0], "auditing", ("passed",) * 8))
 
     def add_disputes(state: State) -> None:
-        board = proofs.AUDITS.get(state, found[0])
+        board = proofs.AUDITS.get(state, task_ids[0])
         assert board is not None
-        proofs.AUDITS.put(state, found[0], replace(board, disputes=OTHERS + 20))
-        game = open_game(proofs.segment_claim(*_claimed(state, found[0])))
+        proofs.AUDITS.put(state, task_ids[0], replace(board, disputes=OTHERS + 20))
+        game = open_game(proofs.segment_claim(*_claimed(state, task_ids[0])))
         for number in range(1000, 1000 + OTHERS):
-            put_record(state, found[0], number, account(number), game, 0)
+            put_record(state, task_ids[0], number, account(number), game, 0)
 
     world.write(add_disputes)
-    return found[0]
+    return task_ids[0]
 
 
 def _claimed(state: State, name: bytes) -> tuple[tasks.TaskSpec, proofs.Proof, int]:

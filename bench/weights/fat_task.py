@@ -237,11 +237,11 @@ def put_audited(
     world: World, salt: int, phase: str, statuses: tuple[str, ...], program: Program | None = None, **changes: Any
 ) -> bytes:
     """Commit a task under audit with that board; returns its id. ``changes`` are those of `put_task`."""
-    found = list[bytes]()
+    task_ids = list[bytes]()
     chosen = program or wide_program(SMALL_NODES)
-    world.write(lambda state: found.append(put_task(state, chosen, "auditing", salt, **changes)))
-    world.write(lambda state: put_board(state, found[0], phase, statuses))
-    return found[0]
+    world.write(lambda state: task_ids.append(put_task(state, chosen, "auditing", salt, **changes)))
+    world.write(lambda state: put_board(state, task_ids[0], phase, statuses))
+    return task_ids[0]
 
 
 def change_board(state: State, name: bytes, **changes: Any) -> None:
@@ -270,7 +270,7 @@ def _audit(name: bytes, number: int, status: str) -> proofs.Audit:
         gas=1,
         deadline=deadline,
         forcing=proofs.forcing_commitment(SECRET, who, name),
-        seals=tuple(sorted(proofs.witness_seal(one, SECRET, who, name) for one in (WITNESS, OTHER))),
+        seals=tuple(sorted(proofs.witness_seal(witness, SECRET, who, name) for witness in (WITNESS, OTHER))),
         sealed=NUMBER - 15,
         decider=bytes(32),
         witness=WITNESS if status == "passed" else b"",

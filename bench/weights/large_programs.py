@@ -107,17 +107,17 @@ def _around(body: list[Node], loss: int) -> Program:
 
 def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCounted]]:
     """Yield each submission's name, the weight entry that grows with it, its number of those units, and the call."""
-    found = _counted(small, fat.init_program())
-    yield "tasks.submit", "tasks.submit.node", found.distinct_nodes, found
+    counted = _counted(small, fat.init_program())
+    yield "tasks.submit", "tasks.submit.node", counted.distinct_nodes, counted
     for name, make in DISTINCT.items():
-        found = _counted(of_distinct_nodes(make), fat.init_program())
-        yield f"tasks.submit.distinct_{name}", "tasks.submit.node", found.distinct_nodes, found
+        counted = _counted(of_distinct_nodes(make), fat.init_program())
+        yield f"tasks.submit.distinct_{name}", "tasks.submit.node", counted.distinct_nodes, counted
     for name, node in ALIKE.items():
-        found = _counted(of_alike_nodes(node), fat.init_program())
-        yield f"tasks.submit.alike_{name}", "tasks.submit.byte", len(found.submission.program), found
-    found = _counted(*of_tensors())
-    length = len(found.submission.program) + len(found.submission.init_program)
-    yield "tasks.submit.tensors", "tasks.submit.byte", length, found
+        counted = _counted(of_alike_nodes(node), fat.init_program())
+        yield f"tasks.submit.alike_{name}", "tasks.submit.byte", len(counted.submission.program), counted
+    counted = _counted(*of_tensors())
+    length = len(counted.submission.program) + len(counted.submission.init_program)
+    yield "tasks.submit.tensors", "tasks.submit.byte", length, counted
 
 
 def _counted(program: Program, init: Program) -> tasks.SubmitCounted:

@@ -27,7 +27,7 @@ def lineages(world: World) -> Iterator[Case]:
     """Yield the cases that trace the last tensors of a state with the most tensors."""
     names = [f"{number:05}" for number in range(WIDTH)]
     start, end = (Tree([state_leaf(prefix + name, *KIND, fat.SECRET) for name in names]) for prefix in ("0/", ""))
-    found = list[bytes]()
+    task_ids = list[bytes]()
 
     def prepare(state: State) -> None:
         program = fat.wide_program(fat.SMALL_NODES)
@@ -35,7 +35,7 @@ def lineages(world: World) -> Iterator[Case]:
         tasks.TASKS.put(state, base, replace(tasks.require_task(state, base), final_root=end.root))
         task = tasks.require_task(state, later)
         tasks.TASKS.put(state, later, replace(task, spec=replace(task.spec, start=start.root)))
-        found.extend((later, base))
+        task_ids.extend((later, base))
 
     world.write(prepare)
     for name, count in (("proofs.trace_start", FEW), ("proofs.trace_start.wide", MANY)):
@@ -43,19 +43,19 @@ def lineages(world: World) -> Iterator[Case]:
             proofs.Shared(names[place], *KIND, fat.SECRET, place, start.path(place), place, end.path(place))
             for place in range(WIDTH - count, WIDTH)
         )
-        args = proofs.TraceStart(found[0], found[1], "0/", WIDTH, WIDTH, shared)
+        args = proofs.TraceStart(task_ids[0], task_ids[1], "0/", WIDTH, WIDTH, shared)
         yield Case(name, call(fat.SUBMITTER, args), unit="proofs.trace_start.tensor", units=count)
 
     def depend(state: State) -> None:
         program = fat.wide_program(fat.SMALL_NODES)
         later = tuple(fat.put_task(state, program, "settled", 160 + number) for number in range(BASES))
-        proofs.ORIGINS.put(state, found[1], tuple(proofs.Origin(one, end.root, 1, 0) for one in later))
+        proofs.ORIGINS.put(state, task_ids[1], tuple(proofs.Origin(task_id, end.root, 1, 0) for task_id in later))
 
     world.write(depend)
-    yield Case("proofs.lineage", lambda ctx: note_footing(ctx, found[1]), parts=BASES)
+    yield Case("proofs.lineage", lambda ctx: note_footing(ctx, task_ids[1]), parts=BASES)
 
     def store_options(ctx: Context) -> None:
-        tasks.OPTIONS.put(ctx.state, found[0], tasks.Options(1))
-        tasks.REQUIREMENTS.put(ctx.state, found[0], tasks.Requirements(1, True))
+        tasks.OPTIONS.put(ctx.state, task_ids[0], tasks.Options(1))
+        tasks.REQUIREMENTS.put(ctx.state, task_ids[0], tasks.Requirements(1, True))
 
     yield Case("tasks.submit_with_options", store_options)

@@ -62,7 +62,7 @@ def profiling(world: World) -> Iterator[Case]:
 def put_profile(world: World, salt: int, tensors: int, status: str) -> ProfileKey:
     """Store a tolerant task with the last verifier's profile."""
     spec: dict[str, Any] = {"mode": tasks.TOLERANT, "precision": "bf16", "tau_max": 50_000_000}
-    found = list[ProfileKey]()
+    keys = list[ProfileKey]()
 
     def prepare(state: State) -> None:
         name = fat.put_task(state, layered_program(tensors), "pooled", salt, init=layered_init(tensors), **spec)
@@ -75,10 +75,10 @@ def put_profile(world: World, salt: int, tensors: int, status: str) -> ProfileKe
         worst = Judgement(False, True, 0, 2**62, 1, 0)
         noisy = (nothing,) * (REPLAYS + 1)
         profiles.FINDINGS.put(state, key, Finding(nothing, nothing, noisy, nothing, nothing, False, worst))
-        found.append(key)
+        keys.append(key)
 
     world.write(prepare)
-    return found[0]
+    return keys[0]
 
 
 def commit(state: State, name: bytes, number: int, hidden: bytes) -> None:

@@ -23,7 +23,7 @@ def proxying(world: World) -> Iterator[Case]:
         holds = {workers.bond_reason(role): BOND for role in workers.ROLES}
         give_held(state, OWNER, 10**6 * TOKEN, holds | {proxy.REASON: proxy.DEPOSIT * len(KEYS)})
         kinds = (*[caps.SUBMITTER] * (len(KEYS) - 1), caps.WORKER)
-        caps.PROXIES.put(state, OWNER, tuple(caps.Proxy(*one, CAP, 0) for one in zip(KEYS, kinds, strict=True)))
+        caps.PROXIES.put(state, OWNER, tuple(caps.Proxy(*fields, CAP, 0) for fields in zip(KEYS, kinds, strict=True)))
         for key in KEYS:
             caps.KEYS.put(state, key, 1)
         for role in workers.ROLES:

@@ -97,7 +97,7 @@ def put_reporter(world: World, salt: int, tensors: int) -> tuple[bytes, int]:
     program, mode = layered_program(tensors), {"mode": tasks.TOLERANT, "precision": "bf16", "tau_max": 50_000_000}
     statuses = ("passed",) * 7 + ("opened",)
     name = fat.put_audited(world, salt, "auditing", statuses, program, init=layered_init(tensors), **mode)
-    found = list[int]()
+    segments = list[int]()
 
     def prepare(state: State) -> None:
         board, proof = proofs.AUDITS.get(state, name), proofs.PROOFS.get(state, name)
@@ -112,10 +112,10 @@ def put_reporter(world: World, salt: int, tensors: int) -> tuple[bytes, int]:
             roots[at] = tasks.state_root_of(fat.checked(program), roots_of(label, tensors))
         moved = (fat.ONE,) * (len(roots) - 1)
         proofs.PROOFS.put(state, name, replace(proof, checkpoints=tuple(roots), magnitudes=moved))
-        found.append(segment)
+        segments.append(segment)
 
     world.write(prepare)
-    return name, found[0]
+    return name, segments[0]
 
 
 def put_accusation(state: State, name: bytes, segment: int, until: int) -> None:
@@ -159,17 +159,17 @@ def stand(key: reports.ReportKey) -> Action:
 def continue_task(world: World, tensors: int) -> Action:
     """Return the action that weighs the start tensors of a continued task."""
     program, roots = fat.checked(layered_program(tensors)), roots_of(b"final", tensors)
-    final, found = tasks.state_root_of(program, roots), list[bytes]()
+    final, task_ids = tasks.state_root_of(program, roots), list[bytes]()
     world.write(
-        lambda state: found.append(fat.put_task(state, program.program, "settled", 143, init=layered_init(tensors)))
+        lambda state: task_ids.append(fat.put_task(state, program.program, "settled", 143, init=layered_init(tensors)))
     )
 
     def settle(state: State) -> None:
-        task = tasks.require_task(state, found[0])
-        tasks.TASKS.put(state, found[0], replace(task, final_root=final))
+        task = tasks.require_task(state, task_ids[0])
+        tasks.TASKS.put(state, task_ids[0], replace(task, final_root=final))
 
     world.write(settle)
-    spec = replace(fat.fat_spec(program.program), init_program=b"", base=found[0], start=final)
+    spec = replace(fat.fat_spec(program.program), init_program=b"", base=task_ids[0], start=final)
 
     def run(ctx: Context) -> None:
         STARTS.put(ctx.state, tasks.task_id(spec), check_start(ctx.state, spec, program, roots))

@@ -32,7 +32,7 @@ def full_audits(world: World) -> Iterator[Case]:
         name = _put(world, 182 + audits, "auditing", "called", whole, tree.root, audits=audits)
         spec = replace(fat.fat_spec(fat.wide_program(fat.SMALL_NODES), 0, fat.SEGMENTS), audits=audits)
         sample = sample_of(spec, SEGMENTS, bytes(32))
-        witnesses = tuple(proofs.SegmentWitness(LEAVES if one else (), tree.path(one)) for one in sample)
+        witnesses = tuple(proofs.SegmentWitness(LEAVES if index else (), tree.path(index)) for index in sample)
         opening = call(LAST, proofs.OpenSample(name, tree.root, fat.SECRET, witnesses))
         yield Case(case, opening, unit="proofs.open_sample.segment", units=len(sample))
     name = _put(world, 182, "searching", "passed", {"required": SEGMENTS[1:800], "segments": SEGMENTS[:800]})

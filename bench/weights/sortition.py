@@ -20,8 +20,8 @@ BUSY = 64
 
 
 def drawing(world: World) -> Iterator[Case]:
-    found = list[bytes]()
-    world.write(lambda state: found.append(fat.put_task(state, fat.wide_program(fat.SMALL_NODES), "pooled", 900)))
+    task_ids = list[bytes]()
+    world.write(lambda state: task_ids.append(fat.put_task(state, fat.wide_program(fat.SMALL_NODES), "pooled", 900)))
     world.write(lambda state: fat.fill_rosters(state, LARGEST, (workers.VERIFIER,)))
     members = [account(fat.FIRST_OTHER + fat.ROSTER_SIZE + number) for number in range(LARGEST)]
 
@@ -32,7 +32,7 @@ def drawing(world: World) -> Iterator[Case]:
     world.write(change)
     yield Case("sortition.draw", lambda ctx: POOL.committed(ctx.state, NUMBER).price_reaching(1, 1, 1))
     most = most_candidates(1)
-    yield Case("sortition.candidate", find_nobody(found[0], world), parts=most)
+    yield Case("sortition.candidate", find_nobody(task_ids[0], world), parts=most)
     yield Case("sortition.update", lambda ctx: POOL.update(ctx.state, NUMBER, members[0], fat.BOND, 2))
     yield Case("sortition.prune", prune(members[0]))
     yield Case("workers.roster", leave(members[1]), parts=LARGEST)
@@ -68,7 +68,7 @@ def prune(who: bytes) -> Action:
 
 def leave(who: bytes) -> Action:
     def run(ctx: Context) -> None:
-        others = tuple(one for one in workers.roster(ctx.state, workers.VERIFIER) if one != who)
+        others = tuple(verifier for verifier in workers.roster(ctx.state, workers.VERIFIER) if verifier != who)
         workers.ROSTER.put(ctx.state, workers.VERIFIER, others)
 
     return run

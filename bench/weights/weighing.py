@@ -62,10 +62,10 @@ def account(number: int) -> bytes:
 def spin() -> int:
     """Return the CPU nanoseconds of a fixed piece of runtime-like work: records, hashes, dictionaries."""
     start = time.thread_time_ns()
-    found: dict[bytes, balances.Account] = {}
+    accounts: dict[bytes, balances.Account] = {}
     for number in range(SPINS):
         record = encode(balances.Account(number, SPINS))
-        found[hash_tagged(b"bench:spin", record)] = decode(record, balances.Account)
+        accounts[hash_tagged(b"bench:spin", record)] = decode(record, balances.Account)
     return time.thread_time_ns() - start
 
 
@@ -184,7 +184,9 @@ class Case:
 
 def call(origin: bytes, args: Record) -> Action:
     """The code of the call that takes these arguments, with the check for the reserved share of the block."""
-    pallet = next(pallet for pallet in PALLETS if any(one.arguments is type(args) for one in pallet.calls.values()))
+    pallet = next(
+        pallet for pallet in PALLETS if any(declared.arguments is type(args) for declared in pallet.calls.values())
+    )
     definition = pallet.call_of(args)
 
     def run(ctx: Context) -> None:

@@ -55,8 +55,8 @@ def witnesses(world: World) -> Iterator[Case]:
     yield Case("jackpot.clear", look(put_bets(world, 102, "void", bets(exposed))), parts=VERIFIERS)
     world.write(lambda state: give_held(state, treasury.POT, 10**6 * TOKEN, {}))
     winners = tuple(bettor(0, number) for number in range(MAXIMUM_COMMITMENTS))
-    found = {"jackpot.deadline": bets(EMPTY), "jackpot.deadline.stood": replace(exposed, winners=winners)}
-    for salt, (name, ending) in enumerate(found.items(), 103):
+    rounds = {"jackpot.deadline": bets(EMPTY), "jackpot.deadline.stood": replace(exposed, winners=winners)}
+    for salt, (name, ending) in enumerate(rounds.items(), 103):
         for count in (1, VERIFIERS):
             task = put_bets(world, salt + 10 * count, "revealing", ending, count=count)
             world.write(lambda state, task=task: fat.change_board(state, task, window=FINALIZED))  # type: ignore[misc]
@@ -67,16 +67,16 @@ def bettor(place: int, number: int) -> bytes:
     return account(FIRST_BETTOR + place * MAXIMUM_COMMITMENTS + number)
 
 
-def bets(found: jackpot.Round, count: int = MAXIMUM_COMMITMENTS) -> jackpot.Round:
+def bets(round_: jackpot.Round, count: int = MAXIMUM_COMMITMENTS) -> jackpot.Round:
     """A round with so many sealed bets, whose accounts `put_bets` sets."""
-    return replace(found, sealed=(jackpot.Sealed(bytes(32), bytes(32), TOKEN, NUMBER - 9),) * count)
+    return replace(round_, sealed=(jackpot.Sealed(bytes(32), bytes(32), TOKEN, NUMBER - 9),) * count)
 
 
 def put_bets(
     world: World,
     salt: int,
     phase: str,
-    found: jackpot.Round,
+    round_: jackpot.Round,
     interval: int = INNER_STEPS + 1,
     count: int = VERIFIERS,
 ) -> bytes:
@@ -94,10 +94,10 @@ def put_bets(
         proofs.AUDITS.put(state, name, replace(board, audits=audits, window=window))
         for place in range(fat.BOARD - count, fat.BOARD):
             key = jackpot.RoundKey(name, 1, place)
-            sealed = tuple(replace(one, account=bettor(place, at)) for at, one in enumerate(found.sealed))
-            jackpot.ROUNDS.put(state, key, replace(found, sealed=sealed))
-            for one in sealed:
-                give_held(state, one.account, TOKEN, {jackpot.bond_reason(key): one.bond})
+            sealed = tuple(replace(bet, account=bettor(place, at)) for at, bet in enumerate(round_.sealed))
+            jackpot.ROUNDS.put(state, key, replace(round_, sealed=sealed))
+            for bet in sealed:
+                give_held(state, bet.account, TOKEN, {jackpot.bond_reason(key): bet.bond})
 
     world.write(prepare)
     return name
@@ -105,18 +105,20 @@ def put_bets(
 
 def _unproven(audit: proofs.Audit, roots: tuple[bytes, ...], name: bytes) -> proofs.Audit:
     witness = proofs.witness_root(audit.verifier, roots)
-    seals = tuple(sorted(proofs.witness_seal(one, fat.SECRET, audit.verifier, name) for one in (witness, fat.OTHER)))
+    seals = tuple(
+        sorted(proofs.witness_seal(candidate, fat.SECRET, audit.verifier, name) for candidate in (witness, fat.OTHER))
+    )
     return replace(audit, witness=witness, seals=seals, proven=False, jackpot=JACKPOT)
 
 
 def prepare_reveal(state: State, name: bytes) -> None:
     """Store the challenger's bet on the last audit, and 64 open disputes about the task."""
     key = jackpot.RoundKey(name, 1, fat.BOARD - 1)
-    found = jackpot.ROUNDS.get(state, key)
-    assert found is not None
+    round_ = jackpot.ROUNDS.get(state, key)
+    assert round_ is not None
     hidden = jackpot.commitment_of(name, fat.verifier(fat.BOARD - 1), fat.OTHER, fat.SECRET, fat.CHALLENGER)
     mine = jackpot.Sealed(fat.CHALLENGER, hidden, TOKEN, NUMBER - 9)
-    jackpot.ROUNDS.put(state, key, replace(found, sealed=(mine,)))
+    jackpot.ROUNDS.put(state, key, replace(round_, sealed=(mine,)))
     give_held(state, fat.CHALLENGER, 10**6 * TOKEN, {jackpot.bond_reason(key): TOKEN})
     for number in range(2 * 10**6, 2 * 10**6 + 64):
         join(state, name, number)

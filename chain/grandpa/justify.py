@@ -40,13 +40,13 @@ def build_justification(round_: Round, target: bytes, voters: VoterSet, tree: Bl
 
 def _candidates(round_: Round, target: bytes, target_number: int, tree: BlockTree) -> set[tuple[int, bytes]]:
     """List (blocks above the target, voter) of all voters that count for it. Equivocators need no header."""
-    found = set()
+    candidates = set()
     for signed in round_.precommits:
         if len(round_.precommits.votes_of(signed.voter)) == 2:
-            found.add((0, signed.voter))
+            candidates.add((0, signed.voter))
         elif tree.is_descendant(target, signed.vote.target_hash):
-            found.add((signed.vote.target_number - target_number, signed.voter))
-    return found
+            candidates.add((signed.vote.target_number - target_number, signed.voter))
+    return candidates
 
 
 def _headers_above(target: bytes, block: bytes, tree: BlockTree) -> dict[bytes, Header] | None:

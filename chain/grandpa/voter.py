@@ -208,13 +208,17 @@ class GrandpaVoter:
         """
         if catch_up.set_id != self._set_id or self._rounds.stopped or catch_up.round < max(self.round - 1, 1):
             return []
-        held = self._rounds.round_at(catch_up.round) if self._rounds.is_held(catch_up.round) else None
+        known_round = self._rounds.round_at(catch_up.round) if self._rounds.is_held(catch_up.round) else None
         for stage, votes in (("prevote", catch_up.prevotes), ("precommit", catch_up.precommits)):
             if len(votes) > 2 * len(self._voters):
                 return [Penalize(f"a catch-up with {len(votes)} votes of {len(self._voters)} voters")]
             for signed in votes:
                 is_misplaced = (signed.vote.stage, signed.vote.round) != (stage, catch_up.round)
-                if held is not None and not is_misplaced and signed in held.view(stage).votes_of(signed.voter):
+                if (
+                    known_round is not None
+                    and not is_misplaced
+                    and signed in known_round.view(stage).votes_of(signed.voter)
+                ):
                     continue
                 fault = "a vote of another round" if is_misplaced else self._find_fault(signed)
                 if fault:

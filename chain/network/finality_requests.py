@@ -62,10 +62,10 @@ class FinalityRequests:
     def _ask_justification(self, peer: str, now: float) -> list[Ask]:
         def take(data: bytes | None, later: float) -> list[FinalityEffect]:
             try:
-                found = decode_message(FinalityResponse, data).justification if data else b""
+                justification = decode_message(FinalityResponse, data).justification if data else b""
             except MalformedMessage as error:
                 return [Punish(peer, 50, f"a malformed response: {error}")]
-            return self._finality.on_justification(found, peer, later) if found else []
+            return self._finality.on_justification(justification, peer, later) if justification else []
 
         request = FinalityRequest(self._ledger.finalized_number + 1)
         return [self._requests.ask(peer, FINALITY, request, MAX_VOTES_BYTES, now, take)]

@@ -130,8 +130,8 @@ def _justification_of(ledger: Ledger, hash_: bytes, number: int) -> bytes:
 
 def answer_finality(ledger: Ledger, request: FinalityRequest) -> FinalityResponse:
     """Return the first kept justification at that height or above."""
-    found = ledger.store.next_justification(request.number)
-    return FinalityResponse(found[1] if found else b"")
+    justification = ledger.store.next_justification(request.number)
+    return FinalityResponse(justification[1] if justification else b"")
 
 
 def answer_warp(ledger: Ledger, request: WarpRequest) -> WarpResponse:
@@ -140,11 +140,11 @@ def answer_warp(ledger: Ledger, request: WarpRequest) -> WarpResponse:
     number, room = request.number + 1, MAX_RESPONSE_BYTES - ENTRY_OVERHEAD
     latest: tuple[WarpStep, ...] = ()
     for _ in range(MAX_SCANNED):
-        found = ledger.store.next_justification(number)
-        header = _final_header(ledger, found[0]) if found else None
-        if found is None or header is None:
+        justification = ledger.store.next_justification(number)
+        header = _final_header(ledger, justification[0]) if justification else None
+        if justification is None or header is None:
             return WarpResponse((*steps, *latest), complete=True)
-        step = WarpStep(header, found[1])
+        step = WarpStep(header, justification[1])
         room -= len(encode(step)) + ENTRY_OVERHEAD
         if len(steps) == MAX_WARP_STEPS - 1 or (room < 0 and steps):
             break
@@ -153,7 +153,7 @@ def answer_warp(ledger: Ledger, request: WarpRequest) -> WarpResponse:
             room += len(encode(step)) + ENTRY_OVERHEAD
         else:
             steps.append(step)
-        number = found[0] + 1
+        number = justification[0] + 1
     return WarpResponse((*steps, *latest), complete=False)
 
 

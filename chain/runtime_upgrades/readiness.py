@@ -71,16 +71,16 @@ class ReadinessExchange:
             said_before = decode_stored(
                 stored, ReadinessResponse, "the record of validators' readiness statements"
             ).statements
-            self._statements = {said.key: said for said in said_before}
+            self._statements = {statement.key: statement for statement in said_before}
 
     def heard(self, now: float) -> dict[bytes, int]:
         """Map session keys to their newest runtime version, for validators that plan the same upgrade height as this
         node."""
         height = self._height()
         return {
-            key: said.version
-            for key, said in self._statements.items()
-            if said.height == height and self._age(said, now) < VALID_SECONDS
+            key: statement.version
+            for key, statement in self._statements.items()
+            if statement.height == height and self._age(statement, now) < VALID_SECONDS
         }
 
     def _height(self) -> int | None:
@@ -92,8 +92,8 @@ class ReadinessExchange:
             (upgrade.height for upgrade in upgrades_to_come(state, ledger.head_number, ledger.upgrades)), default=None
         )
 
-    def _age(self, said: RulesStatement, now: float) -> float:
-        return now - self._clock.start_of(said.slot)
+    def _age(self, statement: RulesStatement, now: float) -> float:
+        return now - self._clock.start_of(statement.slot)
 
     # --- events
 
@@ -155,18 +155,18 @@ class ReadinessExchange:
         except MalformedMessage as error:
             return [Punish(peer, FALSE_POINTS, f"a malformed response: {error}")]
         members = {member.key for member in session.MEMBERS.get(self._ledger.state())}
-        known = {key: said for key, said in self._statements.items() if key in members}
+        known = {key: statement for key, statement in self._statements.items() if key in members}
         before = dict(known)
         faults: list[Effect] = []
-        for said in statements:
-            last = known.get(said.key)
-            is_news = last is None or last.slot < said.slot
-            if said.key not in members or not is_news or said.slot > self._clock.slot_at(now) + EARLY_SLOTS:
+        for statement in statements:
+            last = known.get(statement.key)
+            is_news = last is None or last.slot < statement.slot
+            if statement.key not in members or not is_news or statement.slot > self._clock.slot_at(now) + EARLY_SLOTS:
                 continue
-            message = statement_message(self._ledger.genesis_hash, said.version, said.height, said.slot)
-            if not self._ledger.verify(said.key, said.signature, message):
+            message = statement_message(self._ledger.genesis_hash, statement.version, statement.height, statement.slot)
+            if not self._ledger.verify(statement.key, statement.signature, message):
                 faults = [Punish(peer, FALSE_POINTS, "a readiness statement with an invalid signature")]
                 break
-            known[said.key] = said
+            known[statement.key] = statement
         self._statements = known
         return [*([self._save()] if known != before else []), *faults]

@@ -240,13 +240,13 @@ class Warp:
             self._is_asking = False
             self._paused[peer] = later + PAUSE_SECONDS
             try:
-                found = () if data is None else decode_message(BlockResponse, data).blocks
+                blocks = () if data is None else decode_message(BlockResponse, data).blocks
             except MalformedMessage as error:
                 return [Punish(peer, MALFORMED_POINTS, f"a malformed response: {error}")]
-            if not found:
+            if not blocks:
                 return []  # it may not have that block
             del self._paused[peer]
-            headers = [item.block.header for item in found]
+            headers = [item.block.header for item in blocks]
             linked = all(later.parent == header_hash(earlier) for earlier, later in pairwise(headers))
             if not linked or header_hash(headers[-1]) != wanted:
                 return [Punish(peer, FALSE_POINTS, "blocks that were not requested, or are not consecutive")]

@@ -54,9 +54,9 @@ def share(parts: int) -> str:
     return f"{parts / 10**7:.1f}%"
 
 
-def summary(found: dict[str, Any]) -> str:
+def summary(decision: dict[str, Any]) -> str:
     """Describe what a proposal or a referendum would do."""
-    return str(found["decision"]["summary"])
+    return str(decision["decision"]["summary"])
 
 
 def events_of(outcome: Outcome | None, kind: type[E]) -> Iterator[E]:

@@ -150,8 +150,8 @@ def pay(sending: Sending, way: Route, to: bytes, purpose: str, parts: int, every
 
 def payment_of(to: bytes, purpose: str, amount: int, parts: int, every: int) -> Pay:
     """Split a payment into equal parts; the first gets the remainder."""
-    each = amount // parts
-    sums = (amount - each * (parts - 1), *(each for _ in range(parts - 1)))
+    instalment = amount // parts
+    sums = (amount - instalment * (parts - 1), *(instalment for _ in range(parts - 1)))
     return Pay(to, tuple(Part(part, place * every) for place, part in enumerate(sums)), purpose)
 
 

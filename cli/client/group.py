@@ -86,8 +86,8 @@ def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_aud
     from solvent.ml.submitter.inputs.key_rotation import change_keys, find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
-        found = list(find_exposed(client, group, account_of(seed)))
-        for task, leavers in found:
+        exposed = list(find_exposed(client, group, account_of(seed)))
+        for task, leavers in exposed:
             if spares_audits and is_audited_by(client, task, leavers):
                 told = f"keeps its keys while a former member audits it: run `solvent group rekey {group}` afterwards"
             else:
@@ -95,7 +95,7 @@ def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_aud
                 told = "has a new key for the remaining members"
             if not is_quiet:
                 say(f"Task 0x{task.hex()} {told}.")
-    return len(found)
+    return len(exposed)
 
 
 @command.command()
@@ -121,9 +121,9 @@ def disband(group: str, sending: Sending) -> None:
 def show(group: str | None, url: str, as_json: bool) -> None:
     """List all groups, or the members and join requests of GROUP."""
     with Client(url, patience=2.0) as client:
-        found = dict(client.items(groups.GROUPS))
+        all_groups = dict(client.items(groups.GROUPS))
         asking = [request_key for request_key, _ in client.items(groups.REQUESTS)]
-    if group is not None and group not in found:
+    if group is not None and group not in all_groups:
         fail(f"there is no group {group!r}; solvent group show lists all")
     documents = [
         {
@@ -132,7 +132,7 @@ def show(group: str | None, url: str, as_json: bool) -> None:
             "members": [to_ss58(who) for who in record.members],
             "asking": [to_ss58(request.account) for request in asking if request.group == name],
         }
-        for name, record in sorted(found.items())
+        for name, record in sorted(all_groups.items())
         if group in (None, name)
     ]
     if as_json:

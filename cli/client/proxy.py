@@ -149,15 +149,15 @@ def list_proxies(account: bytes, url: str, as_json: bool) -> None:
     """List the proxies of ACCOUNT, and how much of their caps is used."""
     with Client(url) as client:
         require_proxies(client)
-        found = client.call("proxy_list", to_ss58(account))
+        listed = client.call("proxy_list", to_ss58(account))
     if as_json:
-        print_json(found)
-    elif not found:
+        print_json(listed)
+    elif not listed:
         say(f"{to_ss58(account)} has no proxies.")
     else:
         rows = [
             (entry["key"], entry["kind"], *(format_amount(int(entry[key])) for key in COLUMNS.values()))
-            for entry in found
+            for entry in listed
         ]
         print_table("", ("key", "kind", *(f">{name}" for name in COLUMNS)), rows)
 

@@ -41,11 +41,11 @@ def connect(url: str) -> Client:
 def balance(url: str, as_json: bool, account: bytes) -> None:
     """Show ACCOUNT's exact free and held balance."""
     with connect(url) as client:
-        found = client.read(balances.ACCOUNTS, account) or balances.EMPTY
+        funds = client.read(balances.ACCOUNTS, account) or balances.EMPTY
     if as_json:
-        print_json({"account": to_ss58(account), "free": str(found.free), "held": str(found.held)})
+        print_json({"account": to_ss58(account), "free": str(funds.free), "held": str(funds.held)})
     else:
-        say(f"{to_ss58(account)}  free {format_amount(found.free)}  held {format_amount(found.held)}")
+        say(f"{to_ss58(account)}  free {format_amount(funds.free)}  held {format_amount(funds.held)}")
 
 
 @command.command()
@@ -55,14 +55,23 @@ def account(url: str, as_json: bool, account: bytes) -> None:
     """Show ACCOUNT's exact balance, next nonce and holds."""
     with connect(url) as client:
         at = client.block_hash(client.head().number)
-        found = client.read(balances.ACCOUNTS, account, at=at) or balances.EMPTY
+        funds = client.read(balances.ACCOUNTS, account, at=at) or balances.EMPTY
         nonce = client.call("system_accountNextIndex", to_ss58(account))
         holds = [(reason, units) for (who, reason), units in client.items(balances.HOLDS, at=at) if who == account]
     if as_json:
-        document = {"account": to_ss58(account), "nonce": nonce, "free": str(found.free), "held": str(found.held)}
+        document = {
+            "account": to_ss58(account),
+            "nonce": nonce,
+            "free": str(funds.free),
+            "held": str(funds.held),
+        }
         print_json({**document, "holds": {_reason(reason): str(units) for reason, units in holds}})
         return
-    rows = [("nonce", str(nonce)), ("free", format_amount(found.free)), ("held", format_amount(found.held))]
+    rows = [
+        ("nonce", str(nonce)),
+        ("free", format_amount(funds.free)),
+        ("held", format_amount(funds.held)),
+    ]
     print_table(to_ss58(account), ("", ">"), rows + [(f"  {_reason(why)}", format_amount(what)) for why, what in holds])
 
 
@@ -79,17 +88,17 @@ def block(url: str, as_json: bool, block: str | None) -> None:
     """Show BLOCK, given by number or hash. Default: the best block."""
     with connect(url) as client:
         hash_ = find_block(client, block)
-        found = client.call("chain_getBlock", hash_)
+        signed_block = client.call("chain_getBlock", hash_)
         outcome = client.call("chain_getBlockEvents", hash_)
     if as_json:
-        print_json({"hash": hash_, **found, "receipts": outcome["receipts"], "events": outcome["events"]})
+        print_json({"hash": hash_, **signed_block, "receipts": outcome["receipts"], "events": outcome["events"]})
         return
-    header = found["block"]["header"]
+    header = signed_block["block"]["header"]
     say(f"Block {int(header['number'], 16)}  {hash_}")
     say(f"parent {header['parentHash']}", f"state  {header['stateRoot']}")
     rows = [
         (str(index), f"{call['pallet']}.{call['call']}", call["signer"] or "", result(receipt), fee(receipt))
-        for index, (call, receipt) in enumerate(zip(found["block"]["calls"], outcome["receipts"], strict=True))
+        for index, (call, receipt) in enumerate(zip(signed_block["block"]["calls"], outcome["receipts"], strict=True))
     ]
     print_table("", ("#", "call", "signer", "result", ">fee"), rows)
 
@@ -109,9 +118,9 @@ def fee(receipt: dict[str, Any]) -> str:
 def events(url: str, as_json: bool, block: str | None) -> None:
     """List the events of BLOCK, given by number or hash. Default: the best block."""
     with connect(url) as client:
-        found = client.call("chain_getBlockEvents", find_block(client, block))
+        outcome = client.call("chain_getBlockEvents", find_block(client, block))
     if as_json:
-        print_json(found)
+        print_json(outcome)
         return
     rows = [
         (
@@ -119,9 +128,9 @@ def events(url: str, as_json: bool, block: str | None) -> None:
             f"{event['pallet']}.{event['name']}",
             "  ".join(f"{name}={_short(value)}" for name, value in event["fields"].items()),
         )
-        for event in found["events"]
+        for event in outcome["events"]
     ]
-    print_table(f"Block {int(found['number'], 16)}", ("#", "event", "fields"), rows)
+    print_table(f"Block {int(outcome['number'], 16)}", ("#", "event", "fields"), rows)
 
 
 def _short(value: Any) -> str:
@@ -173,10 +182,10 @@ def storage(url: str, as_json: bool, item: str, key: str | None, limit: int) -> 
                 fail(f"{key!r} is not a valid key of {item}; omit KEY to list the first entries with their keys")
         else:
             values = {}
-            for found, value in client.items(descriptor):
+            for stored_key, value in client.items(descriptor):
                 if len(values) == limit:
                     break
-                values[show(found)] = value
+                values[show(stored_key)] = value
     if as_json:
         if isinstance(descriptor, Map):
             print_json({shown: show(value) for shown, value in values.items()})
@@ -226,11 +235,11 @@ def show(value: Any) -> str:
 def tell(url: str, as_json: bool, method: str, *params: Any) -> Any:
     """Call a method and return its result; with ``--json``, print it and return None."""
     with connect(url) as client:
-        found = client.call(method, *params)
+        answer = client.call(method, *params)
     if as_json:
-        print_json(found)
+        print_json(answer)
         return None
-    return found
+    return answer
 
 
 def flat(values: dict[str, Any], prefix: str = "") -> list[tuple[str, str]]:
@@ -252,9 +261,9 @@ def flat(values: dict[str, Any], prefix: str = "") -> list[tuple[str, str]]:
 @reading_options
 def stats(url: str, as_json: bool) -> None:
     """Show network statistics."""
-    found = tell(url, as_json, "explorer_statistics")
-    if found is not None:
-        print_table(found["chain"], ("", ">"), flat(found))
+    statistics = tell(url, as_json, "explorer_statistics")
+    if statistics is not None:
+        print_table(statistics["chain"], ("", ">"), flat(statistics))
 
 
 @command.command()
@@ -262,10 +271,10 @@ def stats(url: str, as_json: bool) -> None:
 @click.argument("text")
 def search(url: str, as_json: bool, text: str) -> None:
     """Search for a block number, an address, or a hash or its prefix."""
-    found = tell(url, as_json, "explorer_search", text)
-    if found:
-        print_table("", ("kind", "id"), [(match["kind"], match["id"]) for match in found])
-    elif found is not None:
+    matches = tell(url, as_json, "explorer_search", text)
+    if matches:
+        print_table("", ("kind", "id"), [(match["kind"], match["id"]) for match in matches])
+    elif matches is not None:
         say(f"No match for {text}. Search for a block number, an address, or at least four digits of a hash.")
 
 
@@ -275,11 +284,11 @@ def search(url: str, as_json: bool, text: str) -> None:
 @option_with_default("--limit", 20, click.IntRange(1, 100), "Show at most this many entries.")
 def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
     """List the extrinsics and events that involve ACCOUNT, newest first."""
-    found = tell(url, as_json, "explorer_accountHistory", to_ss58(account), limit)
-    if found is None:
+    page = tell(url, as_json, "explorer_accountHistory", to_ss58(account), limit)
+    if page is None:
         return
     rows = []
-    for item in found["items"]:
+    for item in page["items"]:
         call = item["extrinsic"]
         what = f"{call['pallet']}.{call['call']}" if call else "(block)"
         events = ", ".join(f"{event['pallet']}.{event['name']}" for event in item["events"])
@@ -292,27 +301,27 @@ def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
 @click.argument("dispute", type=click.IntRange(0))
 def dispute(url: str, as_json: bool, dispute: int) -> None:
     """Show the moves of dispute number DISPUTE and the operation that decided it."""
-    found = tell(url, as_json, "disputes_get", dispute)
+    details = tell(url, as_json, "disputes_get", dispute)
     if as_json:
         return
-    if found is None:
+    if details is None:
         fail(f"there is no dispute {dispute}")
-    say(f"Dispute {dispute} about segment {found['segment']} of task {found['task']}: {found['status']}")
-    levels = [(level["label"], str(level["width"]), str(level["leafLabel"] or "...")) for level in found["levels"]]
+    say(f"Dispute {dispute} about segment {details['segment']} of task {details['task']}: {details['status']}")
+    levels = [(level["label"], str(level["width"]), str(level["leafLabel"] or "...")) for level in details["levels"]]
     print_table("Bisection", ("tree", ">leaves", "disputed"), levels)
     rows = [
         (str(move["number"]), move["mover"], move["kind"], str(int(move["block"], 16)), move["next"])
-        for move in found["moves"]
+        for move in details["moves"]
     ]
     print_table("Moves", (">#", "by", "move", ">block", "next"), rows)
-    leaf = found["leaf"]
+    leaf = details["leaf"]
     if leaf is not None:
         claimed = f"{leaf['claimed']} ({leaf['claimedDecimal']})"
         computed = f"{leaf['computed']} ({leaf['computedDecimal']})"
-        opcode = found["verdict"]["evidence"]["opcode"] or found["verdict"]["reason"]
+        opcode = details["verdict"]["evidence"]["opcode"] or details["verdict"]["reason"]
         say(f"Decided by {opcode}: claimed {claimed}, the chain computed {computed}")
     for kind, name in (("slashes", "lost"), ("payments", "received")):
-        for item in found[kind]:
+        for item in details[kind]:
             say(f"{item['account']} {name} {show_amount(int(item['amount']))} ({item['role']})")
 
 
@@ -353,11 +362,11 @@ def prove(url: str, as_json: bool, genesis: bytes | None, checkpoint: bytes | No
     with connect(url) as client:
         light = LightClient(client, genesis or client.genesis_hash(), checkpoint)
         head = light.follow()
-        found = client.verify_storage(balances.ACCOUNTS, account, at=header_hash(head)) or balances.EMPTY
+        funds = client.verify_storage(balances.ACCOUNTS, account, at=header_hash(head)) or balances.EMPTY
     at = header_hash(head)
     if as_json:
-        document = {"account": to_ss58(account), "free": str(found.free), "held": str(found.held)}
+        document = {"account": to_ss58(account), "free": str(funds.free), "held": str(funds.held)}
         print_json({**document, "block": head.number, "hash": "0x" + at.hex()})
     else:
-        say(f"{to_ss58(account)}  free {format_amount(found.free)}  held {format_amount(found.held)}")
+        say(f"{to_ss58(account)}  free {format_amount(funds.free)}  held {format_amount(funds.held)}")
         say(f"proved at finalized block {head.number} 0x{at.hex()} of the network 0x{light.genesis_hash.hex()}")

@@ -69,10 +69,10 @@ def parse_invitation(text: str) -> Invitation:
         is_valid = False
     if not is_valid or not re.fullmatch(r"[\w.:/\[\]~%-]+", url, re.ASCII):
         raise JoinFailed(f"{text[:200]!r} is not a join URL such as {EXAMPLE}")
-    found = re.fullmatch(r"/join/0x([0-9a-fA-F]{64})", fragment)
-    if has_hash and found is None:
+    match = re.fullmatch(r"/join/0x([0-9a-fA-F]{64})", fragment)
+    if has_hash and match is None:
         raise JoinFailed(f"{text[:200]!r} must end with #/join/0x and 64 hex digits; was it cut off?")
-    return Invitation(url, bytes.fromhex(found[1]) if found else None)
+    return Invitation(url, bytes.fromhex(match[1]) if match else None)
 
 
 class InvitationType(click.ParamType[Invitation]):
@@ -108,14 +108,14 @@ def fetch_genesis(invitation: Invitation, patience: float = FIRST_PATIENCE_SECON
             raise JoinFailed(f"the release of the node at {invitation.url} cannot be joined by URL; {advice}") from None
     try:
         genesis = parse_genesis(json.dumps(served))
-        found, host = compute_genesis_hash(genesis), urlsplit(invitation.url).hostname or ""
+        actual_hash, host = compute_genesis_hash(genesis), urlsplit(invitation.url).hostname or ""
         bootnodes = [str(_locate(address, host)) for address in read_bootnodes(genesis)]
     except SolventError as error:
         raise JoinFailed(f"the node at {invitation.url} serves an invalid genesis file: {error}") from None
-    if invitation.genesis_hash not in (None, found):
+    if invitation.genesis_hash not in (None, actual_hash):
         raise JoinFailed(
-            f"the node at {invitation.url} serves the genesis 0x{found.hex()}, not the one in the join URL; ask the "
-            "network's founder for the current URL"
+            f"the node at {invitation.url} serves the genesis 0x{actual_hash.hex()}, not the one in the join URL; "
+            "ask the network's founder for the current URL"
         )
     if has_one_author(genesis):
         raise JoinFailed(f"the node at {invitation.url} runs a development chain, which has no network to join")
@@ -135,8 +135,8 @@ def load_invited(invitation: Invitation, folder: Path | None) -> dict[str, Any]:
     if folder is None or not (path := folder / PINNED).exists():
         genesis = fetch_genesis(invitation)
         if invitation.genesis_hash is None:
-            found = compute_genesis_hash(genesis).hex()
-            warn(f"the URL has no genesis hash, so 0x{found} is trusted on first use; compare it with the founder's")
+            digest = compute_genesis_hash(genesis).hex()
+            warn(f"the URL has no genesis hash, so 0x{digest} is trusted on first use; compare it with the founder's")
         return genesis
     try:
         pinned = parse_genesis(read_text_file(path))

@@ -89,15 +89,15 @@ def _check_disk(folder: Path, blobs: int) -> Check:
         return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --base-path")
     free, used = shutil.disk_usage(there).free, measure_size(folder / "blobs")
     needed, gib = LEAST_DISK + max(blobs - used, 0), 2**30
-    found = f"{free / gib:,.0f} GiB are free at {there}, and the node may use {needed / gib:,.0f} GiB"
+    summary = f"{free / gib:,.0f} GiB are free at {there}, and the node may use {needed / gib:,.0f} GiB"
     if free >= needed:
-        return Check("disk", found)
+        return Check("disk", summary)
     if free > LEAST_DISK + gib:
         advice = f"limit blob storage with --blob-capacity {(free + used - LEAST_DISK) // gib}GiB"
         if blobs == BLOB_CAPACITY:  # nobody asked for that much, and few nodes ever use it
-            return Check("disk", f"{found}; to be safe, {advice}", is_known=False)
-        return Check("disk", found, advice)
-    return Check("disk", found, "free some space, or choose another disk with --base-path")
+            return Check("disk", f"{summary}; to be safe, {advice}", is_known=False)
+        return Check("disk", summary, advice)
+    return Check("disk", summary, "free some space, or choose another disk with --base-path")
 
 
 def _check_rpc(joining: Joining, running: Client | None) -> Check:
@@ -116,11 +116,11 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
 
     Only a node that announces a public address (``is_public``) has to be reachable.
     """
-    for expected, found in heard.mistaken.items():
-        yield Check("bootnode", f"{found} answers in place of {expected}", "correct its address in --bootnodes")
+    for expected, actual in heard.mistaken.items():
+        yield Check("bootnode", f"{actual} answers in place of {expected}", "correct its address in --bootnodes")
     if heard.foreign:
-        found = f"{', '.join(sorted(heard.foreign))} of --bootnodes is on another chain"
-        yield Check("chain", found, "pass that network's genesis file to --chain, or use other boot nodes")
+        actual = f"{', '.join(sorted(heard.foreign))} of --bootnodes is on another chain"
+        yield Check("chain", actual, "pass that network's genesis file to --chain, or use other boot nodes")
         if not heard.blocks:
             return
     if not heard.peers:
@@ -131,8 +131,8 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
         return
     yield Check("peers", f"{heard.peers} answered")
     if heard.blocks:
-        found, _, advice = heard.clock.partition(": ")
-        yield Check("clock", found or "in sync with its peers", advice)
+        actual, _, advice = heard.clock.partition(": ")
+        yield Check("clock", actual or "in sync with its peers", advice)
     else:
         yield Check("clock", "no peer announced a block to compare it with", is_known=False)
     if True in heard.reached:

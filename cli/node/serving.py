@@ -244,22 +244,22 @@ def serving_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options, and hand them to the command as ``serving``."""
 
     @wraps(function)
-    def command(**given: Any) -> Any:
+    def command(**options: Any) -> Any:
         limits = RpcLimits(
-            given.pop("rpc_max_connections"),
-            given.pop("rpc_max_subscriptions_per_connection"),
-            given.pop("rpc_max_request_size") * MIB,
-            given.pop("rpc_max_batch"),
-            given.pop("rpc_rate_limit"),
-            given.pop("rpc_max_held") * MIB,
+            options.pop("rpc_max_connections"),
+            options.pop("rpc_max_subscriptions_per_connection"),
+            options.pop("rpc_max_request_size") * MIB,
+            options.pop("rpc_max_batch"),
+            options.pop("rpc_rate_limit"),
+            options.pop("rpc_max_held") * MIB,
         )
         for name in ("rpc", "prometheus"):
-            if given[f"{name}_host"] and given[f"{name}_external"]:
+            if options[f"{name}_host"] and options[f"{name}_external"]:
                 raise click.UsageError(f"--{name}-host names one interface, and --{name}-external all; use one of them")
-        given["bucket"] = _open_bucket(given.pop("blob_store"), given.pop("s3_endpoint"))
-        if given.pop("no_prometheus"):
-            given["prometheus_port"] = None
-        said = {setting.name: given.pop(setting.name) for setting in fields(Serving) if setting.name in given}
-        return function(serving=Serving(limits=limits, **said), **given)
+        options["bucket"] = _open_bucket(options.pop("blob_store"), options.pop("s3_endpoint"))
+        if options.pop("no_prometheus"):
+            options["prometheus_port"] = None
+        settings = {setting.name: options.pop(setting.name) for setting in fields(Serving) if setting.name in options}
+        return function(serving=Serving(limits=limits, **settings), **options)
 
     return _OPTIONS(command)

@@ -50,13 +50,13 @@ def _known_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """``--alice`` to ``--ferdie``, of which a node can be one, as ``known``."""
 
     @wraps(function)
-    def command(**given: Any) -> Any:
-        chosen = [name for name in KNOWN_VALIDATORS if given.pop(name.lower())]
+    def command(**options: Any) -> Any:
+        chosen = [name for name in KNOWN_VALIDATORS if options.pop(name.lower())]
         if len(chosen) > 1:
             raise click.UsageError(
                 f"a node can be only one validator, not {' and '.join(chosen)}: start one node for each"
             )
-        return function(known=chosen[0] if chosen else None, **given)
+        return function(known=chosen[0] if chosen else None, **options)
 
     late = " On a local chain, bond and start its candidacy first."
     flags = [

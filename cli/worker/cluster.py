@@ -70,5 +70,7 @@ def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
     if supply.pause:
         yield Check("cluster", supply.pause, remedy)
     else:
-        found = f"usable machines: {supply.machines}; the largest offers {supply.largest_memory / 2**30:,.1f} GiB"
-        yield Check("cluster", f"{found}, and the slowest does {supply.speed / 1e9:,.1f} billion operations per second")
+        summary = f"usable machines: {supply.machines}; the largest offers {supply.largest_memory / 2**30:,.1f} GiB"
+        yield Check(
+            "cluster", f"{summary}, and the slowest does {supply.speed / 1e9:,.1f} billion operations per second"
+        )

@@ -25,7 +25,7 @@ def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Pa
     if path is None:
         return None
     try:
-        found = tomllib.loads(read_text_file(path))
+        settings = tomllib.loads(read_text_file(path))
     except UnreadableFile as error:
         raise click.UsageError(str(error)) from None
     except tomllib.TOMLDecodeError as error:
@@ -34,7 +34,7 @@ def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Pa
         long_name(parameter): parameter for parameter in ctx.command.params if parameter.name not in ("config", "help")
     }
     ctx.default_map = {}
-    for key, value in found.items():
+    for key, value in settings.items():
         if key not in options:
             raise click.UsageError(
                 f"{path}: {key} is not an option of solvent worker {ctx.command.name}{_advice(key, options)}"
@@ -57,9 +57,9 @@ def _convert(ctx: click.Context, path: Path, key: str, option: click.Parameter, 
     """Return the value as the option takes it. Numbers may be given to options that take text, such as amounts, and a
     list to those that may be given several times."""
     if isinstance(option, click.Option) and option.multiple:
-        given = [_require_plain(path, key, item) for item in (value if isinstance(value, list) else [value])]
-        _cast(ctx, path, key, option, given)
-        return given
+        items = [_require_plain(path, key, item) for item in (value if isinstance(value, list) else [value])]
+        _cast(ctx, path, key, option, items)
+        return items
     if isinstance(option, click.Option) and option.is_flag != isinstance(value, bool):
         raise click.UsageError(
             f"{path}: {key} must be {'true or false' if option.is_flag else 'a number or a string'}, not {value!r}"

@@ -56,8 +56,8 @@ class WorkerCollector:
 
     def _tasks(self) -> Iterator[Metric]:
         figures = self._session.figures
-        held = len(figures.record.jobs) if figures.record else 0
-        yield _gauge("tasks", "Open tasks", held)
+        job_count = len(figures.record.jobs) if figures.record else 0
+        yield _gauge("tasks", "Open tasks", job_count)
         yield _gauge("jobs_running", "Running trainings and replays", self._session.jobs.heavy)
         ended = CounterMetricFamily(PREFIX + "tasks_ended", "Ended tasks", labels=["status"])
         for status, count in sorted(figures.ended.items()):
@@ -106,6 +106,6 @@ def serve_metrics(
     try:
         server, _ = start_http_server(port, host, registry)
     except OSError as error:
-        found = f"port {port} of --metrics-port at {host}: {error.strerror}"
-        raise MetricsPortTaken(f"{found}; choose another, or 0") from None
+        problem = f"port {port} of --metrics-port at {host}: {error.strerror}"
+        raise MetricsPortTaken(f"{problem}; choose another, or 0") from None
     return int(server.server_port)

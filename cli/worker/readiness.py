@@ -98,10 +98,10 @@ def _check_proxy(client: Client, seed: bytes) -> Iterator[Check]:
         yield refused("proxy", error)
         return
     if proxy is not None:
-        found = (
+        summary = (
             f"a {proxy.kind} proxy that has spent {format_amount(proxy.lost)} of its cap of {format_amount(proxy.cap)}"
         )
-        yield Check("proxy", found) if proxy.kind == caps.WORKER else Check("proxy", found, "use a worker proxy")
+        yield Check("proxy", summary) if proxy.kind == caps.WORKER else Check("proxy", summary, "use a worker proxy")
 
 
 def _check_chain(client: Client) -> Iterator[Check]:
@@ -109,8 +109,8 @@ def _check_chain(client: Client) -> Iterator[Check]:
     slot = client.read(system.PARAMETERS).block.slot_milliseconds / 1000
     offset = client.call("explorer_statistics").get("clockOffset", 0)
     if abs(offset) > slot:  # its latest block then says nothing about the time
-        found = f"the node's clock is {abs(offset):.0f} seconds {'ahead of' if offset > 0 else 'behind'} its peers'"
-        yield Check("clock", found, "synchronize it with NTP, or use another node with --url")
+        summary = f"the node's clock is {abs(offset):.0f} seconds {'ahead of' if offset > 0 else 'behind'} its peers'"
+        yield Check("clock", summary, "synchronize it with NTP, or use another node with --url")
         return
     if client.call("system_health")["isSyncing"]:
         yield Check(
@@ -133,9 +133,9 @@ def _check_chain(client: Client) -> Iterator[Check]:
             "clock", f"this machine's clock is {-age:.0f} seconds behind the chain's", "synchronize it with NTP"
         )
     elif age > max(OLDEST_SECONDS, 30 * slot):
-        found = f"the chain's latest block is {age:.0f} seconds old by this machine's clock"
+        summary = f"the chain's latest block is {age:.0f} seconds old by this machine's clock"
         yield Check(
-            "clock", found, "synchronize the clock with NTP, or ask the network's operators why the chain has stalled"
+            "clock", summary, "synchronize the clock with NTP, or ask the network's operators why the chain has stalled"
         )
     else:
         yield Check("clock", "in sync with the chain")
@@ -171,15 +171,15 @@ def _check_place(client: Client, role: str, account: bytes | None, options: dict
         yield refused("role", error)
     (other,) = set(workers.ROLES) - {role}
     if not set(client.read(workers.ROSTER, other) or ()) - {account}:
-        found = f"tasks also need a {other}, and there is none: run `solvent worker {other}` with another key"
-        yield Check("market", found, is_known=False)
+        summary = f"tasks also need a {other}, and there is none: run `solvent worker {other}` with another key"
+        yield Check("market", summary, is_known=False)
 
 
 def _check_price(client: Client, price: int) -> Iterator[Check]:
     """Compare the price with the limits of recent tasks, if the node keeps an index."""
     with suppress(ClientError):
-        found = client.call("tasks_list", None, None, LATEST_TASKS, None)["items"]
-        limits = sorted((int(task["priceLimit"]) for task in found), reverse=True)
+        latest_tasks = client.call("tasks_list", None, None, LATEST_TASKS, None)["items"]
+        limits = sorted((int(task["priceLimit"]) for task in latest_tasks), reverse=True)
         able = sum(limit >= price for limit in limits)
         if not limits:
             yield Check(
@@ -202,15 +202,15 @@ def _check_disk(folder: Path, limit: int) -> Check:
     if not os.access(there, os.W_OK | os.X_OK):
         return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --work-dir")
     free = shutil.disk_usage(there).free + measure_size(folder)
-    found = f"{free / GIB:,.0f} GiB are free at {there}"
+    summary = f"{free / GIB:,.0f} GiB are free at {there}"
     if limit < LEAST_DISK:
-        return Check("disk", f"{found}, but few tasks fit into --max-disk {limit / 2**20:,.0f}MiB", is_known=False)
+        return Check("disk", f"{summary}, but few tasks fit into --max-disk {limit / 2**20:,.0f}MiB", is_known=False)
     if free >= limit:
-        return Check("disk", found)
-    found += f", and the worker may use {limit / GIB:,.0f} GiB"
+        return Check("disk", summary)
+    summary += f", and the worker may use {limit / GIB:,.0f} GiB"
     if free < 2 * LEAST_DISK:
-        return Check("disk", found, "free some space, or choose another disk with --work-dir")
-    return Check("disk", f"{found}: it takes only tasks that fit into the space that is free at startup")
+        return Check("disk", summary, "free some space, or choose another disk with --work-dir")
+    return Check("disk", f"{summary}: it takes only tasks that fit into the space that is free at startup")
 
 
 def _check_memory(limit: int | None) -> Check:
@@ -219,11 +219,11 @@ def _check_memory(limit: int | None) -> Check:
 
     free = available_memory()
     wanted = limit or default_memory()
-    found = f"{free / GIB:,.1f} GiB are free, and the worker may use {wanted / GIB:,.1f} GiB"
+    summary = f"{free / GIB:,.1f} GiB are free, and the worker may use {wanted / GIB:,.1f} GiB"
     least = f"--max-memory {max(free * 3 // 4 // 2**20, 1)}MiB"
     if limit is None and LEAST_MEMORY <= free < wanted:  # other programs always take some
-        return Check("memory", f"{found}; if other programs keep the rest, set {least}", is_known=False)
-    return Check("memory", found, "" if free >= wanted else f"set {least}, so that it declines tasks that do not fit")
+        return Check("memory", f"{summary}; if other programs keep the rest, set {least}", is_known=False)
+    return Check("memory", summary, "" if free >= wanted else f"set {least}, so that it declines tasks that do not fit")
 
 
 def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterator[Check]:
@@ -250,13 +250,13 @@ def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterat
         )
     else:
         yield Check(name, f"{backend.name} is bit-exact")
-    found = f"{speed / 1e9:,.1f} billion operations per second"
+    summary = f"{speed / 1e9:,.1f} billion operations per second"
     if gas_per_second and speed < gas_per_second:
-        needed = f"{found}, and deadlines assume {gas_per_second / 1e9:,.1f}"
+        needed = f"{summary}, and deadlines assume {gas_per_second / 1e9:,.1f}"
         yield Check(
             "speed", needed, "raise --threads, stop other programs, or use a faster machine: missed deadlines are fined"
         )
     elif gas_per_second:
-        yield Check("speed", f"{found}, {speed / gas_per_second:,.0f} times what deadlines assume")
+        yield Check("speed", f"{summary}, {speed / gas_per_second:,.0f} times what deadlines assume")
     else:
-        yield Check("speed", found)
+        yield Check("speed", summary)

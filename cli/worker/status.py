@@ -26,7 +26,7 @@ def free_at(standing: Standing, chunk: Chunk) -> str:
 
 def read_standings(client: Client, account: bytes) -> list[Standing]:
     """Read the account's standing in each of its roles."""
-    found, network, clock = [], client.read(system.PARAMETERS), client.read(system.CLOCK)
+    eligibilities, network, clock = [], client.read(system.PARAMETERS), client.read(system.CLOCK)
     for role in workers.ROLES:
         worker: Worker | None = client.read(workers.WORKERS, (account, role))
         if worker is not None:
@@ -34,8 +34,8 @@ def read_standings(client: Client, account: bytes) -> list[Standing]:
             leaving = client.read(workers.UNBONDING, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
             terms, paused = (client.read(item, (account, role)) for item in (workers.TERMS, workers.PAUSED))
-            found.append(Standing(worker, rules, leaving, network, clock, terms, paused is not None))
-    return found
+            eligibilities.append(Standing(worker, rules, leaving, network, clock, terms, paused is not None))
+    return eligibilities
 
 
 def _ask_node(client: Client, account: bytes) -> dict[str, Any]:

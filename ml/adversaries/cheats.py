@@ -239,11 +239,11 @@ def train_segment(materials: Materials, state: Tensors, segment: int) -> Tensors
 def steal(session: Session, materials: Materials) -> list[Tensors]:
     """Fetch the checkpoints of the latest settled task with the same program. Raises `NothingToSteal`."""
     listed = session.chain.items(tasks.TASKS)
-    found = [(task.since, name, task) for name, task in listed if task.status == SETTLED]
-    found = [one for one in found if one[2].spec.program == materials.spec.program]
-    if not found:
+    candidates = [(task.since, name, task) for name, task in listed if task.status == SETTLED]
+    candidates = [candidate for candidate in candidates if candidate[2].spec.program == materials.spec.program]
+    if not candidates:
         raise NothingToSteal("no settled task has run this program, so there is no model to steal")
-    _, name, task = max(found, key=lambda one: one[:2])
+    _, name, task = max(candidates, key=lambda candidate: candidate[:2])
     proof = session.chain.read(proofs.PROOFS, name)
     manifest = fetch_manifest(session.chain, proof.manifest, name, task.spec, proof.checkpoints)
     return [fetch_state(session.chain, state, materials.layout, materials.find) for state in manifest.states]

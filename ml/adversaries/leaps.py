@@ -39,12 +39,12 @@ def leap(session: Session, materials: Materials) -> Iterator[Tensors]:
 
 
 class MisstatingTracer(ExecutorTracer):
-    """Measures correctly, except that the last operation returns what the solver has ``said``."""
+    """Measures correctly, except that the last operation returns what the solver has ``stated``."""
 
-    def __init__(self, ruler: Ruler, job: Job, state: State, said: int) -> None:
+    def __init__(self, ruler: Ruler, job: Job, state: State, stated: int) -> None:
         super().__init__(ruler.runner, job, state)
-        self._said = said
-        self._end = np.array([said], np.uint32).view(np.float32)
+        self._said = stated
+        self._end = np.array([stated], np.uint32).view(np.float32)
 
     def state_roots(self) -> Sequence[bytes]:
         return self.job.start, compute_state_root({MAGNITUDE: self._end})

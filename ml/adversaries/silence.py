@@ -33,7 +33,7 @@ class SilentSession(Session):
     _silence: tuple[str, Garble | None]
 
     def call_all(self, pallet: str, calls: Sequence[Record], anchor: Header | None = None) -> list[Outcome]:
-        spoken = [said for args in calls if (said := self._say(args)) is not None]
+        spoken = [rewritten for args in calls if (rewritten := self._say(args)) is not None]
         if not spoken:
             raise KeptSilent(f"this adversary deliberately skips the stage {self._silence[0]}")
         return super().call_all(pallet, spoken, anchor)

@@ -108,7 +108,9 @@ class DeviantVerifier(Verifier):
         board: Board | None = self.session.chain.read(proofs.AUDITS, name)
         audits = board.audits if board else ()
         done = (SEALED, CALLED, PASSED)
-        return next((one for one in audits if one.status in done and one.verifier != self.session.account), None)
+        return next(
+            (other for other in audits if other.status in done and other.verifier != self.session.account), None
+        )
 
     def _roots(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Sequence[bytes]:
         roots = list[bytes]()
@@ -121,7 +123,9 @@ class DeviantVerifier(Verifier):
         return roots
 
     def _open_witness(self, name: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
-        is_caught = self.strategy.leaves and any(self._skips(task, one) for one in self._checked(name, task, audit))
+        is_caught = self.strategy.leaves and any(
+            self._skips(task, segment) for segment in self._checked(name, task, audit)
+        )
         return not is_caught and super()._open_witness(name, task, proof, audit)
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:

@@ -270,7 +270,7 @@ class Builder:
         draft = Draft(len(self.inputs), self.nodes, self.types, self._first_outputs)
         draft.keep_only(set(state.values()) | set(metrics.values()))
         fuse(draft)
-        spare = (one.kind == "key" or (one.kind == "state" and one.name in optional) for one in self.inputs)
+        spare = (spec.kind == "key" or (spec.kind == "state" and spec.name in optional) for spec in self.inputs)
         nodes, number = draft.renumbered({value for value, is_spare in enumerate(spare) if is_spare})
         return Program(
             version=1,
@@ -286,10 +286,10 @@ class Builder:
             return self._known[key]
         try:
             outputs = OPERATORS[op].shapes(attributes, tuple(self.types[value] for value in values))
-            for one in outputs:
+            for output in outputs:
                 require(
-                    one.bytes <= MAX_STEP_BYTES,
-                    f"a tensor of {one.bytes:,} bytes exceeds the limit of {MAX_STEP_BYTES:,} bytes per step; use a "
+                    output.bytes <= MAX_STEP_BYTES,
+                    f"a tensor of {output.bytes:,} bytes exceeds the limit of {MAX_STEP_BYTES:,} bytes per step; use a "
                     "smaller batch or model",
                 )
         except ProgramError as error:

@@ -308,7 +308,7 @@ class _Capture:
     def _compare_batches(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
         """Compare the program with PyTorch, or the same model's program for a shorter batch if memory requires it."""
         shorter = list_shorter(check_program(captured.train), train, self.batch_size) if self.takes_samples else ()
-        note, given = "", AsGiven.of(self.config, training)
+        note, reference_step = "", AsGiven.of(self.config, training)
         for rows, short in shorter:
             again = _Capture(self.config, rows, NO_EVALUATION)
             with suppress(UnsupportedOperator, ObjectiveError), stage("tracing a shorter batch"):  # or it needs all
@@ -318,10 +318,10 @@ class _Capture:
                     captured = again._trace_loop(cast(Loop, training), short)
                 captured = with_quick_gelu(captured) if self.config.quick_gelu else captured
                 note, train = describe_shorter(rows, short, self.batch_size, train), short
-                given = given and given.cut_to(short)
+                reference_step = reference_step and reference_step.cut_to(short)
                 break
         captured = replace(captured, scalars=without_accumulation(captured.scalar_names, captured.scalars))
-        steps = compare_training(captured, training, train, halves, given)
+        steps = compare_training(captured, training, train, halves, reference_step)
         return Compared(steps, note if steps else NOT_COMPARED)
 
     def _trace_loop(self, loop: Loop, train: Dataset) -> CapturedTask:

@@ -99,34 +99,34 @@ def main() -> None:
     parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
     parser.add_argument("--as-script", action="store_true", help="keep random initial weights, as solvent.train does")
     parser.add_argument("--for-verification", action="store_true", help="accept a trainer that picks its result")
-    given = parser.parse_args()
-    sys.path.append(str(given.file.resolve().parent))  # for the user's modules beside it
+    arguments = parser.parse_args()
+    sys.path.append(str(arguments.file.resolve().parent))  # for the user's modules beside it
     try:
-        settings = Settings(**json.loads(given.archive)) if given.archive else None
-        figures = parse_overrides(given.figures)
-        sizes = given.steps, given.batch_size
-        with reporting(report_to_parent) if given.report_progress else nullcontext():
+        settings = Settings(**json.loads(arguments.archive)) if arguments.archive else None
+        figures = parse_overrides(arguments.figures)
+        sizes = arguments.steps, arguments.batch_size
+        with reporting(report_to_parent) if arguments.report_progress else nullcontext():
             capture_file(
-                given.file,
-                given.folder,
+                arguments.file,
+                arguments.folder,
                 *sizes,
                 settings,
-                given.shards,
+                arguments.shards,
                 figures,
                 warn_parent,
-                given.released,
-                given.as_script,
-                given.for_verification,
+                arguments.released,
+                arguments.as_script,
+                arguments.for_verification,
             )
     except SolventError as error:
         fail(str(error))
     except SystemExit as error:
-        fail(f"{given.file} exited (exit code {error.code}) before the model was captured; remove the exit call")
+        fail(f"{arguments.file} exited (exit code {error.code}) before the model was captured; remove the exit call")
     except Exception as error:
         if isinstance(error, MemoryError) or "can't allocate memory" in str(error):
-            fail(f"not enough memory on this machine to capture {given.file}; try smaller tensors or batches")
-        advice = "" if given.file.suffix == ".py" else " when run as Python (model archives end in .pt2 or .onnx)"
-        fail(f"{given.file} raised an error{advice}:\n{describe_error(error, given.file)}")
+            fail(f"not enough memory on this machine to capture {arguments.file}; try smaller tensors or batches")
+        advice = "" if arguments.file.suffix == ".py" else " when run as Python (model archives end in .pt2 or .onnx)"
+        fail(f"{arguments.file} raised an error{advice}:\n{describe_error(error, arguments.file)}")
 
 
 if __name__ == "__main__":

@@ -26,14 +26,14 @@ def choose_halves(captured: CapturedTask, tensors: Mapping[str, Tensor], asked: 
     The capture ignores a task file's casts to the dtypes that it ``asked`` for. A frozen parameter that such a cast
     would not round counts as stored in that dtype.
     """
-    found = {}
+    halves = {}
     if asked or any(find_stored(tensor) is not None for tensor in tensors.values()):
         frozen = find_untouched(check_program(captured.train)) - set(find_drawn(check_program(captured.init)))
         for name, tensor in tensors.items():
             fits = tensor.dim() < MAX_RANK and len(join_name(f"model.{name}", "bf16")) <= MAX_NAME
             if fits and f"model.{name}" in frozen and (half := _as_half(tensor, asked)) is not None:
-                found[f"model.{name}"] = half
-    return found if found.keys() & captured.brought.keys() else {}
+                halves[f"model.{name}"] = half
+    return halves if halves.keys() & captured.brought.keys() else {}
 
 
 def _as_half(tensor: Tensor, asked: Sequence[torch.dtype]) -> Tensor | None:

@@ -60,8 +60,8 @@ def describe_format(model: nn.Module, names: Collection[str], updated: Collectio
 
     :param updated: the names of the tensors that a training step changes.
     """
-    own = {id(one): name for name, one in (*model.named_parameters(), *model.named_buffers())}
-    persistent = {id(one) for one in _list_persistent(model)} & own.keys()
+    own = {id(tensor): name for name, tensor in (*model.named_parameters(), *model.named_buffers())}
+    persistent = {id(tensor) for tensor in _list_persistent(model)} & own.keys()
     plain = ModelFormat(digest_names(names), sorted(own[key] for key in own.keys() - persistent))
     in_modules = _name_module_tensors(model)
     inner = persistent - set(in_modules.values())
@@ -101,7 +101,7 @@ def _list_persistent(module: nn.Module) -> Iterator[Tensor]:
     """Yield the tensors of a ``state_dict``, without that method: its overrides may copy them, or take no arguments."""
     yield from module.parameters(recurse=False)
     buffers = module.named_buffers(recurse=False, remove_duplicate=False)
-    yield from (one for name, one in buffers if name not in module._non_persistent_buffers_set)
+    yield from (buffer for name, buffer in buffers if name not in module._non_persistent_buffers_set)
     for name, child in module._modules.items():
         if child is not None and name not in vars(module).get(UNSAVED, ()):
             yield from _list_persistent(child)
@@ -138,9 +138,9 @@ def _saves_state_dict(module: Any) -> bool:
 
 def find_saver(model: nn.Module, persistent: set[int]) -> Any:
     """Return the outermost Hugging Face model in a module, if it has all of the module's tensors."""
-    savers = (one for one in model.modules() if any(kind.__name__ in SAVERS for kind in type(one).__mro__))
+    savers = (module for module in model.modules() if any(kind.__name__ in SAVERS for kind in type(module).__mro__))
     saver = next(savers, None)
-    return saver if saver and persistent <= {id(one) for one in (*saver.parameters(), *saver.buffers())} else None
+    return saver if saver and persistent <= {id(tensor) for tensor in (*saver.parameters(), *saver.buffers())} else None
 
 
 def _watch_saving(saver: Any, own: dict[int, str], plain: ModelFormat) -> ModelFormat | None:
@@ -148,13 +148,13 @@ def _watch_saving(saver: Any, own: dict[int, str], plain: ModelFormat) -> ModelF
     all that are trained. Checkpoint conversions that join or split tensors are left out: loading accepts both forms."""
     if _is_adapted(saver) and saver.active_adapters != [ADAPTER_NAME]:
         return None  # a loader activates only that adapter
-    trained = {own[id(one)] for one in saver.parameters() if one.requires_grad} - {*plain.transient}
+    trained = {own[id(parameter)] for parameter in saver.parameters() if parameter.requires_grad} - {*plain.transient}
     for options in ({}, {"save_original_format": False}):
         with TemporaryDirectory(prefix="solvent-") as folder, suppress(Exception):  # whatever markers make it raise
-            found = _save_markers(saver, own, Path(folder), plain, options)
-            if trained <= set(found.saved.values()):
-                is_state_dict = found.saved == {name: name for name in {*own.values()} - {*plain.transient}}
-                return replace(found, saved={}) if is_state_dict else found
+            saved = _save_markers(saver, own, Path(folder), plain, options)
+            if trained <= set(saved.saved.values()):
+                is_state_dict = saved.saved == {name: name for name in {*own.values()} - {*plain.transient}}
+                return replace(saved, saved={}) if is_state_dict else saved
     return None
 
 
@@ -179,14 +179,19 @@ def _save_markers(
 ) -> ModelFormat:
     """Save markers to a folder, and read the format from it. Raises `KeyError` if a saved tensor is not a marker."""
     kept = {key for key, name in own.items() if name not in plain.transient}
-    tensors = {name: one for name, one in saver.state_dict(keep_vars=True).items() if id(one) in kept}
-    numbers = {id(one): FIRST_MARKER + place for place, one in enumerate(tensors.values())}
-    markers = {id(one): torch.full((1,) * one.dim(), float(numbers[id(one)]), device="cpu") for one in tensors.values()}
+    tensors = {name: tensor for name, tensor in saver.state_dict(keep_vars=True).items() if id(tensor) in kept}
+    numbers = {id(tensor): FIRST_MARKER + place for place, tensor in enumerate(tensors.values())}
+    markers = {
+        id(tensor): torch.full((1,) * tensor.dim(), float(numbers[id(tensor)]), device="cpu")
+        for tensor in tensors.values()
+    }
     with _keeping_configuration(saver), warnings.catch_warnings(action="ignore"), redirect_stderr(io.StringIO()):
-        saver.save_pretrained(folder, state_dict={name: markers[id(one)] for name, one in tensors.items()}, **options)
+        saver.save_pretrained(
+            folder, state_dict={name: markers[id(tensor)] for name, tensor in tensors.items()}, **options
+        )
     weights_file = ADAPTER_FILE if (folder / ADAPTER_FILE).exists() else MODEL_FILE
     by_number = {(float(number),): key for key, number in numbers.items()}
-    by_key = {id(one): one for one in tensors.values()}
+    by_key = {id(tensor): tensor for tensor in tensors.values()}
 
     def identify(marker: Tensor) -> str:
         key = by_number[tuple(marker.reshape(-1).tolist())]
@@ -203,13 +208,18 @@ def _save_markers(
 def _keeping_configuration(saver: Any) -> Iterator[None]:
     """Undo what ``save_pretrained`` enters in a model's configuration."""
     configurations = [saver.config, *getattr(saver, "peft_config", {}).values()]
-    before = [(held, dict(held)) for held in (vars(one) for one in configurations if hasattr(one, "__dict__"))]
+    before = [
+        (attributes, dict(attributes))
+        for attributes in (
+            vars(configuration) for configuration in configurations if hasattr(configuration, "__dict__")
+        )
+    ]
     try:
         yield
     finally:
-        for held, entries in before:
-            held.clear()
-            held.update(entries)
+        for attributes, entries in before:
+            attributes.clear()
+            attributes.update(entries)
 
 
 def _read_settings(path: Path, saver: Any) -> str:

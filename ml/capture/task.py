@@ -115,7 +115,9 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     objective = find_objective(model, loss, [field.name for field in fields], preprocess, types)
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
     train = _train_program(model, objective, fields, batch_size, settings, tensors)
-    sums = {one.name: one.shape for one in train.inputs if one.kind == "state" and one.name.startswith(ACCUMULATED)}
+    sums = {
+        spec.name: spec.shape for spec in train.inputs if spec.kind == "state" and spec.name.startswith(ACCUMULATED)
+    }
     init, brought = init_program(model, settings, tensors, as_draws(initial), sums, train)
     evaluation = no_evaluation()
     if evaluation_batch != NO_EVALUATION:
@@ -133,8 +135,8 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
 
 def as_draws(initial: Mapping[str, tuple[float, float] | Draw] | None) -> dict[str, Draw]:
     """Convert ``initial`` to distributions. A pair of bounds means a uniform one."""
-    given = (initial or {}).items()
-    return {name: draw if isinstance(draw, Uniform | Normal) else Uniform(*draw) for name, draw in given}
+    distributions = (initial or {}).items()
+    return {name: draw if isinstance(draw, Uniform | Normal) else Uniform(*draw) for name, draw in distributions}
 
 
 @contextmanager
@@ -212,14 +214,14 @@ def _train_program(
         with holding(model, state):  # for the loss too, which may have a penalty on weights
             value = objective.compute(model, _named(batch, values))
         gradients = torch.autograd.grad(value, [state[name] for name in trained], allow_unused=True)
-        found = dict(zip(trained, gradients, strict=True))
-        untouched.update(name for name in trained if found[name] is None)
+        gradient_of = dict(zip(trained, gradients, strict=True))
+        untouched.update(name for name in trained if gradient_of[name] is None)
         zeros = {name: torch.zeros_like(state[name]) for name in untouched}
         uses = {name: use for name in trained if (use := find_use(state[name])) is not None}
         conditional[:] = uses
         return [
             value,
-            *(zeros.get(name, found[name]) for name in trained),
+            *(zeros.get(name, gradient_of[name]) for name in trained),
             *(state[name] for name in buffers),
             *(use.int() for use in uses.values()),
         ]
@@ -305,11 +307,15 @@ def init_program(
     Tensors that the program ``train`` never changes are not redrawn.
     """
     same = {(source.name, value) for value, source in enumerate(train.inputs)} if train else set()
-    frozen = {one.name.removeprefix("model.") for one in train.state if (one.name, one.value) in same} if train else ()
+    frozen = (
+        {entry.name.removeprefix("model.") for entry in train.state if (entry.name, entry.value) in same}
+        if train
+        else ()
+    )
     beginning = find_beginning(model, tensors, initial, frozen)
     brought = {name: tensors[name] for name in beginning.brought}
-    moments = {name: one for name in settings.buffers() if (one := get_moment(name)) is not None}
-    builder = Builder([KEY, *state_inputs(brought, {name: tuple(one.shape) for name, one in moments.items()})])
+    moments = {name: moment for name in settings.buffers() if (moment := get_moment(name)) is not None}
+    builder = Builder([KEY, *state_inputs(brought, {name: tuple(moment.shape) for name, moment in moments.items()})])
     state = {source.name: value for value, source in enumerate(builder.inputs) if source.kind == "state"}
     for name in sorted(beginning.made):
         state[f"model.{name}"] = builder.materialise(beginning.made[name](builder)).value
@@ -318,7 +324,7 @@ def init_program(
             state[name] = builder.constant(settings.start, shape).value
     state |= {name: builder.constant(0.0, shape).value for name, shape in (zeros or {}).items()}
     uploads = {f"model.{name}": _as_kept(name, tensor) for name, tensor in brought.items()}
-    uploads |= {name: one.detach().cpu().float().contiguous().numpy() for name, one in moments.items()}
+    uploads |= {name: moment.detach().cpu().float().contiguous().numpy() for name, moment in moments.items()}
     return builder.program(state, {}), uploads
 
 

@@ -138,8 +138,10 @@ def from_settings(
             steps = steps or (epochs or 0) * epoch
             validate_sizes(steps, batch_size, len(train))  # before a large model is built
             train = train if "DATA" in names else replace(train, note=NO_DATA)
-            given = Given(split_source(source)[0])
-            configure = partial(TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size, given=given)
+            originals = Given(split_source(source)[0])
+            configure = partial(
+                TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size, given=originals
+            )
     interval = read_interval(names, steps, epoch)
     with stage("building the model"), seeing_through(), leaving_room():
         built = run_build(names["build"])
@@ -233,11 +235,11 @@ def split_parts(built: Any) -> tuple[Any, ...]:
 
 def _describe_parts(parts: tuple[Any, ...]) -> str:
     """Explain what is wrong with the result of ``build``, and what to do."""
-    models = [one for one in find_all(parts, torch.nn.Module) if _has_weights(one)]
+    models = [module for module in find_all(parts, torch.nn.Module) if _has_weights(module)]
     if len(models) > 1 or len(list(find_all(parts, torch.optim.Optimizer))) > 1:
         return (
             "to train several models or optimizers, define a step() function: the body of your training loop, which "
             "is called with what build() returns and a batch; see examples/gan.py"
         )
-    found = ", ".join(type(part).__name__ for part in parts if part is not None)
-    return f"build() returned ({found}); it must return (model, loss, optimizer[, schedulers])"
+    type_names = ", ".join(type(part).__name__ for part in parts if part is not None)
+    return f"build() returned ({type_names}); it must return (model, loss, optimizer[, schedulers])"

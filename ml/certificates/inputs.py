@@ -46,8 +46,8 @@ UNALTERED_MODEL = (
 def list_parts(certified: Certified) -> list[SettledTask]:
     """Return the certified task and those before it that ran the same program and schedule, in training order."""
 
-    def schedule(one: SettledTask) -> tuple[bytes, ...]:
-        return one.spec.program, one.spec.data.root, one.spec.scalars_root
+    def schedule(task: SettledTask) -> tuple[bytes, ...]:
+        return task.spec.program, task.spec.data.root, task.spec.scalars_root
 
     parts = [certified.last]
     while not (spec := parts[0].spec).init_program and schedule(certified.lineage[spec.base]) == schedule(parts[0]):
@@ -154,7 +154,9 @@ def _restore_omitted(verified: Verified, bundle: Bundle) -> Tensors:
 def load_samples(path: Path, data: DataSource) -> Tensors:
     """Map a data file, and check it against a task's data root. Raises `InvalidCertificate`."""
     try:
-        samples = map_tensors(path, {one.name: (one.dtype, (data.sample_count, *one.shape)) for one in data.fields})
+        samples = map_tensors(
+            path, {field.name: (field.dtype, (data.sample_count, *field.shape)) for field in data.fields}
+        )
     except (ArtifactError, OSError) as error:
         raise InvalidCertificate(f"the data is not what the task was trained on: {error}") from None
     with stage("hashing the samples", data.sample_count, "samples") as advance:
@@ -303,7 +305,7 @@ def score_model(verified: Verified, bundle: Bundle, threads: int) -> dict[str, f
     """Compute the model's ``accuracy`` on the task file's test set, or else its ``loss``, as a further finding."""
     findings, state = verified.findings, bundle.blank_state()
     model = _map_model(verified) | _restore_omitted(verified, bundle)
-    if layout_of(model) != layout_of({one.state: state[one.state] for one in bundle.record.model_tensors}):
+    if layout_of(model) != layout_of({tensor.state: state[tensor.state] for tensor in bundle.record.model_tensors}):
         findings.warnings.append("Cannot score the model: the task file's tensors are not exactly the certified ones.")
         return {}
     # No library loads the folder here: the score is that of the task's own program.

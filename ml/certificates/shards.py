@@ -8,7 +8,7 @@ from pathlib import Path
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.ml.certificates.formats import is_same_init
-from solvent.ml.submitter.errors import CaptureFailed, WrongRequest
+from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.precision.half_programs import Formats
@@ -34,7 +34,7 @@ def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Form
     # A file that returns a trainer refuses to be given its sizes.
     for name, sizes in (("resized", (steps, batch_size)), ("as-written", (None, None))):
         compile_shard = partial(_compile_shard, file, sizes, halves)
-        with suppress(WrongRequest, CaptureFailed):
+        with suppress(InvalidRequest, CaptureFailed):
             course = plan_course(compile_shard, scratch / name, shards, round_count, MOMENTUM if is_alone else MEAN)
             return _match_rounds(certified, course, rounds)
     return {}
@@ -49,8 +49,8 @@ def _compile_shard(
 def _list_rounds(certified: Certified) -> list[list[SettledTask]]:
     """Group the lineage by its longest path from a task without origins. The last merge is a round of its own."""
     rounds, left = list[list[SettledTask]](), dict(certified.lineage)
-    while ready := [one for one in left.values() if not any(origin.base in left for origin in one.origins)]:
-        rounds.append([left.pop(one.id) for one in ready])
+    while ready := [task for task in left.values() if not any(origin.base in left for origin in task.origins)]:
+        rounds.append([left.pop(task.id) for task in ready])
     return rounds
 
 
@@ -59,16 +59,16 @@ def _match_rounds(certified: Certified, course: Course, rounds: list[list[Settle
     for number, tasks in enumerate(rounds[:-1]):
         built = [course.bundle(number, shard) for shard in course.scheme.shards_of(number)]
         shards = {_summarize(bundle): shard for shard, bundle in enumerate(built)}
-        for one in tasks:
-            if (shard := shards.get(_summarize_task(one))) is None:
+        for task in tasks:
+            if (shard := shards.get(_summarize_task(task))) is None:
                 return {}
-            places[one.id], bundles[one.id] = (number, shard), built[shard]
-            merged = [places[origin.base] for origin in one.origins]
+            places[task.id], bundles[task.id] = (number, shard), built[shard]
+            merged = [places[origin.base] for origin in task.origins]
             ends = [{part: part for past, part in merged if past == read} for read in course.scheme.read_by(number)]
             init = (
                 encode(merge_program(course.layout, course.order(ends, shard)[1])) if ends else course.whole.record.init
             )
-            if not is_same_init(certified, one.spec, init):
+            if not is_same_init(certified, task.spec, init):
                 return {}
     last, blank = rounds[-1][0], course.whole.blank_state()
     final = course.final_bundle({places[origin.base][1]: blank for origin in last.origins})
@@ -81,6 +81,6 @@ def _summarize(bundle: Bundle) -> tuple[object, ...]:
     return hash_program(record.train), record.data_root, tensor_root(bundle.scalars), record.scalar_names, record.steps
 
 
-def _summarize_task(one: SettledTask) -> tuple[object, ...]:
-    spec = one.spec
+def _summarize_task(task: SettledTask) -> tuple[object, ...]:
+    spec = task.spec
     return spec.program, spec.data.root, spec.scalars_root, spec.scalar_names, spec.steps

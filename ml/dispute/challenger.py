@@ -48,4 +48,4 @@ class Challenger:
 def _first_difference(theirs: Sequence[object], mine: Sequence[object], skip: int = 0) -> int | None:
     """Return the first position from ``skip`` on at which two sequences differ."""
     pairs = zip_longest(theirs[skip:], mine[skip:])
-    return next((position for position, (one, other) in enumerate(pairs, skip) if one != other), None)
+    return next((position for position, (ours, other) in enumerate(pairs, skip) if ours != other), None)

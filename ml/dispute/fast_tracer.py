@@ -278,16 +278,16 @@ def find_fault(
 def products(recipe: Recipe, load: Load, last_only: bool) -> list[int]:
     """Operations that multiply two loaded numbers other than zero, later groups first; where there are none, those that
     multiply one by a constant, or else two registers."""
-    found: dict[int, list[int]] = {2: [], 1: [], 0: []}
+    by_rank: dict[int, list[int]] = {2: [], 1: [], 0: []}
     for group in range(recipe.groups, 0, -1):
         numbers = recipe.group_range(group)
         for number in numbers[-1:] if last_only else numbers:
             instruction = recipe.instruction(number)
             if instruction.opcode in PRODUCTS:
-                factors = [load(one.address) for one in instruction.sources[:2] if isinstance(one, LoadSource)]
+                factors = [load(source.address) for source in instruction.sources[:2] if isinstance(source, LoadSource)]
                 if all(bits & 0x7FFFFFFF for bits in factors) and (factors or not last_only):
-                    found[len(factors)].append(number)
-    return found[2] or found[1] or found[0]
+                    by_rank[len(factors)].append(number)
+    return by_rank[2] or by_rank[1] or by_rank[0]
 
 
 def faulty_trace(recipe: Recipe, load: Load, operation: int, flip: int) -> list[Registers]:

@@ -36,8 +36,8 @@ class RecomputedValues:
 
     def compute_roots(self) -> list[bytes]:
         """Return the root of every value."""
-        given = self.executor.checked.start_state
-        roots = {value: root for name, value, _ in given if (root := get_root(self.step.state[name]))}
+        start_state = self.executor.checked.start_state
+        roots = {value: root for name, value, _ in start_state if (root := get_root(self.step.state[name]))}
         begun: dict[int, _Hasher] = {}
 
         def watch(value: int, start: int, part: Array) -> None:
@@ -60,13 +60,13 @@ class RecomputedValues:
 
     def read_chunk(self, value: int, index: int) -> bytes:
         """Return one chunk of a value."""
-        low, found = index * CHUNK_BYTES, bytearray()
+        low, content = index * CHUNK_BYTES, bytearray()
 
         def watch(_: int, start: int, part: Array) -> None:
-            found.extend(part[max(low - start, 0) : max(low + CHUNK_BYTES - start, 0)].data)
+            content.extend(part[max(low - start, 0) : max(low + CHUNK_BYTES - start, 0)].data)
 
         self.executor.trace(self.step, watch, (value,))
-        return bytes(found)
+        return bytes(content)
 
     def load_operands(self, recipe: Recipe) -> Callable[[Address], int]:
         """Return a function that reads the values' elements which a recipe loads. Those with a fixed address are
@@ -93,19 +93,19 @@ class RecomputedValues:
 
     def _gather(self, wanted: Mapping[int, Sequence[int]]) -> dict[int, tuple[Array, Array]]:
         """Return the wanted elements of each value in ascending order, and their bits."""
-        found = {}
+        gathered = {}
         for value, numbers in wanted.items():
             elements = np.unique(np.asarray(numbers, np.int64))
-            found[value] = elements, np.zeros(len(elements), f"<u{ITEM_BYTES[self.types[value].dtype]}")
+            gathered[value] = elements, np.zeros(len(elements), f"<u{ITEM_BYTES[self.types[value].dtype]}")
 
         def watch(value: int, start: int, part: Array) -> None:
-            elements, bits = found[value]
+            elements, bits = gathered[value]
             words, first = part.view(bits.dtype), start // bits.itemsize
             low, high = elements.searchsorted((first, first + len(words)))
             bits[low:high] = words[elements[low:high] - first]
 
-        self.executor.trace(self.step, watch, found)
-        return found
+        self.executor.trace(self.step, watch, gathered)
+        return gathered
 
 
 class _Hasher:

@@ -174,7 +174,7 @@ class Trees:
 
         def build() -> Tree:
             registers = self.tracer.registers(step, value, element)
-            return Tree([registers_leaf(one.to_bytes()) for one in registers])
+            return Tree([registers_leaf(register.to_bytes()) for register in registers])
 
         return self._get(("trace", step, value, element), build)
 

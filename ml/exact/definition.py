@@ -26,7 +26,9 @@ def compute_outputs(op: str, node: Application, inputs: Sequence[memoryview]) ->
     outputs = []
     for number, kind in enumerate(node.outputs):
         registers = (evaluate(OPERATORS[op].recipe(node, number, e), load) for e in range(kind.elements))
-        outputs.append(b"".join(write_element(element_bits(one, kind.dtype), kind.dtype) for one in registers))
+        outputs.append(
+            b"".join(write_element(element_bits(register, kind.dtype), kind.dtype) for register in registers)
+        )
         values[node.first_output + number] = memoryview(outputs[-1])
         dtypes[node.first_output + number] = kind.dtype
     return outputs

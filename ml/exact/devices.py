@@ -32,8 +32,8 @@ def open_backend(device: str = "cpu", threads: int = 1) -> Backend:
 
 def gpu_number(device: str) -> int | None:
     """Return the number of a device's GPU, or None for the CPU. Raises `DeviceMissing` for an unknown name."""
-    if found := re.fullmatch(r"cuda(?::([0-9]{1,4}))?", device):
-        return int(found[1] or 0)
+    if match := re.fullmatch(r"cuda(?::([0-9]{1,4}))?", device):
+        return int(match[1] or 0)
     if device != "cpu":
         raise DeviceMissing(f"unknown device {device!r}: exact mode supports {', '.join(DEVICES)} and cuda:N")
     return None

@@ -281,15 +281,18 @@ class _Run:
                 self._patch(patch, value)
 
     def state(self, places: Mapping[str, int], room: Arrays | None = None) -> dict[str, Array]:
-        given = room or {}
-        kept = {name: array for name, array in given.items() if not array.flags.writeable}
-        kept |= {name: self._lent[at] for name, at in places.items() if at in self._lent and name not in given}
+        buffers = room or {}
+        kept = {name: array for name, array in buffers.items() if not array.flags.writeable}
+        kept |= {name: self._lent[at] for name, at in places.items() if at in self._lent and name not in buffers}
         read = self.machine.read if places is self.start else self._read
-        return {name: kept[name] if name in kept else read(places[name], given.get(name)) for name in sorted(places)}
+        return {name: kept[name] if name in kept else read(places[name], buffers.get(name)) for name in sorted(places)}
 
     def metrics(self) -> dict[str, Array]:
         early, metrics = self._early, self.checked.program.metrics
-        return {one.name: early[one.value] if one.value in early else self._read(one.value) for one in metrics}
+        return {
+            metric.name: early[metric.value] if metric.value in early else self._read(metric.value)
+            for metric in metrics
+        }
 
     def _read(self, value: int, room: Array | None = None) -> Array:
         """Copy a tensor of the next state or a metric."""
@@ -388,8 +391,8 @@ class _ScheduledRun(_Run):
         buffer = self.schedule.results[value]
         if self.schedule.source[value] == value:
             return self.machine.read(buffer, room)
-        found = self.machine.read(buffer).reshape(self.checked.values[value].shape)
-        return found if room is None else copy_array(found, room)
+        array = self.machine.read(buffer).reshape(self.checked.values[value].shape)
+        return array if room is None else copy_array(array, room)
 
 
 def _has_all(stage: Stage, values: Collection[int]) -> bool:
@@ -397,7 +400,7 @@ def _has_all(stage: Stage, values: Collection[int]) -> bool:
     return bool(stage.makes) and {piece.value for piece in (*stage.reads, *stage.makes)}.issuperset(values)
 
 
-def _require_names(what: str, given: Arrays, wanted: Mapping[str, int]) -> None:
-    missing = sorted(set(wanted) - set(given))
+def _require_names(what: str, arrays: Arrays, wanted: Mapping[str, int]) -> None:
+    missing = sorted(set(wanted) - set(arrays))
     if missing:
         raise ExecutorError(f"the program needs {what} {', '.join(missing)}, which was not given")

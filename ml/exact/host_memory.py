@@ -41,9 +41,9 @@ class HostMemory:
         if offset < self._placement.read_only:
             is_lent = not array.flags.writeable and array.flags.c_contiguous and array.flags.aligned
             if is_lent or offset not in self._outside or not self._outside[offset].flags.writeable:
-                held = array.reshape(-1).view(np.uint8) if is_lent else backend.allocate(array.nbytes)
-                self._outside[offset] = held
-                self.moved(offset, held.ctypes.data)
+                storage = array.reshape(-1).view(np.uint8) if is_lent else backend.allocate(array.nbytes)
+                self._outside[offset] = storage
+                self.moved(offset, storage.ctypes.data)
             if is_lent:
                 return
         np.copyto(self._view(value), array)

@@ -48,14 +48,14 @@ def check_build(compiled: Any, folder: Path) -> None:
     """Raise `KernelsStale` unless the build matches the sources in a folder. An installed package has no sources."""
     wanted = fingerprint(folder)
     known = hasattr(compiled.lib, "solvent_sources")
-    found = compiled.ffi.string(compiled.lib.solvent_sources()).decode() if known else ""
+    built_from = compiled.ffi.string(compiled.lib.solvent_sources()).decode() if known else ""
     header = folder / operator_header.NAME
     if header.exists() and header.read_text(encoding="utf-8") != operator_header.header():
         raise KernelsStale(f"{header} does not match the operator table: run `cd {folder.parents[2]} && {REBUILD}`")
-    if wanted and found != wanted:
+    if wanted and built_from != wanted:
         raise KernelsStale(
-            f"{compiled.__file__} was compiled from other sources ({found[:8] or 'older ones'}) than those in {folder} "
-            f"({wanted[:8]}): run `make install`, or `cd {folder.parents[2]} && {REBUILD}`"
+            f"{compiled.__file__} was compiled from other sources ({built_from[:8] or 'older ones'}) "
+            f"than those in {folder} ({wanted[:8]}): run `make install`, or `cd {folder.parents[2]} && {REBUILD}`"
         )
 
 
@@ -108,9 +108,9 @@ class Plan:
     def __init__(self, instructions: Sequence[Instruction], addresses: Sequence[int]) -> None:
         self.length = len(instructions)
         self.records = ffi.new("struct solvent_instruction[]", max(1, self.length))
-        distinct = {one.code: one for one in instructions}
-        words = {code: ffi.from_buffer("int32_t[]", code_words(one)) for code, one in distinct.items()}
-        self.codes = [words[one.code] for one in instructions]
+        distinct = {instruction.code: instruction for instruction in instructions}
+        words = {code: ffi.from_buffer("int32_t[]", code_words(instruction)) for code, instruction in distinct.items()}
+        self.codes = [words[instruction.code] for instruction in instructions]
         for record, instruction, code in zip(self.records, instructions, self.codes, strict=False):
             fill_record(ffi, record, instruction, addresses)
             record.code = code
@@ -146,8 +146,8 @@ class CpuMachine(HostMemory):
         Plan(placement.once, addresses).run(backend.pool, backend.name, 0, len(placement.once), 0)
         self._readers: dict[int, list[tuple[int, int, int]]] = {}
         """(instruction, input, first byte) of each use of a read-only input, by its offset."""
-        for index, one in enumerate(placement.schedule if placement.read_only else ()):
-            for slot, (value, start) in enumerate(one.list_places()):
+        for index, instruction in enumerate(placement.schedule if placement.read_only else ()):
+            for slot, (value, start) in enumerate(instruction.list_places()):
                 if placement.offset[value] < placement.read_only:
                     self._readers.setdefault(placement.offset[value], []).append((index, slot, start))
 

@@ -22,14 +22,16 @@ def leave_out_masked(checked: CheckedProgram, instructions: Sequence[Instruction
     for entry in (*checked.program.state, *checked.program.metrics):
         readers[entry.value].append(None)
     return [
-        replace(one, scalars=(*one.scalars, 1)) if one.op == "batch_matmul" and _is_masked(one, readers) else one
-        for one in instructions
+        replace(instruction, scalars=(*instruction.scalars, 1))
+        if instruction.op == "batch_matmul" and _is_masked(instruction, readers)
+        else instruction
+        for instruction in instructions
     ]
 
 
 def _is_masked(product: Instruction, readers: dict[int, list[Instruction | None]]) -> bool:
-    found = readers[product.outputs[0]]
-    if len(found) != 1 or found[0] is None or found[0].op != "softmax" or product.scalars[0]:
+    consumers = readers[product.outputs[0]]
+    if len(consumers) != 1 or consumers[0] is None or consumers[0].op != "softmax" or product.scalars[0]:
         return False
-    softmax, (_, _, rows, columns, _) = found[0], product.sizes
+    softmax, (_, _, rows, columns, _) = consumers[0], product.sizes
     return bool(softmax.scalars[1]) and softmax.sizes[1:] == (columns, rows)

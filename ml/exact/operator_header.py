@@ -18,7 +18,8 @@ def header() -> str:
     """Return the text of the header."""
     programs = [opcode for opcode in CODES if opcode.operation.program]
     functions = [
-        f"UNARY(MAP_{one.name}, float, float, {one.name.removesuffix('_F32').lower()}_one(x))" for one in programs
+        f"UNARY(MAP_{opcode.name}, float, float, {opcode.name.removesuffix('_F32').lower()}_one(x))"
+        for opcode in programs
     ]
     elements = [f"EACH({_number(op)}, {op})" for op in ELEMENT_OPERATORS]
     return "\n".join(

@@ -83,10 +83,10 @@ def _matmul(rows: int, columns: int, inner: int, ta: int, tb: int) -> Instructio
 def _step(code: int, *inputs: int) -> Instruction:
     """A map of one operation; a choice takes labels as its condition, an operation on integers any words."""
     count = len(OPCODES[CODES[code]].sources or ())
-    given = (LABELS, *inputs)[:count] if count == 3 else inputs[:count]
+    operands = (LABELS, *inputs)[:count] if count == 3 else inputs[:count]
     is_float = int(OPCODES[CODES[code]].result == Kind.F32)
     line = (count + 1, 0, 1, count, is_float, code, count, *range(count), *(0,) * (3 - count))
-    return Instruction("map", (ELEMENTS,), given, (OUT,), strides=((1,),) * count, code=line)
+    return Instruction("map", (ELEMENTS,), operands, (OUT,), strides=((1,),) * count, code=line)
 
 
 CASES: tuple[Instruction, ...] = (
@@ -269,10 +269,10 @@ def check(backend: Backend) -> None:
 
 def check_digest(backend: Backend, cases: Sequence[Instruction], digest: str) -> None:
     """Raise `KernelMismatch` unless the outputs of these cases have this digest."""
-    found = blake2b(b"".join(compute_digests(backend, cases)), digest_size=16).hexdigest()
-    if found != digest:
+    actual = blake2b(b"".join(compute_digests(backend, cases)), digest_size=16).hexdigest()
+    if actual != digest:
         raise KernelMismatch(
-            f"the {backend.name} kernels give self-test digest {found}, not {digest}: this build or hardware is not "
+            f"the {backend.name} kernels give self-test digest {actual}, not {digest}: this build or hardware is not "
             "bit-exact, so do not run a worker on it"
         )
 
@@ -282,12 +282,12 @@ def check_examples(backend: Backend) -> None:
     applied = [(op, OPERATORS[op].example) for op in ELEMENT_OPERATORS]
     for op, example in (*applied, *operation_examples(COVERED)):
         checked = apply_once(op, example.attributes, example.inputs)
-        given = [example_array(kind, number) for number, kind in enumerate(example.inputs)]
-        wanted = compute_outputs(op, checked.application(0, 3), [memoryview(array.tobytes()) for array in given])
-        found = [array.tobytes() for array in compute_node(backend, checked, given)]
-        if found != wanted:
+        inputs = [example_array(kind, number) for number, kind in enumerate(example.inputs)]
+        wanted = compute_outputs(op, checked.application(0, 3), [memoryview(array.tobytes()) for array in inputs])
+        actual = [array.tobytes() for array in compute_node(backend, checked, inputs)]
+        if actual != wanted:
             raise KernelMismatch(
-                f"the {backend.name} kernel of {op} {example.attributes} computes {found}, not {wanted}"
+                f"the {backend.name} kernel of {op} {example.attributes} computes {actual}, not {wanted}"
             )
 
 
@@ -299,13 +299,13 @@ def operation_examples(first: int = 0) -> Iterator[tuple[str, Example]]:
         yield "map", Example((0, 1, len(inputs), code, *range(len(inputs))), inputs)
 
 
-def compute_node(backend: Backend, checked: CheckedProgram, given: Sequence[Array]) -> list[Array]:
+def compute_node(backend: Backend, checked: CheckedProgram, inputs: Sequence[Array]) -> list[Array]:
     """Return the outputs of a program of one node (`apply_once`) as a backend's kernel computes them."""
     machine = backend.open(place_openly(checked, [build_instruction(checked, 0)]), checked.values)
-    for value, array in enumerate(given):
+    for value, array in enumerate(inputs):
         machine.write(value, array)
     machine.run(0, 1, 3)
-    return [machine.read(value) for value in range(len(given), len(checked.values))]
+    return [machine.read(value) for value in range(len(inputs), len(checked.values))]
 
 
 def example_array(kind: TensorType, seed: int) -> np.ndarray:

@@ -64,7 +64,7 @@ def open_keys(readers: Readers, seed: bytes) -> Keys:
     Raises `ArtifactError` if there are none, or if they are not the task's and so could not encrypt its states.
     """
     account = account_of(seed)
-    boxes = [one.box for one in readers.keys if one.account == account]
+    boxes = [sealed_key.box for sealed_key in readers.keys if sealed_key.account == account]
     if not boxes:
         raise ArtifactError(
             f"the task is private, and {to_ss58(account)} is not among the {len(readers.keys)} accounts on its "

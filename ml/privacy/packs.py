@@ -59,11 +59,11 @@ def store_start(
 
     Returns their blobs, the task's own first.
     """
-    left_out = [one for names in packs for one in _store_pack(blobs, seed, {name: state[name] for name in names})]
-    names = {one.name for one in left_out}
+    left_out = [entry for names in packs for entry in _store_pack(blobs, seed, {name: state[name] for name in names})]
+    names = {entry.name for entry in left_out}
     own = encode_tensors({name: array for name, array in state.items() if name not in names} | pack_listing(left_out))
     first = Item(blobs.put_blob(b"".join(seal(key, own)), seed), sealed_size(len(own)))
-    return (first, *(Item(*blob) for blob in dict.fromkeys((one.blob, one.size) for one in left_out)))
+    return (first, *(Item(*blob) for blob in dict.fromkeys((entry.blob, entry.size) for entry in left_out)))
 
 
 def open_blob(data: bytes | Path, key: bytes) -> bytes | bytearray:
@@ -89,20 +89,22 @@ def fetch_elsewhere(
     mine = note_roots(have())
     roots, layout = hash_tensors(mine), layout_of(mine)
     here = {(roots[name], *layout[name]): array for name, array in mine.items()}
-    found, missing = Tensors(), dict[tuple[bytes, int, bytes], list[Elsewhere]]()
-    for one in wanted:
-        if (one.root, one.dtype, one.shape) in here:
-            found[one.name] = here[one.root, one.dtype, one.shape]
+    fetched, missing = Tensors(), dict[tuple[bytes, int, bytes], list[Elsewhere]]()
+    for entry in wanted:
+        if (entry.root, entry.dtype, entry.shape) in here:
+            fetched[entry.name] = here[entry.root, entry.dtype, entry.shape]
         elif not sealed:
-            missing.setdefault((one.root, tensor_bytes(one.dtype, one.shape), b""), []).append(replace(one, offset=0))
-        elif Item(one.blob, one.size) in sealed:
-            missing.setdefault((one.blob, one.size, one.key), []).append(one)
+            missing.setdefault((entry.root, tensor_bytes(entry.dtype, entry.shape), b""), []).append(
+                replace(entry, offset=0)
+            )
+        elif Item(entry.blob, entry.size) in sealed:
+            missing.setdefault((entry.blob, entry.size, entry.key), []).append(entry)
         else:
-            raise ArtifactError(f"the file lists tensor {one.name!r} in a blob that does not belong to the task")
+            raise ArtifactError(f"the file lists tensor {entry.name!r} in a blob that does not belong to the task")
     for (blob, size, key), tensors in missing.items():
         content = open_blob(blobs.get_blob(blob, size), key)
-        found |= {one.name: cut_tensor(content, one) for one in tensors}
-    return found
+        fetched |= {entry.name: cut_tensor(content, entry) for entry in tensors}
+    return fetched
 
 
 def _store_pack(blobs: PlainBlobs, seed: bytes, tensors: Tensors) -> list[Elsewhere]:

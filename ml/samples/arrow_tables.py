@@ -39,9 +39,9 @@ def read_file(path: Path, wanted: Collection[str]) -> dict[str, Array]:
             return table_columns(json.read_json(path), wanted)
         file = dataset.dataset(path, format=kind)
         if kind == "parquet" and path.stat().st_size >= LARGE:
-            found = gather(parquet.ParquetFile(path).iter_batches(columns=_data_names(file.schema, wanted)))
-            if found is not None:
-                return dict(found)
+            columns = gather(parquet.ParquetFile(path).iter_batches(columns=_data_names(file.schema, wanted)))
+            if columns is not None:
+                return dict(columns)
         return table_columns(file.to_table(), wanted)
     except (OSError, ValueError, ArrowException) as error:
         is_parsed = kind == "json" and not isinstance(error, OSError)
@@ -62,13 +62,13 @@ def read_partitions(files: Sequence[Path], folder: Path) -> list[dict[str, Any]]
     try:  # no file is opened, so the format does not matter
         factory = dataset.FileSystemDatasetFactory(fs.LocalFileSystem(), paths, dataset.ParquetFileFormat(), options)
         schema = factory.inspect(fragments=0)
-        found = [dataset.get_partition_keys(dataset.HivePartitioning(schema).parse(name)) for name in names]
+        keys = [dataset.get_partition_keys(dataset.HivePartitioning(schema).parse(name)) for name in names]
     except ValueError as error:
         raise DataMalformed(f"the partitions of {folder} cannot be read: {error}") from None
     for name in schema.names:  # pyarrow infers only 32-bit integers and text
-        if all(isinstance(values.get(name), str) and NUMBER.match(values[name]) for values in found):
-            found = [{**values, name: float(values[name])} for values in found]
-    return [{name: values.get(name) for name in schema.names} for values in found]
+        if all(isinstance(values.get(name), str) and NUMBER.match(values[name]) for values in keys):
+            keys = [{**values, name: float(values[name])} for values in keys]
+    return [{name: values.get(name) for name in schema.names} for values in keys]
 
 
 def last_written_column(path: Path) -> str | None:
@@ -76,7 +76,11 @@ def last_written_column(path: Path) -> str | None:
     if path.suffix.lower() != ".parquet":
         return None
     stored = _import_dataset(path).dataset(path).schema.pandas_metadata or {}
-    names = [one["field_name"] for one in stored.get("columns", ()) if one["field_name"] not in stored["index_columns"]]
+    names = [
+        column["field_name"]
+        for column in stored.get("columns", ())
+        if column["field_name"] not in stored["index_columns"]
+    ]
     return names[-1] if names else None
 
 
@@ -155,7 +159,7 @@ def _stack_lists(name: str, column: Any) -> Array:
     shape = [len(column)]
 
     def place(index: int) -> str:
-        return f"{name}{[int(one) for one in np.unravel_index(index, shape)]}"
+        return f"{name}{[int(coordinate) for coordinate in np.unravel_index(index, shape)]}"
 
     while True:
         if column.null_count:

@@ -57,8 +57,8 @@ def read_splits(train: Any, test: Any | None, target: str | None) -> tables.Part
     is_flat = all(type(kind).__name__ in ("Value", "ClassLabel") for kind in train.features.values())
     if is_flat and train.format["type"] is None and len(train.column_names) >= FEWEST_COLUMNS:
         return tables.build_parts(parts[0], parts[1] if parts[1:] else None, target)
-    found, note = _to_fields(parts, target)
-    first, *others = (replace(build_fields(fields), note=note) for fields in found)
+    split_fields, note = _to_fields(parts, target)
+    first, *others = (replace(build_fields(fields), note=note) for fields in split_fields)
     return first, others[0] if others else None
 
 
@@ -74,14 +74,14 @@ def _to_fields(
     names = [name for name, column in parts[0].items() if not (tables.is_text(column) or tables.is_index(name, column))]
     if not names:
         raise DataMalformed(f"the columns {', '.join(parts[0])} hold text only: tokenize it with dataset.map first")
-    found = images.decode_columns([{name: _widen(part[name]) for name in names if name in part} for part in parts])
+    decoded = images.decode_columns([{name: _widen(part[name]) for name in names if name in part} for part in parts])
     label = tables.named_target(parts[0], target)
     if not with_classes or label not in parts[0] or label in names or (target is None and len(names) > 1):
-        return found, ""
+        return decoded, ""
     layout = replace(tables.find_layout(parts[0], label), texts=())
-    for fields, part in zip(found, parts, strict=True):
+    for fields, part in zip(decoded, parts, strict=True):
         fields[layout.target] = tables.read_target(part, layout).astype(np.int64)
-    return found, str(layout)
+    return decoded, str(layout)
 
 
 def choose_splits(splits: Mapping[str, Any], target: str | None) -> tuple[Any, Any]:

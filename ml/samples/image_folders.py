@@ -33,8 +33,10 @@ def _is_image(path: Path) -> bool:
 
 
 def _find_classes(folder: Path) -> Classes:
-    found = {one.name: list(filter(_is_image, visible_files(one))) for one in _subfolders(folder)}
-    return {name: paths for name, paths in found.items() if paths}
+    files_by_class = {
+        subfolder.name: list(filter(_is_image, visible_files(subfolder))) for subfolder in _subfolders(folder)
+    }
+    return {name: paths for name, paths in files_by_class.items() if paths}
 
 
 def _find_splits(folder: Path) -> tuple[Classes, Classes]:
@@ -92,7 +94,9 @@ def read_with_metadata(folder: Path, target: str | None) -> tables.Parts | None:
         return None
     label = tables.find_layout(train, target).target
     return tables.build_parts(
-        train, next((one for one in map(join, held_out) if has_labels(one, train, label)), None), label
+        train,
+        next((candidate for candidate in map(join, held_out) if has_labels(candidate, train, label)), None),
+        label,
     )
 
 

@@ -78,7 +78,7 @@ def read_images(sources: Sequence[Source]) -> Array:
                 fits_bytes = fits_bytes and np.array_equal(values, values.clip(0, 255).round())
             elif image.has_transparency_data:
                 rgba = np.asarray(image.convert("RGBA"))
-                backgrounds = [one for one in backgrounds if _is_visible(rgba, one)]
+                backgrounds = [background for background in backgrounds if _is_visible(rgba, background)]
     if len(modes) == 1 and next(iter(modes)) in sources[0].kept_modes:
         return _stack(sources, np.asarray)
     if None in whites and len(whites) > 1:
@@ -97,8 +97,8 @@ def _open(source: Source) -> Iterator[Image]:
     except ModuleNotFoundError:
         raise DataMissing(f"reading {source.name} requires Pillow: pip install pillow") from None
     try:
-        found = source.load()
-        file = io.BytesIO(found) if isinstance(found, bytes) else found
+        loaded = source.load()
+        file = io.BytesIO(loaded) if isinstance(loaded, bytes) else loaded
         with file if isinstance(file, Image.Image) else Image.open(file) as image:
             yield image
     except (OSError, ValueError, SyntaxError, EOFError, Image.DecompressionBombError) as error:

@@ -94,12 +94,12 @@ def repeatable(loader: DataLoader[Any], seed: int) -> Iterator[None]:
 
 
 def _read_generators(loader: DataLoader[Any]) -> tuple[tuple[torch.Generator, torch.Tensor], ...]:
-    return tuple((one, one.get_state()) for one in _list_generators(loader))
+    return tuple((generator, generator.get_state()) for generator in _list_generators(loader))
 
 
 def _list_generators(loader: DataLoader[Any]) -> set[torch.Generator]:
     holders: Any = loader, loader.sampler, getattr(loader.batch_sampler, "sampler", None)
-    return {one.generator for one in holders if isinstance(getattr(one, "generator", None), torch.Generator)}
+    return {holder.generator for holder in holders if isinstance(getattr(holder, "generator", None), torch.Generator)}
 
 
 def advance_generators(source: Any, recording: Recording | None) -> None:
@@ -123,7 +123,7 @@ def read_batches(loader: DataLoader[Any]) -> Iterator[dict[str, Array]]:
             vars(loader)["dataset"] = _Rows(read_fields(loader.dataset))
     for batch in loader:
         if isinstance(batch, Mapping):
-            batch = {name: one for name, one in batch.items() if one is not None}
+            batch = {name: value for name, value in batch.items() if value is not None}
         yield {name: array for name, array in parts_of(batch).items() if array.dtype.kind not in "US"}
 
 

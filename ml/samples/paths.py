@@ -41,10 +41,10 @@ def load_path(source: str | Path, beside: Path, target: str | None = None) -> tu
     elif path.suffix.lower() == ".npz":
         return load_arrays(path)
     elif path.is_dir():
-        found = _read_folder(path, target)
-        if found is None:
+        splits = _read_folder(path, target)
+        if splits is None:
             return load_mnist(path)
-        train, test = found
+        train, test = splits
     elif path.suffix:
         kinds = ", ".join((".npz", *tables.SUFFIXES))
         what = "has an unsupported file type" if path.is_file() else "does not exist"
@@ -62,16 +62,16 @@ def load_path(source: str | Path, beside: Path, target: str | None = None) -> tu
 
 def load_pair(train: str | Path, test: str | Path, beside: Path, target: str | None = None) -> tuple[Dataset, Dataset]:
     """Load (train, test) from two tables with the same columns."""
-    paths = [beside / Path(one).expanduser() for one in (train, test)]
+    paths = [beside / Path(name).expanduser() for name in (train, test)]
     parts = []
     for path in paths:
         files = _find_shards(path) if path.is_dir() else [path] * tables.is_table(path)
         if not files:
             raise DataMissing(f"{path} is not a table: pass one folder that holds both splits, called train and test")
         parts.append(_read_shards(files, path if path.is_dir() else path.parent, target))
-    found, held_out = tables.build_parts(parts[0], parts[1], target)
+    train_set, held_out = tables.build_parts(parts[0], parts[1], target)
     assert held_out is not None
-    return found, held_out
+    return train_set, held_out
 
 
 def _read_folder(folder: Path, target: str | None) -> Parts | None:
@@ -85,9 +85,9 @@ def _read_folder(folder: Path, target: str | None) -> Parts | None:
     entries = [path for path in entries if path.suffix.lower() not in (".jsonl", ".feather")] or entries
     files = [file for path in entries for file in (_find_shards(path) if path.is_dir() else [path])]
     if all(path.name in image_folders.METADATA or path.suffix.lower() == ".jsonl" for path in files):
-        found = image_folders.read_with_metadata(folder, target) or image_folders.read_class_folders(folder)
-        if found is not None:
-            return found
+        splits = image_folders.read_with_metadata(folder, target) or image_folders.read_class_folders(folder)
+        if splits is not None:
+            return splits
     if not files and any(folder.glob("train-images*")):
         return None
     files = files or _find_shards(folder)
@@ -108,7 +108,9 @@ def _read_folder(folder: Path, target: str | None) -> Parts | None:
         )
     candidates = (_read_shards(group, folder, target) for group in held_out)
     return tables.build_parts(
-        train, next((one for one in candidates if has_labels(one, train, layout.target)), None), target
+        train,
+        next((candidate for candidate in candidates if has_labels(candidate, train, layout.target)), None),
+        target,
     )
 
 
@@ -136,7 +138,7 @@ def _refuse_transaction_log(folder: Path) -> None:
 def _find_shards(folder: Path) -> list[Path]:
     """List the tables below a folder. Like `pyarrow.dataset`, skip names that start with a dot or an underscore."""
     files = sorted(filter(_is_shard, image_folders.visible_files(folder)), key=str)
-    for parent in {folder / one for path in files for one in path.relative_to(folder).parents}:
+    for parent in {folder / relative for path in files for relative in path.relative_to(folder).parents}:
         _refuse_transaction_log(parent)
     return [path for path in files if not any(part.startswith("_") for part in path.relative_to(folder).parts)]
 

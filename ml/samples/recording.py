@@ -137,10 +137,10 @@ class Recorder:
         whole = self._bytes.whole()
 
         def read(places: Mapping[str, _Place], weight: float) -> MicroBatch:
-            fields = {name: np.ndarray(one.shape, one.dtype, whole, one.offset) for name, one in places.items()}
+            fields = {name: np.ndarray(place.shape, place.dtype, whole, place.offset) for name, place in places.items()}
             return MicroBatch(fields, weight)
 
-        updates = (Update(tuple(read(*one) for one in batches), *rest) for batches, *rest in self._updates)
+        updates = (Update(tuple(read(*batch) for batch in batches), *rest) for batches, *rest in self._updates)
         return Recording(tuple(updates), self._first[1], own_loop)
 
 

@@ -31,10 +31,10 @@ def count_released(loader: Any) -> int:
 
 def as_released(*splits: Any) -> list[Any]:
     """Replace each loader that has a ``collate_fn`` by its padded samples."""
-    has_collate = [isinstance(one, DataLoader) and one.collate_fn is not default_collate for one in splits]
-    parts = {place: unwrap_loader(one) for place, one in enumerate(splits) if has_collate[place]}
+    has_collate = [isinstance(split, DataLoader) and split.collate_fn is not default_collate for split in splits]
+    parts = {place: unwrap_loader(split) for place, split in enumerate(splits) if has_collate[place]}
     longest = _find_longest([*parts.values()])
-    return [_Padded(parts[place], longest) if place in parts else one for place, one in enumerate(splits)]
+    return [_Padded(parts[place], longest) if place in parts else split for place, split in enumerate(splits)]
 
 
 class _Padded(TorchDataset[Mapping[str, Array]]):
@@ -65,5 +65,7 @@ def _find_longest(parts: Sequence[Collated]) -> list[Any]:
             for axis, size in enumerate(array.shape):
                 if size > longest.get((name, axis), (-1,))[0]:
                     longest[name, axis] = size, number, row
-    places = sorted({one[1:] for one in longest.values()}) if len(shapes) > len({name for name, _ in shapes}) else []
+    places = (
+        sorted({shape[1:] for shape in longest.values()}) if len(shapes) > len({name for name, _ in shapes}) else []
+    )
     return [parts[number].samples[row] for number, row in places]

@@ -31,8 +31,8 @@ def group_splits(items: Iterable[T], name_of: Callable[[T], str]) -> tuple[list[
     named = [(item, name_of(item).lower()) for item in items]
 
     def find(keyword: str) -> list[T]:
-        found = [(item, name) for item, name in named if split_in(name) == keyword]
-        return [item for item, name in found if name.startswith(keyword)] or [item for item, _ in found]
+        matches = [(item, name) for item, name in named if split_in(name) == keyword]
+        return [item for item, name in matches if name.startswith(keyword)] or [item for item, _ in matches]
 
     train = next(filter(None, map(find, TRAIN_NAMES)), [])
     if not train:  # blood_test.csv is no split unless there is a blood_train.csv

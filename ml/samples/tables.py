@@ -97,11 +97,14 @@ def join_tables(parts: Sequence[tuple[Path, Columns]]) -> Columns:
     parts = [(path, part) for path, part in parts if any(map(len, part.values()))] or parts[:1]
     if len(parts) == 1:
         return parts[0][1]
-    shapes = [{name: one.shape[1:] for name, one in part.items() if not is_index(name, one)} for _, part in parts]
-    for (path, _), found in zip(parts, shapes, strict=True):
-        if found != shapes[0]:
+    shapes = [
+        {name: column.shape[1:] for name, column in part.items() if not is_index(name, column)} for _, part in parts
+    ]
+    for (path, _), part_shapes in zip(parts, shapes, strict=True):
+        if part_shapes != shapes[0]:
             these, those = (
-                ", ".join(f"{name}{list(shape) or ''}" for name, shape in one.items()) for one in (found, shapes[0])
+                ", ".join(f"{name}{list(shape) or ''}" for name, shape in by_name.items())
+                for by_name in (part_shapes, shapes[0])
             )
             raise DataMalformed(f"{path} has the columns {these}, but {parts[0][0]} has {those}")
     try:
@@ -127,17 +130,17 @@ def _unbox(name: str, column: Array) -> Array:
     if column.dtype != object:
         return column
     for row, cell in enumerate(column):
-        if isinstance(cell, list) and any(one is None for one in cell):
+        if isinstance(cell, list) and any(value is None for value in cell):
             raise DataMalformed(f"{name}[{row}] has an empty entry: fill it in, or drop the row")
-    if not all(isinstance(one, int | float | Decimal | np.number | np.bool_) for one in column):
+    if not all(isinstance(value, int | float | Decimal | np.number | np.bool_) for value in column):
         return column
-    return np.array([float(one) if isinstance(one, Decimal) else one for one in column])
+    return np.array([float(value) if isinstance(value, Decimal) else value for value in column])
 
 
 def named_target(names: Iterable[str], target: str | None) -> str | None:
     """Return ``target``, else the column with a common name of a target, if any."""
-    usual = (name for known in TARGETS for name in names if str(name).strip().lower() == known)
-    return target if target is not None else next(usual, None)
+    conventional = (name for known in TARGETS for name in names if str(name).strip().lower() == known)
+    return target if target is not None else next(conventional, None)
 
 
 def build_parts(train: Columns, test: Columns | None, target: str | None) -> Parts:
@@ -168,7 +171,7 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
         raise DataMalformed(
             f"the last column, {chosen!r}, has only the value {classes[0]!r}: set TARGET to the column to predict"
         )
-    units = {found and found[1] for found in map(AMOUNT.fullmatch, classes)}
+    units = {match and match[1] for match in map(AMOUNT.fullmatch, classes)}
     if len(classes) > LISTED and len(units) == 1 and None not in units:
         raise DataMalformed(
             f"{chosen} has amounts as text, such as {classes[0]!r}: convert them to numbers without a unit"
@@ -202,13 +205,13 @@ def is_text(column: Array) -> bool:
     if column.dtype.kind in "UST":
         return True
     return column.dtype == object and isinstance(
-        next((one for one in column if np.ndim(one) or not is_missing(one)), ""), str
+        next((cell for cell in column if np.ndim(cell) or not is_missing(cell)), ""), str
     )
 
 
 def build_dataset(columns: Columns, layout: Layout) -> Dataset:
     """Convert a table to fields. Raises `DataMalformed` with the row (from 0) and value of a non-numeric cell."""
-    given: dict[str, Array] = {}
+    plain_columns: dict[str, Array] = {}
     lists: dict[str, Array] = {}
     lacking = next((name for name in layout.inputs if name not in columns), None)
     if lacking is not None:
@@ -217,16 +220,16 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
         )
     for name in layout.inputs:
         column = columns[name]
-        (lists if _is_nested(column) else given)[name] = column
-    if layout.target not in columns or not (given or lists):
+        (lists if _is_nested(column) else plain_columns)[name] = column
+    if layout.target not in columns or not (plain_columns or lists):
         raise DataMalformed(
             f"expected the target {layout.target!r} and at least one input column, got the columns {', '.join(columns)}"
         )
     fields = {name: narrow(name, column) for name, column in lists.items()}
-    if given:
-        features = room_for((len(columns[layout.target]), len(given)), np.float32)
+    if plain_columns:
+        features = room_for((len(columns[layout.target]), len(plain_columns)), np.float32)
         numbers = []
-        for name, column in given.items():
+        for name, column in plain_columns.items():
             refuse_missing(name, column)
             if column.dtype.kind in "OUST":
                 raise DataMalformed(

@@ -63,7 +63,7 @@ def _read_clean(form: TableFormat) -> Columns | None:
         reading.block_size = PIECE_BYTES
         first = arrow.open_csv(str(form.path), reading, parsing, converting).schema
         kinds = {"int64": "double", "double": "double", "bool": "bool"}
-        converting.column_types = {one.name: kinds.get(str(one.type), "string") for one in first}
+        converting.column_types = {field.name: kinds.get(str(field.type), "string") for field in first}
         if form.path.stat().st_size >= LARGE:
             columns = gather(arrow.open_csv(str(form.path), reading, parsing, converting))
         else:
@@ -91,9 +91,9 @@ def _read_rows(form: TableFormat) -> Columns:
         for column, cell in zip(columns, row, strict=False):
             column.append(line, cell)
     return {
-        one.name: np.frombuffer(one.numbers, np.float64) if one.numbers else np.array(one.words, object)
-        for one in columns
-        if one.numbers or any(one.words) or one.name
+        column.name: np.frombuffer(column.numbers, np.float64) if column.numbers else np.array(column.words, object)
+        for column in columns
+        if column.numbers or any(column.words) or column.name
     }
 
 

@@ -92,16 +92,17 @@ def _is_repeatable(data: Any, rows: list[int]) -> bool:
         for row, parts in first.items():
             again = parts_of(data[row])
             if any(
-                one.shape != again[name].shape or one.tobytes() != again[name].tobytes() for name, one in parts.items()
+                array.shape != again[name].shape or array.tobytes() != again[name].tobytes()
+                for name, array in parts.items()
             ):
                 return False
     return True
 
 
 def _has_one_shape(data: Any) -> bool:
-    shapes = ({name: one.shape for name, one in parts_of(data[row]).items()} for row in range(len(data)))
+    shapes = ({name: array.shape for name, array in parts_of(data[row]).items()} for row in range(len(data)))
     first = next(shapes)
-    return all(one == first for one in shapes)
+    return all(shape == first for shape in shapes)
 
 
 def _mixes(data: Collated, rows: list[int]) -> bool:
@@ -111,13 +112,13 @@ def _mixes(data: Collated, rows: list[int]) -> bool:
         if reading and monotonic() > until:
             break
         for name, together in data.batch(rows).items():
-            if together.dtype.kind in "biuf" and not _is_near(together, np.stack([one[name] for one in alone])):
+            if together.dtype.kind in "biuf" and not _is_near(together, np.stack([sample[name] for sample in alone])):
                 return True
     return False
 
 
-def _is_near(one: Array, other: Array) -> bool:
-    return one.shape == other.shape and np.allclose(one, other, rtol=1e-4, atol=1e-5, equal_nan=True)
+def _is_near(first: Array, other: Array) -> bool:
+    return first.shape == other.shape and np.allclose(first, other, rtol=1e-4, atol=1e-5, equal_nan=True)
 
 
 def _read_each(data: Any) -> dict[str, Array]:

@@ -47,12 +47,12 @@ def judge_segment(
     `ProgramError` for a program without a matmul to round.
     """
     train, init = programs(bundle)
-    whole, given = local_job(bundle, train, seed=0)
+    whole, job_inputs = local_job(bundle, train, seed=0)
     if first >= whole.steps:
         raise TooLate(f"the training has only {whole.steps} steps, so no segment starts after step {first}")
-    inputs, backend = Inputs(given.arrays, given.table), open_backend(device, threads)
+    inputs, backend = Inputs(job_inputs.arrays, job_inputs.table), open_backend(device, threads)
     exact = StepRunner(train, whole, inputs, executor=Executor(train, backend=backend))
-    start = Executor(init, backend=backend).run_step(bundle.start, whole, 0, {}, given.scalars(0)).state
+    start = Executor(init, backend=backend).run_step(bundle.start, whole, 0, {}, job_inputs.scalars(0)).state
     if first:
         start = replay(exact, replace(whole, steps=first), start)
     job = replace(whole, first_step=first, steps=min(steps, whole.steps - first))

@@ -40,9 +40,9 @@ def fuse(checked: CheckedProgram, device: str) -> dict[int, Fused]:
 def _run(
     machine: BorrowingMachine, index: int, node: Application, step: int, inputs: Sequence[Tensor]
 ) -> tuple[Tensor, ...]:
-    given = [_lay_out(tensor, kind) for tensor, kind in zip(inputs, node.inputs, strict=True)]
-    outputs = tuple(given[0].new_empty(kind.shape, dtype=_DTYPES[kind.dtype]) for kind in node.outputs)
-    machine.run_at(index, [tensor.data_ptr() for tensor in (*given, *outputs)], step)
+    operands = [_lay_out(tensor, kind) for tensor, kind in zip(inputs, node.inputs, strict=True)]
+    outputs = tuple(operands[0].new_empty(kind.shape, dtype=_DTYPES[kind.dtype]) for kind in node.outputs)
+    machine.run_at(index, [tensor.data_ptr() for tensor in (*operands, *outputs)], step)
     return outputs
 
 

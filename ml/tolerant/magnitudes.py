@@ -36,8 +36,8 @@ class Ruler:
 
     def measure(self, start: State, end: State) -> int:
         """Return the segment's magnitude, as f32 bits."""
-        found = self.runner.executor.run_step(self.lay_out(start, end), self.runner.job, 0, {}, ())
-        return int(found.state[MAGNITUDE].view(np.uint32)[0])
+        result = self.runner.executor.run_step(self.lay_out(start, end), self.runner.job, 0, {}, ())
+        return int(result.state[MAGNITUDE].view(np.uint32)[0])
 
 
 def measure_path(ruler: Ruler, states: Iterable[State]) -> tuple[int, ...]:

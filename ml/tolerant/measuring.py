@@ -64,8 +64,8 @@ class Meter:
 
     def compare(self, ends: Sequence[State]) -> bytes:
         """Compute the comparison metrics of the states in `compared_states`."""
-        found = self._comparing.run_step(self.name_states(ends), self.exact.job, 0, {}, ())
-        return tensor_content(found.state[FIGURES])
+        result = self._comparing.run_step(self.name_states(ends), self.exact.job, 0, {}, ())
+        return tensor_content(result.state[FIGURES])
 
     def name_states(self, ends: Sequence[State]) -> Tensors:
         """Name these states' tensors as the comparison program reads them."""

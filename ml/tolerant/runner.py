@@ -146,17 +146,17 @@ class TorchRunner:
     def _run(self, index: int, step: _Step, number: int, values: dict[int, Tensor]) -> None:
         inputs = [values[value] for value in step.application.input_values]
         if index in self._fused:
-            found: Tensor | tuple[Tensor, ...] = self._fused[index](number, inputs)
+            outputs: Tensor | tuple[Tensor, ...] = self._fused[index](number, inputs)
         elif step.function is None:
-            found = uniform(step.application, number, *inputs)
+            outputs = uniform(step.application, number, *inputs)
         elif step.is_product:
             product = step.function(*map(self._round, inputs))
             assert isinstance(product, Tensor)
-            found = product.float()
+            outputs = product.float()
         else:
-            found = step.function(*inputs)
+            outputs = step.function(*inputs)
         first = self.checked.node_starts[index]
-        values.update(enumerate(found if isinstance(found, tuple) else (found,), first))
+        values.update(enumerate(outputs if isinstance(outputs, tuple) else (outputs,), first))
         for value in step.dying:
             del values[value]
 
@@ -170,11 +170,11 @@ class TorchRunner:
         if room is not None and not room.flags.writeable:
             return room
         kind = self.checked.values[value]
-        found = np.empty(kind.shape, DTYPES[kind.dtype]) if room is None else room
-        np.copyto(found, tensor.cpu().numpy().reshape(kind.shape), casting="unsafe")
+        array = np.empty(kind.shape, DTYPES[kind.dtype]) if room is None else room
+        np.copyto(array, tensor.cpu().numpy().reshape(kind.shape), casting="unsafe")
         if kind.dtype == "f32":
-            np.copyto(found, np.float32(np.nan), where=np.isnan(found))
-        return found
+            np.copyto(array, np.float32(np.nan), where=np.isnan(array))
+        return array
 
 
 def _prepare(checked: CheckedProgram, device: str) -> list[_Step]:

@@ -191,7 +191,9 @@ class Bundle:
     def is_start_as_stored(self) -> bool:
         """Whether the start file holds the state with `start_root`, and not its weights in half precision."""
         path = self.folder / START_FILE
-        return path.is_file() and {*map_file(path), *(one.name for one in list_shared(path))} >= set(self.start_layout)
+        return path.is_file() and {*map_file(path), *(entry.name for entry in list_shared(path))} >= set(
+            self.start_layout
+        )
 
     @cached_property
     def start_roots(self) -> dict[str, bytes]:
@@ -309,7 +311,9 @@ class Bundle:
         bundle = self.matching(state)
         suffixes = {join_name(name, suffix): suffix for name, suffix in bundle.halves.items()}
         tensors = bundle.record.model_tensors
-        return self.complete({join_name(one.name, suffixes.get(one.state, "")): state[one.state] for one in tensors})
+        return self.complete(
+            {join_name(tensor.name, suffixes.get(tensor.state, "")): state[tensor.state] for tensor in tensors}
+        )
 
     @property
     def home(self) -> Tensors:
@@ -347,23 +351,23 @@ class Bundle:
             return None
         record = self.matching(state).record
         test, evaluation = self._test_fields(), check_program(decode_program(record.evaluation))
-        given = {one.name: test[one.name] for one in evaluation.program.inputs if one.kind == "batch"}
-        others = [test[field.name] for field in record.fields if field.name not in given]
+        batch = {spec.name: test[spec.name] for spec in evaluation.program.inputs if spec.kind == "batch"}
+        others = [test[field.name] for field in record.fields if field.name not in batch]
         if not others or not any(metric.name == "logits" for metric in evaluation.program.metrics):
             return None
         target = others[0]
         if target.dtype != np.int32 or not (target >= 0).any():
             return None
         right, known, first = 0, 0, 0
-        for logits in predict(evaluation, state, record, given, threads):
+        for logits in predict(evaluation, state, record, batch, threads):
             wanted = target[first : first + len(logits)]
             first += len(logits)
             # PyTorch's losses want the classes of a sample's places in the second dimension; many models have them last
             second = logits.ndim > 2 and logits.shape[:-1] != wanted.shape
-            found = logits.argmax(axis=1 if second else -1)
-            if found.size != wanted.size or logits.size == wanted.size:  # one output tells no classes apart
+            predicted = logits.argmax(axis=1 if second else -1)
+            if predicted.size != wanted.size or logits.size == wanted.size:  # one output tells no classes apart
                 return None
-            right += int((found.reshape(-1) == wanted.reshape(-1))[wanted.reshape(-1) >= 0].sum())
+            right += int((predicted.reshape(-1) == wanted.reshape(-1))[wanted.reshape(-1) >= 0].sum())
             known += int((wanted >= 0).sum())
         return right / known
 
@@ -386,7 +390,7 @@ class Bundle:
         for first in range(0, max(1, count - size + 1), size)[:batches]:
             batch = {name: array[np.arange(first, first + size) % count] for name, array in test.items()}
             losses.append(executor.run_step(state, job, 0, batch, scalars).metrics["loss"])
-        return float(np.mean([one for one in losses if not np.isnan(one)] or losses, dtype=np.float64))
+        return float(np.mean([loss for loss in losses if not np.isnan(loss)] or losses, dtype=np.float64))
 
     def blank_state(self) -> Tensors:
         """Return a state of zeros, to test whether the model can be scored, which does not depend on its weights."""
@@ -404,17 +408,24 @@ def narrow_record(record: BundleRecord, formats: Formats) -> BundleRecord:
     if not formats:
         return record
     init = encode(narrow_init(check_bytes(record.init), formats)) if record.init else b""
-    train, evaluation = (encode(narrow_program(check_bytes(one), formats)) for one in (record.train, record.evaluation))
-    tensors = (ModelTensor(join_name(one.state, formats.get(one.state, "")), one.name) for one in record.model_tensors)
+    train, evaluation = (
+        encode(narrow_program(check_bytes(program), formats)) for program in (record.train, record.evaluation)
+    )
+    tensors = (
+        ModelTensor(join_name(tensor.state, formats.get(tensor.state, "")), tensor.name)
+        for tensor in record.model_tensors
+    )
     return replace(record, train=train, init=init, evaluation=evaluation, model_tensors=tuple(tensors))
 
 
 def widen_record(record: BundleRecord) -> BundleRecord:
     """Undo `narrow_record`."""
     programs = record.train, record.init, record.evaluation
-    train, init, evaluation = (one and encode(widen_program(check_bytes(one))) for one in programs)
+    train, init, evaluation = (program and encode(widen_program(check_bytes(program))) for program in programs)
     layout = state_layout(check_bytes(record.train))
-    tensors = (ModelTensor(split_name(one.state, *layout[one.state])[0], one.name) for one in record.model_tensors)
+    tensors = (
+        ModelTensor(split_name(tensor.state, *layout[tensor.state])[0], tensor.name) for tensor in record.model_tensors
+    )
     return replace(record, train=train, init=init, evaluation=evaluation, model_tensors=tuple(tensors))
 
 
@@ -434,13 +445,13 @@ def save_data_note(folder: Path, note: str) -> None:
     write_atomically(folder / NOTE_FILE, note.encode())
 
 
-def save_format(folder: Path, record: BundleRecord, found: ModelFormat | None) -> BundleRecord:
+def save_format(folder: Path, record: BundleRecord, model_format: ModelFormat | None) -> BundleRecord:
     """Save a model's format in a bundle, and return the record with the format in its init program."""
-    if found is None:
+    if model_format is None:
         (folder / FORMAT_FILE).unlink(missing_ok=True)
         return record
-    write_atomically(folder / FORMAT_FILE, found.encode().encode())
-    return replace(record, init=with_format(record.init, found))
+    write_atomically(folder / FORMAT_FILE, model_format.encode().encode())
+    return replace(record, init=with_format(record.init, model_format))
 
 
 def save_repository(folder: Path, repository: str | None) -> None:
@@ -499,17 +510,17 @@ def predict(
     evaluation: CheckedProgram,
     state: Mapping[str, np.ndarray],
     record: BundleRecord,
-    given: Mapping[str, np.ndarray],
+    start_tensors: Mapping[str, np.ndarray],
     threads: int,
 ) -> Iterator[np.ndarray]:
-    """Compute the model's outputs in batches with the exact kernels. ``given`` has its inputs by field."""
+    """Compute the model's outputs in batches with the exact kernels. ``start_tensors`` has its inputs by field."""
     size = record.evaluation_batch
     job = standalone_job(evaluation)
     executor = Executor(evaluation, threads)
-    samples = len(next(iter(given.values())))
+    samples = len(next(iter(start_tensors.values())))
     for first in range(0, samples, size):
         rows = min(size, samples - first)
-        batch = {name: np.zeros((size, *field.shape[1:]), field.dtype) for name, field in given.items()}
-        for name, field in given.items():
+        batch = {name: np.zeros((size, *field.shape[1:]), field.dtype) for name, field in start_tensors.items()}
+        for name, field in start_tensors.items():
             batch[name][:rows] = field[first : first + rows]
         yield executor.run_step(state, job, 0, batch, ()).metrics["logits"][:rows]

@@ -84,7 +84,7 @@ def check_state(state: Tensors, root: bytes) -> Tensors:
     return state
 
 
-def require_root(found: bytes, root: bytes) -> None:
-    """Raise `ArtifactError` unless a file's state root ``found`` equals ``root``."""
-    if found != root:
-        raise ArtifactError(f"the file holds state {found.hex()}, expected {root.hex()}: ask another holder for it")
+def require_root(actual: bytes, root: bytes) -> None:
+    """Raise `ArtifactError` unless a file's state root ``actual`` equals ``root``."""
+    if actual != root:
+        raise ArtifactError(f"the file holds state {actual.hex()}, expected {root.hex()}: ask another holder for it")

@@ -68,8 +68,8 @@ class StepRunner:
 
     def advance(self, number: int) -> dict[str, np.ndarray]:
         """Run step ``number`` on the resident state; returns the step's metrics."""
-        given = self._job_inputs
-        return self.executor.advance(self.job, number, given.batch(number), given.scalars(number))
+        inputs = self._job_inputs
+        return self.executor.advance(self.job, number, inputs.batch(number), inputs.scalars(number))
 
     def state(self, room: Tensors | None = None) -> Tensors:
         """Copy the resident state, into the arrays of ``room`` if given."""
@@ -85,9 +85,9 @@ class StepRunner:
 
     def run_step(self, state: State, number: int, patch: Patch | None) -> StepResult:
         """As `step`, with a hook that may change values as they are computed."""
-        given = self._job_inputs
+        inputs = self._job_inputs
         return self.executor.run_step(
-            state, self.job, number, given.batch(number), given.scalars(number), keep_values=True, patch=patch
+            state, self.job, number, inputs.batch(number), inputs.scalars(number), keep_values=True, patch=patch
         )
 
 
@@ -112,11 +112,11 @@ def replay(runner: Runner, job: Job, start: State, room: Tensors | None = None) 
 def replay_roots(runner: StepRunner, job: Job, start: State, steps: Collection[int]) -> tuple[bytes, list[bytes]]:
     """Replay a job, and return its final state root and the roots after the given ``steps`` (from 1)."""
     runner.load(start)
-    keeper, found = RootKeeper(find_untouched(runner.checked)), []
+    keeper, roots = RootKeeper(find_untouched(runner.checked)), []
     room = keep_unchanged(runner.checked, start, job.steps)
     for step in range(1, job.steps + 1):
         runner.advance(job.first_step + step - 1)
         if step in steps:
             room = runner.state(room)
-            found.append(keeper.root_of(room))
-    return keeper.root_of(runner.state(room)), found
+            roots.append(keeper.root_of(room))
+    return keeper.root_of(runner.state(room)), roots

@@ -102,7 +102,7 @@ def map_file(path: Path, skip_unsupported: bool = False) -> Tensors:
         (length,) = struct.unpack("<Q", opened.read(LENGTH_BYTES))
         header = json.loads(opened.read(length))
         content = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
-    found = {}
+    tensors = {}
     for name in names:
         dtype, shape, key = header[name]["dtype"].lower(), tuple(header[name]["shape"]), name
         if dtype in HALF_FORMATS:
@@ -113,10 +113,10 @@ def map_file(path: Path, skip_unsupported: bool = False) -> Tensors:
             raise ArtifactError(f"tensor {name} is {dtype}{list(shape)}, expected one of {', '.join(DTYPES)}")
         begin = LENGTH_BYTES + length + header[name]["data_offsets"][0]
         try:
-            found[key] = np.frombuffer(content, DTYPES[dtype], element_count(shape), begin).reshape(shape)
+            tensors[key] = np.frombuffer(content, DTYPES[dtype], element_count(shape), begin).reshape(shape)
         except ValueError as error:  # more dimensions, or larger ones, than NumPy has
             raise ArtifactError(f"tensor {name} has an invalid shape: {error}") from None
-    return dict(sorted(found.items()))
+    return dict(sorted(tensors.items()))
 
 
 def file_limit(layout: Layout) -> int:
@@ -136,10 +136,10 @@ def parse_tensors(data: bytes) -> Tensors:
     """Return the tensors of safetensors bytes, whatever they are, sorted by name. Raises `ArtifactError` for anything
     else."""
     try:
-        found = safetensors.numpy.load(data)
+        tensors = safetensors.numpy.load(data)
     except (safetensors.SafetensorError, KeyError, ValueError, TypeError) as error:
         raise ArtifactError(f"not a safetensors file: {error}") from None
-    return {name: np.require(found[name], requirements=("C", "A", "W")) for name in sorted(found)}
+    return {name: np.require(tensors[name], requirements=("C", "A", "W")) for name in sorted(tensors)}
 
 
 def decode_state(data: bytes, layout: Layout, root: bytes) -> Tensors:

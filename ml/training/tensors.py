@@ -51,20 +51,20 @@ def widen_tensor(name: str, array: np.ndarray) -> tuple[str, np.ndarray]:
     return plain, widen_halves(array, suffix) if suffix else array
 
 
-def require_layout(found: Tensors, layout: Layout) -> Tensors:
+def require_layout(actual: Tensors, layout: Layout) -> Tensors:
     """Return the tensors if they match ``layout`` exactly. Raises `ArtifactError` otherwise."""
-    require_kinds(layout_of(found), layout)
-    return found
+    require_kinds(layout_of(actual), layout)
+    return actual
 
 
-def require_kinds(found: Layout, layout: Layout) -> None:
+def require_kinds(actual: Layout, layout: Layout) -> None:
     """Raise `ArtifactError` unless the names, dtypes and shapes are equal."""
-    if set(found) != set(layout):
-        raise ArtifactError(f"tensors {sorted(set(found) ^ set(layout))} are missing or unexpected")
+    if set(actual) != set(layout):
+        raise ArtifactError(f"tensors {sorted(set(actual) ^ set(layout))} are missing or unexpected")
     for name, (dtype, shape) in layout.items():
-        if found[name] != (dtype, tuple(shape)):
+        if actual[name] != (dtype, tuple(shape)):
             raise ArtifactError(
-                f"tensor {name} is {found[name][0]}{list(found[name][1])}, expected {dtype}{list(shape)}"
+                f"tensor {name} is {actual[name][0]}{list(actual[name][1])}, expected {dtype}{list(shape)}"
             )
 
 

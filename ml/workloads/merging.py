@@ -71,10 +71,10 @@ def merge_program(layout: Layout, mix: Mix) -> Program:
     state = {}
     for name, shares in mix.shares(layout).items():
         if is_averaged(name, layout) and name not in mix.frozen:
-            found = _weigh(builder, [places[part, name] for part in shares], list(shares.values()))
+            merged = _weigh(builder, [places[part, name] for part in shares], list(shares.values()))
         else:
-            found = places[mix.own, name]
-        state[name] = builder.materialise(found).value
+            merged = places[mix.own, name]
+        state[name] = builder.materialise(merged).value
     return builder.program(state, {})
 
 
@@ -106,7 +106,7 @@ def trace_ends(task: bytes, layout: Layout, bases: Sequence[Base], mix: Mix) -> 
     start = Tree([state_leaf(full, *layout[name], roots[part][name]) for full, part, name in read])
     places = {(part, name): place for place, (_, part, name) in enumerate(read)}
     calls = []
-    for part in sorted(range(len(bases)), key=lambda one: prefixed(one, "")):
+    for part in sorted(range(len(bases)), key=lambda index: prefixed(index, "")):
         base, end = bases[part].task, bases[part].end
         kinds = layout_of(end)
         tree = Tree([state_leaf(name, *kinds[name], roots[part][name]) for name in kinds])

@@ -134,12 +134,15 @@ class ShardBuilder(Builder):
         """Return the ends that a job's merge reads, by round and shard."""
         read = done[-1:] if job.key == MERGED else [done[number] for number in self.course.scheme.read_by(len(done))]
         return [
-            {_shard_of(one.job): self._blank if is_blank else self.read_end(one) for one in past.tasks.values()}
+            {
+                _shard_of(finished.job): self._blank if is_blank else self.read_end(finished)
+                for finished in past.tasks.values()
+            }
             for past in read
         ]
 
     def _build(self, job: Job, number: int, merged: Sequence[Mapping[int, Base]]) -> tuple[Bundle, Request]:
-        ends = [{shard: base.end for shard, base in one.items()} for one in merged]
+        ends = [{shard: base.end for shard, base in bases.items()} for bases in merged]
         if job.key == MERGED:  # it has one empty step
             return self.course.final_bundle(ends[0]), replace(self.request, audits=None, checkpoint_interval=None)
         return self.course.bundle(number, _shard_of(job), *ends), self.request
@@ -192,13 +195,13 @@ class ShardBuilder(Builder):
         return super().read_end(finished)
 
     def score(self, arrived: Mapping[str, Finished], threads: int) -> Round:
-        ends = {_shard_of(one.job): self.read_end(one).end for one in arrived.values()}
+        ends = {_shard_of(finished.job): self.read_end(finished).end for finished in arrived.values()}
         state = ends[0] if MERGED in arrived else self.course.merged(ends)
         return Round(dict(arrived), self.plan.rule.measure(self.bundle, state, threads))
 
     def release(self, done: Sequence[Round]) -> None:
         super().release(done)
-        self._kept.leave([one.root.hex() for past in done[-2:] for one in past.tasks.values()])
+        self._kept.leave([finished.root.hex() for past in done[-2:] for finished in past.tasks.values()])
 
 
 @make_builder.register

@@ -68,7 +68,10 @@ def deal_samples(whole: Bundle, folder: Path, places: range) -> Bundle:
     """Return the bundle with the samples at ``places`` in a sequence of shuffled epochs, until the next call."""
     record = whole.record
     passes, within = np.divmod(np.arange(places.start, places.stop, places.step), record.samples)
-    rows = [_shuffle(record.data_root, record.samples, int(one))[within[passes == one]] for one in np.unique(passes)]
+    rows = [
+        _shuffle(record.data_root, record.samples, int(number))[within[passes == number]]
+        for number in np.unique(passes)
+    ]
     return _cut(whole, folder / DEALT, np.sort(np.concatenate(rows)))
 
 
@@ -78,7 +81,7 @@ def _shuffle(root: bytes, samples: int, number: int) -> np.ndarray:
 
 
 def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
-    layout = {one.name: (one.dtype, (whole.record.samples, *one.shape)) for one in whole.record.fields}
+    layout = {spec.name: (spec.dtype, (whole.record.samples, *spec.shape)) for spec in whole.record.fields}
     fields = {name: array[rows] for name, array in map_tensors(whole.data_file, layout).items()}
     write_tensors(folder / DATA_FILE, fields)
     link_common(whole, folder, SCALARS_FILE, START_FILE)
@@ -116,8 +119,8 @@ def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
 
 def make_room(bundle: Bundle, kept: Bundle) -> None:
     """Delete a submitted task's samples, also from its ``kept`` copy, or every shard of every round would keep them."""
-    for one in (bundle, kept):
-        (one.folder / DATA_FILE).unlink(missing_ok=True)
+    for copy in (bundle, kept):
+        (copy.folder / DATA_FILE).unlink(missing_ok=True)
     link_common(bundle, kept.folder)
 
 

@@ -38,16 +38,16 @@ class Sweep(Plan):
     def parse(cls, choices: Sequence[str]) -> Sweep:
         """Parse arguments of the form ``NAME=VALUE,VALUE``. Raises `InvalidRequest`."""
         values: dict[str, list[str]] = {}
-        for one in choices:
-            name, _, listed = one.partition("=")
+        for choice in choices:
+            name, _, listed = choice.partition("=")
             if not name or not listed.strip(","):
-                raise InvalidRequest(f"{one!r} is not of the form NAME=VALUE,VALUE, such as lr=0.001,0.003")
+                raise InvalidRequest(f"{choice!r} is not of the form NAME=VALUE,VALUE, such as lr=0.001,0.003")
             values.setdefault(name, []).extend(filter(None, listed.split(",")))
         return cls(values)
 
     @property
     def variants(self) -> Mapping[str, Sequence[str]]:
-        lists = [[f"{name}={one}" for one in values] for name, values in self.values.items()]
+        lists = [[f"{name}={value}" for value in values] for name, values in self.values.items()]
         return {", ".join(overrides): overrides for overrides in itertools.product(*lists)}
 
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
@@ -55,7 +55,7 @@ class Sweep(Plan):
         steps = {name: schedule.start for name, schedule in schedules.items()}
         if done:
             ranking = done[-1].ranking
-            steps = {one.job.key: one.step for one in ranking[: -(-len(ranking) // 2)]}
+            steps = {finished.job.key: finished.step for finished in ranking[: -(-len(ranking) // 2)]}
         if any(step >= schedules[name].stop for name, step in list(steps.items())[:1]):
             return []  # the leader has finished its schedule
         stops = {name: schedules[name].stop for name, step in steps.items() if step < schedules[name].stop}

@@ -86,10 +86,12 @@ class BaseModels:
 
     async def _run(self, request: bytes, sizes: dict[bytes, int]) -> None:
         """Run the child, and store what it finds. Raises `BlobError` or ``OSError``."""
-        with TemporaryFile() as given, TemporaryFile() as errors:
-            given.write(request)
-            given.seek(0)
-            child = await trio.lowlevel.open_process(self._command, stdin=given, stdout=subprocess.PIPE, stderr=errors)
+        with TemporaryFile() as request_file, TemporaryFile() as errors:
+            request_file.write(request)
+            request_file.seek(0)
+            child = await trio.lowlevel.open_process(
+                self._command, stdin=request_file, stdout=subprocess.PIPE, stderr=errors
+            )
             assert child.stdout is not None
             try:
                 while (root := await _read(child.stdout, ROOT_BYTES)) in sizes:

@@ -54,8 +54,8 @@ class Bucket:
         await self._call(self._files.pipe_file, f"{self.url}/README", b"The blobs of one Solvent node.\n")
         sizes: dict[str, dict[bytes, int]] = {"blob": {}, "meta": {}}
         for entry in await self._call(self._files.ls, self.url, detail=True):
-            if found := _NAME.fullmatch(entry["name"].rpartition("/")[2]):
-                sizes[found[2]][bytes.fromhex(found[1])] = int(entry["size"])
+            if match := _NAME.fullmatch(entry["name"].rpartition("/")[2]):
+                sizes[match[2]][bytes.fromhex(match[1])] = int(entry["size"])
         complete = {root: size for root, size in sizes["blob"].items() if root in sizes["meta"]}
         return complete, sizes["blob"].keys() ^ sizes["meta"].keys()
 

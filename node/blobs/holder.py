@@ -103,7 +103,7 @@ class BlobHolder:
             return
         self._was_registered = True
         self._hindered.clear()
-        self._judged = {name: found for name, found in self._judged.items() if blobs.status(state, name)}
+        self._judged = {name: verdict for name, verdict in self._judged.items() if blobs.status(state, name)}
         due = {name: placed for name, placed in blobs.PLACEMENTS.items(state) if Seat(account, False) in placed.seats}
         self._bases.forget_others(set(due))
         for name, placement in due.items():
@@ -196,10 +196,10 @@ class BlobHolder:
         """Fetch a blob from a peer, and return whether it arrived. One of the wrong size is not read."""
         try:
             async with self._fetches:
-                found = await self._node.find_owed_blob(item.root)
-                if found.size != item.size:
+                location = await self._node.find_owed_blob(item.root)
+                if location.size != item.size:
                     return False
-                async for _ in found.read(0, item.size):
+                async for _ in location.read(0, item.size):
                     pass
         except (BlobMissing, BlobUnavailable) as error:
             logger.info("cannot fetch blob %s: %s", item.root.hex(), error)

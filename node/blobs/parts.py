@@ -68,10 +68,10 @@ class Upload:
         for piece in read_pieces(self.path, 0, self.offset):
             hasher.update(piece)
             yield
-        found = hasher.finish()
-        if found != self.root:
+        actual_root = hasher.finish()
+        if actual_root != self.root:
             self.discard()
-            raise BlobMismatch(f"the {self.size} bytes hash to {found.hex()}, not to {self.root.hex()}")
+            raise BlobMismatch(f"the {self.size} bytes hash to {actual_root.hex()}, not to {self.root.hex()}")
         self._unit_roots = hasher.unit_roots
 
     def sync(self) -> None:

@@ -39,9 +39,9 @@ def check_samples(path: Path, data: DataSource) -> None:
         mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
         memoryview(content) as view,
     ):
-        found = root_of(_sample_roots(view, _find_fields(view, data), data.sample_count))
-    if found != data.root:
-        raise WrongSamples(f"the samples in it have the root {found.hex()}, and the task names {data.root.hex()}")
+        actual_root = root_of(_sample_roots(view, _find_fields(view, data), data.sample_count))
+    if actual_root != data.root:
+        raise WrongSamples(f"the samples in it have the root {actual_root.hex()}, and the task names {data.root.hex()}")
 
 
 def _sample_roots(view: memoryview, fields: list[tuple[int, int]], samples: int) -> Iterator[bytes]:
@@ -63,16 +63,16 @@ def _find_fields(view: memoryview, data: DataSource) -> list[tuple[int, int]]:
     header.pop("__metadata__", None)
     if set(header) != {field.name for field in data.fields}:
         raise WrongSamples(f"it has tensors {sorted(header)}, and the task {[field.name for field in data.fields]}")
-    found, spans = [], []
+    fields, spans = [], []
     for field in data.fields:
         size = tensor_bytes(field.dtype, field.shape)
         begin = _find_begin(header[field.name], field.dtype.upper(), [data.sample_count, *field.shape])
-        found.append((start + begin, size))
+        fields.append((start + begin, size))
         spans.append((begin, begin + data.sample_count * size))
     ends = [0, *(end for _, end in sorted(spans))]
     if [begin for begin, _ in sorted(spans)] != ends[:-1] or ends[-1] != len(view) - start:
         raise WrongSamples(f"its {len(view) - start} bytes after the header are not the tensors one after the other")
-    return found
+    return fields
 
 
 def _find_begin(entry: Any, dtype: str, shape: list[int]) -> int:

@@ -236,8 +236,8 @@ class BlobStore:
             data = self.path(root).with_suffix(UNITS_SUFFIX).read_bytes()
         except FileNotFoundError:
             return None
-        found = [data[at : at + 32] for at in range(0, len(data), 32)]
-        return found if len(data) == 32 * unit_count(self._entries[root].size) else None
+        roots = [data[at : at + 32] for at in range(0, len(data), 32)]
+        return roots if len(data) == 32 * unit_count(self._entries[root].size) else None
 
     async def index(self, root: bytes) -> list[bytes]:
         """Recompute a stored blob's unit roots, and return them. Raises as `pieces` does."""

@@ -215,8 +215,10 @@ class Indexes:
     def takings(self, account: bytes, now: int, days: int) -> Takings:
         """Return an account's earnings, slashes and fees on the day of ``now`` (milliseconds) and the ``days`` before
         it."""
-        found = (self._database.get(takings_key(account, now - day * DAY)) for day in range(min(days, now // DAY) + 1))
-        return sum((decode(data, Takings) for data in found if data is not None), NOTHING)
+        records = (
+            self._database.get(takings_key(account, now - day * DAY)) for day in range(min(days, now // DAY) + 1)
+        )
+        return sum((decode(data, Takings) for data in records if data is not None), NOTHING)
 
     def takings_since(self) -> int | None:
         """Return the time from which `takings` are known, or None before any payment."""

@@ -44,12 +44,12 @@ def account(node: NodeView, account: bytes) -> AccountDetailJson:
     """Return an account's balances, holds, next nonce, and roles as a worker or validator. A validator's entry includes
     its earnings."""
     state = node.ledger.state()
-    found = balances.ACCOUNTS.get(state, account)
-    money = found or balances.EMPTY
+    record = balances.ACCOUNTS.get(state, account)
+    money = record or balances.EMPTY
     return {
         "account": to_ss58(account),
         "publicKey": hex_of(account),
-        "exists": found is not None,
+        "exists": record is not None,
         "nonce": system.nonce(state, account),
         "free": str(money.free),
         "held": str(money.held),
@@ -59,7 +59,7 @@ def account(node: NodeView, account: bytes) -> AccountDetailJson:
     }
 
 
-def _holds(node: NodeView, state: State, account: bytes, held: int) -> Iterator[tuple[bytes, int]]:
+def _holds(node: NodeView, state: State, account: bytes, amount_held: int) -> Iterator[tuple[bytes, int]]:
     """Return (reason, amount) of all holds. Those that only an index can find are one sum without a reason."""
     bonds = (workers.bond_reason(role) for role in workers.ROLES)
     reasons = [staking.REASON, *bonds, blobs.HOLDER_REASON, governance.REASON, staking.REWARD_REASON, proxy.REASON]
@@ -69,11 +69,11 @@ def _holds(node: NodeView, state: State, account: bytes, held: int) -> Iterator[
         reasons += [key[len(prefix) :] for key, _ in islice(node.indexes.rows(prefix), MAX_HOLDS)]
     for reason in dict.fromkeys(reasons):
         amount = balances.held(state, account, reason)
-        held -= amount
+        amount_held -= amount
         if amount:
             yield reason, amount
-    if held:
-        yield b"other", held
+    if amount_held:
+        yield b"other", amount_held
 
 
 def _hold(reason: bytes, amount: int) -> HoldJson:
@@ -113,15 +113,15 @@ def account_history(
     def show(key: bytes, value: bytes) -> HistoryItemJson:
         height, index = place_of(key)
         mention = mention_of(value)
-        found = blocks.at_height(node.ledger, height)
+        executed = blocks.at_height(node.ledger, height)
         return {
             "block": hex(height),
-            "blockHash": hex_of(found.hash),
-            "time": found.time,
+            "blockHash": hex_of(executed.hash),
+            "time": executed.time,
             "index": index,
             "signed": mention.signed,
-            "extrinsic": _action(blocks.list_extrinsic(node.ledger, found, index)) if index >= 0 else None,
-            "events": [blocks.event_of(found, event) for event in mention.events],
+            "extrinsic": _action(blocks.list_extrinsic(node.ledger, executed, index)) if index >= 0 else None,
+            "events": [blocks.event_of(executed, event) for event in mention.events],
         }
 
     return rows_page(require_index(node), b"a" + account, limit, cursor, show)

@@ -63,8 +63,8 @@ def get_holder(node: NodeView, account: bytes) -> HolderJson | None:
     """Return an account's record as a holder, or null if it is not registered as one."""
     if node.indexes is not None:
         node.indexes.refresh()
-    found = blobs.HOLDERS.get(node.ledger.state(), account)
-    return None if found is None else render_holder(node, found)
+    holder = blobs.HOLDERS.get(node.ledger.state(), account)
+    return None if holder is None else render_holder(node, holder)
 
 
 @TABLE.method("blobs_receipts", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
@@ -94,7 +94,7 @@ def get_placement(node: NodeView, placement: bytes) -> PlacementDetailJson | Non
     """Return a placement with its committee, blobs and events, or null if it is unknown. The placement of a task's data
     has the task's id."""
     indexes = require_index(node)
-    found = detail(node, indexes, placement)
-    if found is None:
+    details = detail(node, indexes, placement)
+    if details is None:
         require_whole_index(indexes, f"placement {hex_of(placement)}")
-    return found
+    return details

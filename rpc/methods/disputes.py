@@ -72,7 +72,7 @@ def get_dispute(node: NodeView, dispute: int) -> DisputeDetailJson | None:
     is unknown. Fails with -32001 if the dispute was pruned and is older than the node's index."""
     indexes = require_index(node)
     state = node.ledger.state()
-    found = find_dispute(node, state, dispute)
-    if found is None and dispute < disputes.OLDEST.get(state):
+    record = find_dispute(node, state, dispute)
+    if record is None and dispute < disputes.OLDEST.get(state):
         raise Forgotten(f"dispute {dispute}", "query a node whose index covers the block in which it began")
-    return None if found is None else descent.detail(node, indexes, state, dispute, found)
+    return None if record is None else descent.detail(node, indexes, state, dispute, record)

@@ -142,12 +142,12 @@ def search(node: NodeView, query: str) -> list[MatchJson]:
     indexes = require_index(node)
     text = query.strip()
     beginning, cut, end = text.replace("...", "\N{HORIZONTAL ELLIPSIS}").partition("\N{HORIZONTAL ELLIPSIS}")
-    found = [*_search_numbers(node, text), *_search_account(node, text), *_search_names(node, indexes, text)]
-    found += _search_addresses(indexes, beginning, end)
-    found += [hit for hit in _search_hashes(node, indexes, beginning) if not cut or hit["id"].endswith(end.lower())]
-    if not found:
+    matches = [*_search_numbers(node, text), *_search_account(node, text), *_search_names(node, indexes, text)]
+    matches += _search_addresses(indexes, beginning, end)
+    matches += [hit for hit in _search_hashes(node, indexes, beginning) if not cut or hit["id"].endswith(end.lower())]
+    if not matches:
         require_whole_index(indexes, repr(text[:80]))
-    return found[:MAX_MATCHES]
+    return matches[:MAX_MATCHES]
 
 
 def _match(kind: Kind, id_: str, label: str) -> MatchJson:
@@ -183,13 +183,13 @@ def _search_addresses(indexes: Indexes, beginning: str, end: str) -> Iterator[Ma
         return
     first, last = (int.from_bytes(bound, "big") for bound in between)
     before = b"A" + (first - 1).to_bytes(32, "big") if first else b""
-    found = 0
+    match_count = 0
     for key, _ in islice(indexes.rows(b"A", before, newest_first=False), MAX_SCAN):
         address = to_ss58(key[1:])
-        if int.from_bytes(key[1:], "big") > last or found == MAX_MATCHES // 4:
+        if int.from_bytes(key[1:], "big") > last or match_count == MAX_MATCHES // 4:
             return
         if address.startswith(beginning) and address.endswith(end):
-            found += 1
+            match_count += 1
             yield _match("account", address, address)
 
 
@@ -238,7 +238,7 @@ def list_blocks(node: NodeView, limit: int | None, cursor: bytes | None) -> Page
                 continue
             return
 
-    return page_of(chain(), limit, lambda found: blocks.summarize(node.ledger, found))
+    return page_of(chain(), limit, lambda executed: blocks.summarize(node.ledger, executed))
 
 
 @TABLE.method("explorer_block", block=NUMBER_OR_HASH)
@@ -265,8 +265,8 @@ def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None
     indexes = require_index(node)
     place = indexes.extrinsic(hash)
     if place is not None:
-        found = blocks.at_height(node.ledger, place[0])
-        return blocks.extrinsic_of(node.ledger, found, place[1])
+        executed = blocks.at_height(node.ledger, place[0])
+        return blocks.extrinsic_of(node.ledger, executed, place[1])
     entry = node.pool.get(hash)
     if entry is None:
         require_whole_index(indexes, f"extrinsic {hex_of(hash)}")

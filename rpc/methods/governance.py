@@ -90,20 +90,20 @@ def referenda(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJs
     """List open referenda and those of the last year, newest first."""
     state = node.ledger.state()
     last = int.from_bytes(cursor, "big") if cursor else democracy.REFERENDUM_COUNT.get(state)
-    found = (
+    numbered = (
         (number.to_bytes(8, "big"), (number, referendum))
         for number in range(min(last, democracy.REFERENDUM_COUNT.get(state)) - 1, democracy.OLDEST.get(state) - 1, -1)
         if (referendum := democracy.REFERENDA.get(state, number)) is not None
     )
-    return page_of(found, limit, lambda pair: render_referendum(state, *pair))
+    return page_of(numbered, limit, lambda pair: render_referendum(state, *pair))
 
 
 @TABLE.method("governance_referendum", number=NUMBER)
 def referendum(node: NodeView, number: int) -> ReferendumJson | None:
     """Return a referendum by number, or null if there is none."""
     state = node.ledger.state()
-    found = democracy.REFERENDA.get(state, number)
-    return None if found is None else render_referendum(state, number, found)
+    record = democracy.REFERENDA.get(state, number)
+    return None if record is None else render_referendum(state, number, record)
 
 
 @TABLE.method("governance_council")
@@ -157,9 +157,9 @@ def _due_parts(state: State) -> list[DuePartJson]:
     """List the instalments that the treasury owes, the earliest first."""
     parts = list[DuePartJson]()
     for height, due in sorted(payments.DUES.pending(state), key=lambda item: (item[0], item[1].payment, item[1].part)):
-        found = payments.PAYMENTS.get(state, due.payment)
-        if found is not None:
-            pay = found.payment
+        payment = payments.PAYMENTS.get(state, due.payment)
+        if payment is not None:
+            pay = payment.payment
             parts.append(
                 {
                     "payment": due.payment,
@@ -208,7 +208,7 @@ def _round_up(blocks: int) -> int:
 def voter(node: NodeView, account: bytes) -> VoterJson:
     """Return an account's votes, delegation, council ballot and locks."""
     state = node.ledger.state()
-    found, ballot = democracy.voter_of(state, account), council.BALLOTS.get(state, account) or Ballot((), 0)
+    record, ballot = democracy.voter_of(state, account), council.BALLOTS.get(state, account) or Ballot((), 0)
     bonded = balances.pledgeable(state, account) if _is_version_4(state) else 0
     return {
         "account": to_ss58(account),
@@ -226,12 +226,12 @@ def voter(node: NodeView, account: bytes) -> VoterJson:
                 "amount": str(vote.amount),
                 "free": str(_free_from(state, vote)),
             }
-            for vote in found.votes
+            for vote in record.votes
         ],
-        "delegate": to_ss58(found.delegate) if found.delegate else None,
-        "delegated": str(found.amount),
-        "conviction": found.conviction,
-        "trusted": str(sum(found.trusted)),
+        "delegate": to_ss58(record.delegate) if record.delegate else None,
+        "delegated": str(record.amount),
+        "conviction": record.conviction,
+        "trusted": str(sum(record.trusted)),
         "ballot": [to_ss58(name) for name in ballot.names],
         "ballotAmount": str(council.weight_per_name(ballot) if _is_version_4(state) else ballot.amount),
         "ballotTotal": str(ballot.amount),
@@ -242,10 +242,10 @@ def voter(node: NodeView, account: bytes) -> VoterJson:
 
 def _free_from(state: State, vote: democracy.Cast) -> int:
     """Return when a vote's tokens unlock. For a running referendum, assume that it ends as it stands."""
-    found = democracy.REFERENDA.get(state, vote.referendum)
-    if found is None:
+    record = democracy.REFERENDA.get(state, vote.referendum)
+    if record is None:
         return 0  # forgotten, with all that its votes had locked
-    if found.status == democracy.ReferendumStatus.VOTING:
-        word = democracy.ReferendumStatus.PASSED if is_winning(state, found) else democracy.ReferendumStatus.REJECTED
-        found = replace(found, status=str(word))
-    return democracy.free_from(found, vote)
+    if record.status == democracy.ReferendumStatus.VOTING:
+        word = democracy.ReferendumStatus.PASSED if is_winning(state, record) else democracy.ReferendumStatus.REJECTED
+        record = replace(record, status=str(word))
+    return democracy.free_from(record, vote)

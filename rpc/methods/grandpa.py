@@ -33,10 +33,10 @@ def prove_finality(node: NodeView, number: int) -> FinalityProofJson | None:
     ``block`` is the justification's target, which may be a later block, and ``justification`` is the encoded record."""
     if number > node.ledger.finalized_number:
         return None
-    found = node.ledger.store.next_justification(number)
-    if found is None:
+    next_proof = node.ledger.store.next_justification(number)
+    if next_proof is None:
         return None
-    height, justification = found
+    height, justification = next_proof
     hash_ = node.ledger.hash_at(height)
     assert hash_ is not None, "a justification is stored together with its header"
     return {"number": hex(height), "block": hex_of(hash_), "justification": hex_of(justification)}

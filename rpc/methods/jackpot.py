@@ -74,7 +74,7 @@ def _tasks(indexes: Indexes, status: str, place: bytes) -> Iterator[tuple[bytes,
 
 def _show(state: State, name: bytes, board: Board, number: int) -> OpenWitnessJson:
     audit = board.audits[number]
-    found = jackpot.ROUNDS.get(state, RoundKey(name, board.attempt, number))
+    round_ = jackpot.ROUNDS.get(state, RoundKey(name, board.attempt, number))
     checked = proofs.checked_segments(tasks.require_task(state, name).spec, tasks.options_of(state, name), audit)
     return {
         "task": hex_of(name),
@@ -84,6 +84,6 @@ def _show(state: State, name: bytes, board: Board, number: int) -> OpenWitnessJs
         "segments": list(checked),
         "witness": hex_of(audit.witness),
         "jackpot": str(audit.jackpot),
-        "commitments": len(found.sealed) if found else 0,
-        "forced": found.forced if found and found.exposed else None,
+        "commitments": len(round_.sealed) if round_ else 0,
+        "forced": round_.forced if round_ and round_.exposed else None,
     }

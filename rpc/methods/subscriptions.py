@@ -191,8 +191,8 @@ def subscribe_changes(node: NodeView, prefixes: list[bytes]) -> Subscription[Has
 
 @lru_cache(maxsize=256)
 def _hashes_in(ledger: Ledger, block: bytes) -> frozenset[bytes]:
-    found = ledger.block(block)
-    return frozenset(extrinsic_hash(raw) for raw in found.body) if found else frozenset()
+    stored = ledger.block(block)
+    return frozenset(extrinsic_hash(raw) for raw in stored.body) if stored else frozenset()
 
 
 class Watch:

@@ -73,18 +73,18 @@ def estimate(
     except CodecError as error:
         raise InvalidParameter("options", str(error)) from None
     try:
-        found, price = price_as_of(rules, (spec, program, initProgram), network, asked)
+        result, price = price_as_of(rules, (spec, program, initProgram), network, asked)
         checked = check_bytes(program)
-        tasks.require_keepable(found, checked, network.blobs)
+        tasks.require_keepable(result, checked, network.blobs)
         if rules > system.FIRST_RULES:
-            require_paying(price, compute_reserves(found, price, checked, network, asked))
-        if found.base:
-            tasks.require_base(state, found)
+            require_paying(price, compute_reserves(result, price, checked, network, asked))
+        if result.base:
+            tasks.require_base(state, result)
     except DispatchError as error:
         parameter = "program or initProgram" if error.code == "InvalidProgram" else "spec"
         raise InvalidParameter(parameter, mark_padded_amounts(f"{error.code}: {error}")) from None
     audit = pool_as_of(state, (spec, program, initProgram), asked, submitter, allowlist)
-    assurance = tasks.assurance_of(found, price, network.market, asked)
+    assurance = tasks.assurance_of(result, price, network.market, asked)
     return render_record(price) | {
         "assurance": render_assurance(assurance, audit.pool if audit else None),
         "audit": render_record(audit) if audit else None,
@@ -120,12 +120,12 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
     if node.indexes is not None:
         node.indexes.refresh()
     state = node.ledger.state()
-    found = tasks.TASKS.get(state, task)
-    if found is None:
+    record = tasks.TASKS.get(state, task)
+    if record is None:
         pruned_tasks.require_remembered(node, task)
         return None
     return {
-        **task_views.detail(node, state, task, found),
+        **task_views.detail(node, state, task, record),
         "continuedBy": task_views.successors_of(node, task),
         "disputes": disputes_of_task(node, state, task),
     }
@@ -143,10 +143,10 @@ def get_proof(node: NodeView, task: bytes) -> ProofJson | None:
     """Return a task's latest proof with its segments and audits, or null if there is none. Fails with -32001 if it was
     pruned."""
     state = node.ledger.state()
-    found = tasks.TASKS.get(state, task)
+    record = tasks.TASKS.get(state, task)
     if pruned_tasks.is_forgotten(state, task):
         raise Forgotten(f"the proof of task {hex_of(task)}", "`tasks_get` returns the model's manifest")
-    return None if found is None else task_views.proof_of(node, state, task, found)
+    return None if record is None else task_views.proof_of(node, state, task, record)
 
 
 @TABLE.method("proofs_reports", task=HASH)

@@ -34,15 +34,15 @@ def list_workers(node: NodeView, role: str | None, limit: int | None, cursor: by
     state = node.ledger.state()
     if node.indexes is not None:
         node.indexes.refresh()
-    found = []
-    for each in (role,) if role else workers.ROLES:
-        for account in workers.ROSTER.get(state, each) or ():
-            worker = workers.WORKERS.get(state, (account, each))
+    ranked = []
+    for listed_role in (role,) if role else workers.ROLES:
+        for account in workers.ROSTER.get(state, listed_role) or ():
+            worker = workers.WORKERS.get(state, (account, listed_role))
             if worker is not None:
-                rank = (2**63 - 1 - worker.bond).to_bytes(8, "big") + account + each.encode()
-                found.append((rank, worker))
-    found.sort(key=lambda pair: pair[0])
-    rest = [(rank, worker) for rank, worker in found if cursor is None or rank > cursor]
+                rank = (2**63 - 1 - worker.bond).to_bytes(8, "big") + account + listed_role.encode()
+                ranked.append((rank, worker))
+    ranked.sort(key=lambda pair: pair[0])
+    rest = [(rank, worker) for rank, worker in ranked if cursor is None or rank > cursor]
     return page_of(rest, limit, lambda worker: render_worker(node, state, worker))
 
 
@@ -102,10 +102,10 @@ def get_standing(node: NodeView, account: bytes) -> WorkerStandingJson:
     }
 
 
-def _render_takings(found: Takings | None) -> TakingsJson | None:
-    if found is None:
+def _render_takings(totals: Takings | None) -> TakingsJson | None:
+    if totals is None:
         return None
-    return {"earned": str(found.earned), "slashed": str(found.slashed), "fees": str(found.fees)}
+    return {"earned": str(totals.earned), "slashed": str(totals.slashed), "fees": str(totals.fees)}
 
 
 @TABLE.method("workers_earnings", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
@@ -116,13 +116,13 @@ def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: byt
 
     def show(key: bytes, _: bytes) -> EarningJson:
         height, position = place_of(key)
-        found = blocks.at_height(node.ledger, height)
-        before, record = (registry.decode_event(found.outcome.events[at]) for at in (max(position - 1, 0), position))
+        executed = blocks.at_height(node.ledger, height)
+        before, record = (registry.decode_event(executed.outcome.events[at]) for at in (max(position - 1, 0), position))
         earning = next(candidate for candidate in earnings_of(record, before) if candidate.account == account)
         placed = indexes.placement(earning.about)
         return {
             "block": hex(height),
-            "time": found.time,
+            "time": executed.time,
             "task": hex_of(placed.task if placed else earning.about),
             "role": earning.role,
             "amount": str(earning.amount),

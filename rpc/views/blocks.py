@@ -76,28 +76,28 @@ def moment(ledger: Ledger, number: int) -> MomentJson:
     return {"block": hex(number), "time": time_at(ledger, number)}
 
 
-def is_final(ledger: Ledger, found: Found) -> bool:
+def is_final(ledger: Ledger, executed: Found) -> bool:
     """Return whether the block is finalized."""
-    return found.number <= ledger.finalized_number and ledger.store.hash_at(found.number) == found.hash
+    return executed.number <= ledger.finalized_number and ledger.store.hash_at(executed.number) == executed.hash
 
 
-def summarize(ledger: Ledger, found: Found) -> BlockSummaryJson:
+def summarize(ledger: Ledger, executed: Found) -> BlockSummaryJson:
     """Render a block's summary."""
-    header = found.block.header
+    header = executed.block.header
     slot = next((item for item in header.digest if isinstance(item, Slot)), None)
-    signed = [isinstance(decode_extrinsic(raw), Extrinsic) for raw in found.block.body]
-    failed = sum(not receipt.ok for receipt in found.outcome.receipts)
+    signed = [isinstance(decode_extrinsic(raw), Extrinsic) for raw in executed.block.body]
+    failed = sum(not receipt.ok for receipt in executed.outcome.receipts)
     return {
         "number": hex(header.number),
-        "hash": hex_of(found.hash),
+        "hash": hex_of(executed.hash),
         "parentHash": hex_of(header.parent),
-        "time": found.time,
+        "time": executed.time,
         "author": None if slot is None else to_ss58(_author_of(ledger, slot.author)),
         "slot": None if slot is None else str(slot.slot),
         "extrinsics": sum(signed),
         "failed": failed,
-        "events": len(found.outcome.events),
-        "finalized": is_final(ledger, found),
+        "events": len(executed.outcome.events),
+        "finalized": is_final(ledger, executed),
     }
 
 
@@ -106,25 +106,27 @@ def _author_of(ledger: Ledger, key: bytes) -> bytes:
     return session.KEY_OWNERS.get(ledger.state(), key) or key
 
 
-def detail(ledger: Ledger, found: Found) -> BlockDetailJson:
+def detail(ledger: Ledger, executed: Found) -> BlockDetailJson:
     """Render a block in full."""
     return {
-        **summarize(ledger, found),
-        "header": render_header(found.block.header),
-        "weight": str(sum(receipt.weight for receipt in found.outcome.receipts)),
-        "length": sum(map(len, found.block.body)),
-        "body": [_in_list(extrinsic_of(ledger, found, index)) for index in range(len(found.block.body))],
-        "hooks": [event_of(found, index) for index, event in enumerate(found.outcome.events) if event.extrinsic < 0],
+        **summarize(ledger, executed),
+        "header": render_header(executed.block.header),
+        "weight": str(sum(receipt.weight for receipt in executed.outcome.receipts)),
+        "length": sum(map(len, executed.block.body)),
+        "body": [_in_list(extrinsic_of(ledger, executed, index)) for index in range(len(executed.block.body))],
+        "hooks": [
+            event_of(executed, index) for index, event in enumerate(executed.outcome.events) if event.extrinsic < 0
+        ],
     }
 
 
-def event_of(found: Found, index: int) -> EventJson:
+def event_of(executed: Found, index: int) -> EventJson:
     """Render one event with its position."""
-    shown = render_event(index, found.outcome.events[index])
+    shown = render_event(index, executed.outcome.events[index])
     return {
-        "block": hex(found.number),
-        "blockHash": hex_of(found.hash),
-        "time": found.time,
+        "block": hex(executed.number),
+        "blockHash": hex_of(executed.hash),
+        "time": executed.time,
         "index": index,
         "extrinsic": shown["extrinsic"],
         "pallet": shown["pallet"],
@@ -133,40 +135,40 @@ def event_of(found: Found, index: int) -> EventJson:
     }
 
 
-def extrinsic_of(ledger: Ledger, found: Found, index: int) -> ExtrinsicJson:
+def extrinsic_of(ledger: Ledger, executed: Found, index: int) -> ExtrinsicJson:
     """Render one item of a block's body with its events."""
-    receipt = found.outcome.receipts[index]
+    receipt = executed.outcome.receipts[index]
     events = range(receipt.first_event, receipt.first_event + receipt.event_count)
-    return {**list_extrinsic(ledger, found, index), "events": [event_of(found, event) for event in events]}
+    return {**list_extrinsic(ledger, executed, index), "events": [event_of(executed, event) for event in events]}
 
 
 def _in_list(shown: ExtrinsicJson) -> ExtrinsicJson:
     return {**shown, "arguments": shorten(shown["arguments"])}
 
 
-def list_extrinsic(ledger: Ledger, found: Found, index: int) -> ListedExtrinsicJson:
+def list_extrinsic(ledger: Ledger, executed: Found, index: int) -> ListedExtrinsicJson:
     """Render one item of a block's body and its result, without its events."""
-    raw, receipt = found.block.body[index], found.outcome.receipts[index]
+    raw, receipt = executed.block.body[index], executed.outcome.receipts[index]
     return {
-        "block": hex(found.number),
-        "blockHash": hex_of(found.hash),
+        "block": hex(executed.number),
+        "blockHash": hex_of(executed.hash),
         "index": index,
-        "time": found.time,
+        "time": executed.time,
         **write_out(raw),
         "ok": receipt.ok,
         "error": render_error(receipt),
         "fee": str(receipt.fee),
         "weight": str(receipt.weight),
-        "finalized": is_final(ledger, found),
+        "finalized": is_final(ledger, executed),
     }
 
 
 def shorten(value: Any) -> Any:
     """Truncate long byte strings in rendered arguments: a list of extrinsics must not carry whole programs."""
     if isinstance(value, dict):
-        return {name: shorten(each) for name, each in value.items()}
+        return {name: shorten(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [shorten(each) for each in value]
+        return [shorten(item) for item in value]
     return value[: 2 + 2 * SHOWN_BYTES] if isinstance(value, str) and value.startswith("0x") else value
 
 

@@ -21,10 +21,10 @@ from solvent.runtime.state import State
 _SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
 
 
-def show_decimal(value: int, one: int) -> str:
-    """Format ``value / one`` without trailing zeros. ``one`` is a power of ten."""
-    whole, rest = divmod(value, one)
-    digits = str(rest).zfill(len(str(one)) - 1).rstrip("0")
+def show_decimal(value: int, unit: int) -> str:
+    """Format ``value / one`` without trailing zeros. ``unit`` is a power of ten."""
+    whole, rest = divmod(value, unit)
+    digits = str(rest).zfill(len(str(unit)) - 1).rstrip("0")
     return f"{whole:,}.{digits}" if digits else f"{whole:,}"
 
 

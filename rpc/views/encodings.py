@@ -38,15 +38,15 @@ def describe_encoding(kind: Any) -> TypeJson:
     if origin is Annotated:
         return _bounded(describe_encoding(arguments[0]), arguments[1])
     if origin in (Union, types.UnionType):
-        return {"name": "Either", "items": [describe_encoding(each) for each in arguments]}
+        return {"name": "Either", "items": [describe_encoding(argument) for argument in arguments]}
     if origin is Literal:
         return {"name": "Word", "words": list(arguments)}
     if origin is tuple and arguments[1:] == (...,):
         return {"name": "List", "items": [describe_encoding(arguments[0])]}
     if origin is tuple:
-        return {"name": "Tuple", "items": [describe_encoding(each) for each in arguments]}
+        return {"name": "Tuple", "items": [describe_encoding(argument) for argument in arguments]}
     if isinstance(kind, type) and issubclass(kind, StrEnum):
-        return {"name": "Word", "words": [str(each) for each in kind]}
+        return {"name": "Word", "words": [str(member) for member in kind]}
     if isinstance(kind, type) and issubclass(kind, Record):
         fields = get_type_hints(kind, include_extras=True)
         described: list[TypedFieldJson] = [

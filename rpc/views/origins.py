@@ -19,16 +19,16 @@ def origins_of(state: State, name: bytes) -> list[OriginJson]:
     """Return the graph of the tasks that a task merged, recursively; empty if it merged none."""
     if not proofs.ORIGINS.get(state, name):
         return []
-    found, bases, ahead = dict[bytes, OriginJson](), dict[bytes, list[bytes]](), [name]
-    while ahead and len(found) < MOST_ORIGINS:
+    rendered, bases, ahead = dict[bytes, OriginJson](), dict[bytes, list[bytes]](), [name]
+    while ahead and len(rendered) < MOST_ORIGINS:
         task_id = ahead.pop(0)
         task = tasks.TASKS.get(state, task_id)
-        if task_id in found or task is None:
+        if task_id in rendered or task is None:
             continue
         origins = proofs.ORIGINS.get(state, task_id) or ()
         bases[task_id] = [origin.base for origin in origins]
         ahead += bases[task_id]
-        found[task_id] = {
+        rendered[task_id] = {
             "task": hex_of(task_id),
             "name": tasks.NAMES.get(state, task_id),
             "status": task.status,
@@ -38,10 +38,10 @@ def origins_of(state: State, name: bytes) -> list[OriginJson]:
             "footing": "proven",
             "madeOf": [{"task": hex_of(origin.base), "tensors": origin.tensors} for origin in origins],
         }
-    footings = find_footings(state, list(found))
+    footings = find_footings(state, list(rendered))
     for task_id, distance in _distances(name, bases).items():
-        found[task_id]["distance"], found[task_id]["footing"] = distance, footings[task_id]
-    return list(found.values())
+        rendered[task_id]["distance"], rendered[task_id]["footing"] = distance, footings[task_id]
+    return list(rendered.values())
 
 
 def _distances(name: bytes, bases: Mapping[bytes, Sequence[bytes]]) -> dict[bytes, int]:
@@ -57,9 +57,9 @@ def _distances(name: bytes, bases: Mapping[bytes, Sequence[bytes]]) -> dict[byte
         order.append(task_id)
 
     visit(name)
-    found = {name: 0}
+    distance_of = {name: 0}
     for task_id in reversed(order):  # who was made of others comes before these
         for base in bases[task_id]:
             if base in bases and base != name:
-                found[base] = max(found.get(base, 0), found[task_id] + 1)
-    return found
+                distance_of[base] = max(distance_of.get(base, 0), distance_of[task_id] + 1)
+    return distance_of

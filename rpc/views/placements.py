@@ -46,15 +46,15 @@ def summarize(node: NodeView, indexes: Indexes, name: bytes) -> PlacementJson | 
     if row is None:
         return None
     state = node.ledger.state()
-    found = blobs.PLACEMENTS.get(state, name)
+    placement = blobs.PLACEMENTS.get(state, name)
     opened = blocks.at_height(node.ledger, row.height)
     event: Any = registry.decode_event(opened.outcome.events[row.position])
-    live = found if found is not None and found.status in OPEN else None
+    live = placement if placement is not None and placement.status in OPEN else None
     return {
         "placement": hex_of(name),
         "task": hex_of(row.task),
         "segment": row.segment or None,
-        "status": found.status if found is not None else "released",
+        "status": placement.status if placement is not None else "released",
         "opened": {"block": hex(row.height), "time": opened.time},
         "payer": to_ss58(event.payer),
         "blobs": event.items,
@@ -73,8 +73,8 @@ def _seats(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow, liv
     if live is not None:
         return [{"holder": to_ss58(seat.holder), "signed": seat.signed} for seat in live.seats]
     kept: dict[bytes, None] = {}
-    for found, position in _events(node, indexes, name, row):
-        match registry.decode_event(found.outcome.events[position]):
+    for executed, position in _events(node, indexes, name, row):
+        match registry.decode_event(executed.outcome.events[position]):
             case ReceiptSigned(holder=holder):
                 kept[holder] = None
             case ChunkRefused(holder=holder):
@@ -115,7 +115,7 @@ def detail(node: NodeView, indexes: Indexes, name: bytes) -> PlacementDetailJson
             for key, challenge in open_now
             if key.placement == name
         ],
-        "events": [blocks.event_of(found, position) for found, position in _events(node, indexes, name, row)],
+        "events": [blocks.event_of(executed, position) for executed, position in _events(node, indexes, name, row)],
     }
 
 
@@ -126,8 +126,8 @@ def render_demand(node: NodeView, indexes: Indexes, state: State, place: bytes) 
         return None
     row: DemandRow = decode(data, DemandRow)
     height, position = place_of(place)
-    found = blocks.at_height(node.ledger, height)
-    event: Any = registry.decode_event(found.outcome.events[position])
+    executed = blocks.at_height(node.ledger, height)
+    event: Any = registry.decode_event(executed.outcome.events[position])
     current = disputes.DEMANDS.get(state, disputes.DemandKey(row.task, row.segment))
     if indexes.get(demand_key(row.task, row.segment)) != place:
         current = None
@@ -143,7 +143,7 @@ def render_demand(node: NodeView, indexes: Indexes, state: State, place: bytes) 
         "status": status,
         "demander": to_ss58(event.demander),
         "byVerifier": event.by_verifier,
-        "opened": {"block": hex(height), "time": found.time},
+        "opened": {"block": hex(height), "time": executed.time},
         "ended": blocks.moment(node.ledger, row.ended) if row.ended else None,
         "deadline": str(event.deadline),
         "placement": summarize(node, indexes, current.placement) if current and current.answered else None,

@@ -124,20 +124,22 @@ def _shortage(state: State, name: bytes, task: Task) -> ObjectJson | None:
 
 def readers_of(state: State, name: bytes) -> ReadersJson | None:
     """Return a private task's allowlist, or None for a public task."""
-    found = groups.READERS.get(state, name)
-    if found is None:
+    readers = groups.READERS.get(state, name)
+    if readers is None:
         return None
-    others = list(dict.fromkeys(to_ss58(reader.account) for reader in found.keys if reader.account != found.submitter))
-    return {"group": found.group or None, "accounts": others}
+    others = list(
+        dict.fromkeys(to_ss58(reader.account) for reader in readers.keys if reader.account != readers.submitter)
+    )
+    return {"group": readers.group or None, "accounts": others}
 
 
 def lineage_of(state: State, task: Task) -> list[AncestorJson]:
     """Return the settled tasks that a task descends from, the one that it continues first."""
-    found: list[AncestorJson] = []
+    ancestors: list[AncestorJson] = []
     name = task.spec.base
-    while name and len(found) < MOST_ANCESTORS:
+    while name and len(ancestors) < MOST_ANCESTORS:
         base = tasks.require_task(state, name)
-        found.append(
+        ancestors.append(
             {
                 "task": hex_of(name),
                 "mode": base.spec.mode,
@@ -147,7 +149,7 @@ def lineage_of(state: State, task: Task) -> list[AncestorJson]:
             }
         )
         name = base.spec.base
-    return found
+    return ancestors
 
 
 def brought_by(state: State, name: bytes) -> BroughtJson | None:
@@ -174,15 +176,15 @@ def successors_of(node: NodeView, name: bytes) -> list[HashJson]:
 def profile_of(state: State, name: bytes, task: Task) -> ProfileJson | None:
     """Return the latest noise profile of a tolerant task."""
     key = profiles.ProfileKey(name, profiles.LATEST.get(state, name) or b"")
-    profile, found = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
+    profile, findings = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
     if profile is None:
         return None
-    worst, checked = found.worst if found else None, checked_program(state, task.spec.program)
+    worst, checked = findings.worst if findings else None, checked_program(state, task.spec.program)
     is_tensor = worst is not None and checked is not None and worst.tensor < len(checked.state)
     return {
         "verifier": to_ss58(key.verifier),
         "status": profile.status,
-        "fit": found.fit if found else None,
+        "fit": findings.fit if findings else None,
         "tensor": checked.state[worst.tensor][0] if checked and worst and is_tensor else None,
         "distance": str(worst.distance) if worst else None,
         "threshold": str(worst.threshold) if worst else None,
@@ -213,13 +215,13 @@ def reports_of(state: State, name: bytes) -> list[ReportJson]:
     task, board = tasks.TASKS.get(state, name), proofs.AUDITS.get(state, name)
     if task is None or board is None or task.spec.mode != tasks.TOLERANT:
         return []
-    checked, found = checked_program(state, task.spec.program), []
+    checked, rendered = checked_program(state, task.spec.program), []
     for audit in board.audits:
         for segment in range(1, segment_count(task.spec)):
             report = reports.REPORTS.get(state, reports.ReportKey(name, board.attempt, audit.verifier, segment))
             if report is not None and checked is not None:
-                found.append(_report(audit, segment, report, checked))
-    return found
+                rendered.append(_report(audit, segment, report, checked))
+    return rendered
 
 
 def _report(audit: proofs.Audit, segment: int, report: reports.Report, checked: CheckedProgram) -> ReportJson:
@@ -323,8 +325,8 @@ def _render_program(data: bytes) -> ProgramJson:
         )
     ]
     inputs: list[InputJson] = [
-        {"value": value, "kind": given.kind, "name": given.name, **shape_of(given.dtype, given.shape)}
-        for value, given in enumerate(checked.program.inputs)
+        {"value": value, "kind": spec.kind, "name": spec.name, **shape_of(spec.dtype, spec.shape)}
+        for value, spec in enumerate(checked.program.inputs)
     ]
     return {
         "inputs": inputs,

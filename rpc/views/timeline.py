@@ -74,11 +74,11 @@ def _rows(indexes: Indexes, task: bytes, after: bytes) -> Iterator[tuple[bytes, 
 def entry_of(node: NodeView, key: bytes, value: bytes) -> TimelineEntryJson:
     """Render one timeline entry from its row."""
     height, position = place_of(key)
-    found = blocks.at_height(node.ledger, height)
-    shown = blocks.event_of(found, position)
+    executed = blocks.at_height(node.ledger, height)
+    shown = blocks.event_of(executed, position)
     signer, hash_ = None, None
     if shown["extrinsic"] >= 0:
-        raw = found.block.body[shown["extrinsic"]]
+        raw = executed.block.body[shown["extrinsic"]]
         item = decode_extrinsic(raw)
         if isinstance(item, Extrinsic):
             signer, hash_ = to_ss58(unwrap(item.call)[0] or item.signer), hex_of(extrinsic_hash(raw))

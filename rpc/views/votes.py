@@ -28,42 +28,44 @@ def render_proposal(state: State, number: int, proposal: Proposal) -> ProposalJs
     }
 
 
-def is_open(found: Referendum) -> bool:
+def is_open(referendum: Referendum) -> bool:
     """Return whether its result may still take effect."""
-    return found.status in (democracy.ReferendumStatus.VOTING, democracy.ReferendumStatus.PASSED)
+    return referendum.status in (democracy.ReferendumStatus.VOTING, democracy.ReferendumStatus.PASSED)
 
 
-def electorate_of(state: State, found: Referendum) -> int:
+def electorate_of(state: State, referendum: Referendum) -> int:
     """Return the total issuance at the end of the vote, or at present."""
-    return found.electorate or balances.ISSUANCE.get(state)
+    return referendum.electorate or balances.ISSUANCE.get(state)
 
 
-def is_winning(state: State, found: Referendum) -> bool:
+def is_winning(state: State, referendum: Referendum) -> bool:
     """Return whether the vote was carried, or would be if it ended now."""
-    if found.status != democracy.ReferendumStatus.VOTING:
-        return found.status in democracy.CARRIED
-    return democracy.is_carried(found.threshold, found.ayes, found.nays, electorate_of(state, found))
+    if referendum.status != democracy.ReferendumStatus.VOTING:
+        return referendum.status in democracy.CARRIED
+    return democracy.is_carried(
+        referendum.threshold, referendum.ayes, referendum.nays, electorate_of(state, referendum)
+    )
 
 
-def render_referendum(state: State, number: int, found: Referendum) -> ReferendumJson:
-    ayes, nays = democracy.count(found.ayes), democracy.count(found.nays)
-    turnout, electorate = sum(found.ayes) + sum(found.nays), electorate_of(state, found)
+def render_referendum(state: State, number: int, referendum: Referendum) -> ReferendumJson:
+    ayes, nays = democracy.count(referendum.ayes), democracy.count(referendum.nays)
+    turnout, electorate = sum(referendum.ayes) + sum(referendum.nays), electorate_of(state, referendum)
     return {
         "number": number,
-        "decision": render_decision(state, found.decision, is_open(found)),
-        "status": found.status,
-        "threshold": found.threshold,  # type: ignore[typeddict-item]
-        "origin": found.origin,  # type: ignore[typeddict-item]
-        "begun": str(found.begun),
-        "end": str(found.end),
-        "effective": str(found.end + found.delay),
+        "decision": render_decision(state, referendum.decision, is_open(referendum)),
+        "status": referendum.status,
+        "threshold": referendum.threshold,  # type: ignore[typeddict-item]
+        "origin": referendum.origin,  # type: ignore[typeddict-item]
+        "begun": str(referendum.begun),
+        "end": str(referendum.end),
+        "effective": str(referendum.end + referendum.delay),
         "ayes": str(ayes // 10),
         "nays": str(nays // 10),
         "turnout": str(turnout),
         "electorate": str(electorate),
         "share": PARTS * ayes // (ayes + nays) if ayes + nays else 0,
-        "needed": democracy.needed_share(found.threshold, turnout, electorate),
-        "carried": is_winning(state, found),
+        "needed": democracy.needed_share(referendum.threshold, turnout, electorate),
+        "carried": is_winning(state, referendum),
     }
 
 

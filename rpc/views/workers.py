@@ -40,13 +40,13 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
 def workers_of(node: NodeView, account: bytes) -> list[WorkerJson]:
     """Render an account in each of its worker roles."""
     state = node.ledger.state()
-    found = [workers.WORKERS.get(state, (account, role)) for role in workers.ROLES]
-    return [render_worker(node, state, worker) for worker in found if worker is not None]
+    records = [workers.WORKERS.get(state, (account, role)) for role in workers.ROLES]
+    return [render_worker(node, state, worker) for worker in records if worker is not None]
 
 
 def standings_of(state: State, account: bytes) -> list[Standing]:
     """Return an account's eligibility in each of its worker roles."""
-    network, clock, found = system.parameters(state), system.CLOCK.get(state), []
+    network, clock, eligibilities = system.parameters(state), system.CLOCK.get(state), []
     for role in workers.ROLES:
         worker = workers.WORKERS.get(state, (account, role))
         if worker is not None:
@@ -54,8 +54,8 @@ def standings_of(state: State, account: bytes) -> list[Standing]:
             leaving = workers.UNBONDING.get(state, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
             agreed = workers.TERMS.get(state, (account, role)), workers.PAUSED.contains(state, (account, role))
-            found.append(Standing(worker, rules, leaving, network, clock, *agreed))
-    return found
+            eligibilities.append(Standing(worker, rules, leaving, network, clock, *agreed))
+    return eligibilities
 
 
 def latest_reasons(node: NodeView, state: State, standing: Standing) -> Counter[str]:

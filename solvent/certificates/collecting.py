@@ -51,34 +51,34 @@ def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = ()
             break
         except NotSettled as error:
             _wait_for_finality(client, error.task, deadline)
-    pruned = [one.id for one in lineage.values() if one.record and one.replays is None]
+    pruned = [settled.id for settled in lineage.values() if settled.record and settled.replays is None]
     archived = tuple(filter(None, (_read_archived(client, state, task) for task in pruned)))
     known = {hash_program(data): data for data in programs}
-    named = {root: one.id for one in lineage.values() for root in list_programs(one.spec)}
-    found = (
+    named = {root: settled.id for settled in lineage.values() for root in list_programs(settled.spec)}
+    groups = (
         known.get(root) or client.read(tasks.PROGRAMS, root) or _read_pruned(client, state, task, tasks.PROGRAMS, root)
         for root, task in named.items()
     )
     genesis = genesis_header(tree.root)
-    return Evidence(name, genesis, founders, tuple(blocks), entries, archived, tuple(filter(None, found)))
+    return Evidence(name, genesis, founders, tuple(blocks), entries, archived, tuple(filter(None, groups)))
 
 
 def prove_lineage(client: Client, head: Header, name: bytes) -> list[Entries]:
     """Fetch the entries of a task and of each of its ancestors in the state of a block, with their proofs."""
     names, groups = [name], []
-    for one in names:
-        groups.append(_prove(client, head, [stored.key(one) for stored in TASK_MAPS]))
+    for task_id in names:
+        groups.append(_prove(client, head, [stored.key(task_id) for stored in TASK_MAPS]))
         state = verify_entries(head, groups[-1:])
-        task = tasks.TASKS.get(state, one)
-        bases = list_bases(task.spec, proofs.ORIGINS.get(state, one) or ()) if task else []
+        task = tasks.TASKS.get(state, task_id)
+        bases = list_bases(task.spec, proofs.ORIGINS.get(state, task_id) or ()) if task else []
         names += [base for base in dict(bases) if base not in names]
     return groups
 
 
 def _prove(client: Client, head: Header, keys: Sequence[bytes]) -> Entries:
     asked = [[show_hash(key) for key in keys], show_hash(header_hash(head))]
-    [found], answer = client.batch([("state_queryStorageAt", asked), ("state_getReadProof", asked)])
-    values = tuple((bytes_of_hex(key), bytes_of_hex(value or "0x")) for key, value in found["changes"])
+    [change_set], answer = client.batch([("state_queryStorageAt", asked), ("state_getReadProof", asked)])
+    values = tuple((bytes_of_hex(key), bytes_of_hex(value or "0x")) for key, value in change_set["changes"])
     return Entries(values, decode(bytes_of_hex(answer["proof"][0]), merkle.Proof))
 
 
@@ -93,7 +93,7 @@ def _follow(client: Client, first: State, known: list[Finalized]) -> list[Finali
             blocks.append(Finalized(decode(bytes_of_hex(step["header"]), Header), bytes_of_hex(step["justification"])))
         if answer["complete"] or not answer["steps"]:
             break
-    changes = [one for one in blocks[:-1] if any(isinstance(item, NextAuthorities) for item in one.header.digest)]
+    changes = [block for block in blocks[:-1] if any(isinstance(item, NextAuthorities) for item in block.header.digest)]
     return changes + blocks[-1:]
 
 

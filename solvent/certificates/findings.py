@@ -73,7 +73,7 @@ def show_some(names: Sequence[str]) -> str:
 
 def show_runs(segments: Iterable[int]) -> str:
     """List ascending numbers, with three or more consecutive ones as a range."""
-    runs = [[one for _, one in run] for _, run in groupby(enumerate(segments), lambda pair: pair[1] - pair[0])]
+    runs = [[number for _, number in run] for _, run in groupby(enumerate(segments), lambda pair: pair[1] - pair[0])]
     return ", ".join(f"{run[0]} to {run[-1]}" if len(run) > 2 else ", ".join(map(str, run)) for run in runs)
 
 
@@ -93,15 +93,20 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
         yield from _describe_task(last)
     else:
         yield from _describe_lineage(lineage)
-    for start in dict.fromkeys(one.spec.start for one in lineage if not one.spec.base and not one.origins):
+    for start in dict.fromkeys(
+        settled.spec.start for settled in lineage if not settled.spec.base and not settled.origins
+    ):
         if start == EMPTY_STATE_ROOT:
             yield "No weights were uploaded: the init program draws the first ones at random, or contains them."
         else:
             yield f"Training started from uploaded weights with the root {show_hash(start)}."
     for url in _list_base_models(certified):
         yield f"The submitter named {quote(url)} as the base model."
-    if known := [one for one in lineage if one.replays is not None]:
-        replayed, total = sum(len(one.replayed) for one in known), sum(len(one.segments) for one in known)
+    if known := [settled for settled in lineage if settled.replays is not None]:
+        replayed, total = (
+            sum(len(settled.replayed) for settled in known),
+            sum(len(settled.segments) for settled in known),
+        )
         yield f"Verifiers vouched for {replayed:,} of {count(total, 'segment')}, and no dispute refuted the result."
     pools = [(task.drawn.pool, task) for task in lineage if task.drawn]
     if pools:
@@ -111,21 +116,21 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
 
 
 def _list_base_models(certified: Certified) -> list[str]:
-    return list(dict.fromkeys(one.base_url for one in certified.lineage.values() if one.base_url))
+    return list(dict.fromkeys(settled.base_url for settled in certified.lineage.values() if settled.base_url))
 
 
-def _describe_task(one: SettledTask) -> Iterator[str]:
-    spec, estimate = one.spec, one.task.estimate
+def _describe_task(settled: SettledTask) -> Iterator[str]:
+    spec, estimate = settled.spec, settled.task.estimate
     yield (
         f"The task specifies {count(spec.steps, 'step')} in batches of {spec.data.batch_size:,}, on "
         f"{count(spec.data.sample_count, 'sample')} with the root {show_hash(spec.data.root)}."
     )
-    yield f"Solver {to_ss58(one.task.solver)} trained it{_show_stake(one.stake)}."
-    for verifier, segments, stake in one.replays or ():
+    yield f"Solver {to_ss58(settled.task.solver)} trained it{_show_stake(settled.stake)}."
+    for verifier, segments, stake in settled.replays or ():
         yield f"Verifier {to_ss58(verifier)} passed segments {show_runs(segments)}{_show_stake(stake)}."
-    if one.replays is None and one.is_audited:
+    if settled.replays is None and settled.is_audited:
         yield "At least one verifier passed its audit."
-    if one.stake is None:
+    if settled.stake is None:
         yield (
             f"At its price limit, the task required stakes of {show_amount(estimate.solver_lock)} from the solver and "
             f"{show_amount(estimate.verifier_lock)} from each verifier."
@@ -137,14 +142,16 @@ def _show_stake(units: int | None) -> str:
 
 
 def _describe_lineage(lineage: list[SettledTask]) -> Iterator[str]:
-    solvers = {one.task.solver for one in lineage}
-    verifiers = {replay.verifier for one in lineage for replay in one.replays or ()}
-    continued, merged = sum(bool(one.spec.base) for one in lineage), sum(bool(one.origins) for one in lineage)
+    solvers = {settled.task.solver for settled in lineage}
+    verifiers = {replay.verifier for settled in lineage for replay in settled.replays or ()}
+    continued = sum(bool(settled.spec.base) for settled in lineage)
+    merged = sum(bool(settled.origins) for settled in lineage)
+    steps = sum(settled.spec.steps for settled in lineage)
     yield (
         f"The model was made in {len(lineage):,} tasks, all settled: {continued:,} continued another task, and "
-        f"{merged:,} started from tensors of others. They specify {sum(one.spec.steps for one in lineage):,} steps."
+        f"{merged:,} started from tensors of others. They specify {steps:,} steps."
     )
-    stakes = [one.stake for one in lineage if one.stake is not None]
+    stakes = [settled.stake for settled in lineage if settled.stake is not None]
     least = f" The smallest solver stake was {show_amount(min(stakes))}." if len(stakes) == len(lineage) else ""
     yield f"The certificate names {count(len(solvers), 'solver')} and {count(len(verifiers), 'verifier')}.{least}"
 
@@ -208,16 +215,18 @@ def describe_trust_in_workers(certified: Certified) -> Iterator[str]:
     """Yield the assumptions that a replay of the whole training makes unnecessary."""
     lineage = certified.lineage.values()
     yield "The verifiers replayed the segments that they passed, and did not collude with the solver."
-    if unchecked := sum(len(one.segments) - len(one.replayed) for one in lineage if one.replays is not None):
+    if unchecked := sum(
+        len(settled.segments) - len(settled.replayed) for settled in lineage if settled.replays is not None
+    ):
         yield (
             f"The solver computed the {count(unchecked, 'segment')} that no verifier replayed. One false segment is "
             "enough to plant any weights; the risk of losing the stake deters that, but does not rule it out."
         )
-    if any(one.replays is None for one in lineage):
+    if any(settled.replays is None for settled in lineage):
         yield "The solver computed the segments that no verifier replayed. Their number is unknown."
-    if any(one.spec.mode == tasks.TOLERANT for one in lineage):
+    if any(settled.spec.mode == tasks.TOLERANT for settled in lineage):
         yield "Deviations within the tolerance are harmless: in tolerant mode, replays do not compare bits."
-    if any(one.is_private for one in lineage):
+    if any(settled.is_private for settled in lineage):
         yield "The submitter's choice of workers was fair: nobody else could audit or challenge a private task."
 
 
@@ -233,7 +242,7 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
         yield "This is a development chain. One party controls it, so it proves nothing about independence."
     if weights.model_format.has_configuration and not weights.model_format.preprocessing_files:
         yield NO_TOKENIZER
-    if unaudited := [one for one in lineage if not one.is_audited]:
+    if unaudited := [settled for settled in lineage if not settled.is_audited]:
         yield f"No verifier audited {which(unaudited)}."
     if unknown := [task for task in lineage if task.is_audited and task.drawn is None]:
         yield (
@@ -241,12 +250,16 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
             "stake. Runtime versions before 5 do not record it, and a certificate can leave it out."
         )
     yield from warn_of_pools(lineage)
-    if own := [one for one in lineage if one.task.submitter in {one.task.solver, *(x[0] for x in one.replays or ())}]:
+    if own := [
+        settled
+        for settled in lineage
+        if settled.task.submitter in {settled.task.solver, *(x[0] for x in settled.replays or ())}
+    ]:
         yield f"The submitter's own account trained or audited {which(own)}."
-    if mixed := [one for one in lineage if one.origins and not is_fully_traced(certified, one)]:
+    if mixed := [settled for settled in lineage if settled.origins and not is_fully_traced(certified, settled)]:
         yield f"Some starting tensors of {which(mixed)} are not shown to come from other tasks."
-    if reduced := [one for one in lineage if certified.list_lacking(one)]:
-        lacking = {part for one in reduced for part in certified.list_lacking(one)}
+    if reduced := [settled for settled in lineage if certified.list_lacking(settled)]:
+        lacking = {part for settled in reduced for part in certified.list_lacking(settled)}
         named = "; ".join(words for part, words in LACKING.items() if part in lacking)
         yield f"Reduced certificate. For {which(reduced)} it lacks: {named}."
 
@@ -268,8 +281,8 @@ def warn_of_pools(lineage: Iterable[SettledTask]) -> Iterator[str]:
             )
 
 
-def is_fully_traced(certified: Certified, one: SettledTask) -> bool:
+def is_fully_traced(certified: Certified, settled: SettledTask) -> bool:
     """Return whether the origins cover every tensor that the task's init program reads."""
-    init = certified.programs.get(one.spec.init_program)
-    traced = sum(origin.tensors for origin in one.origins)
-    return init is not None and traced == sum(given.kind == "state" for given in decode_program(init).inputs)
+    init = certified.programs.get(settled.spec.init_program)
+    traced = sum(origin.tensors for origin in settled.origins)
+    return init is not None and traced == sum(spec.kind == "state" for spec in decode_program(init).inputs)

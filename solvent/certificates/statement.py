@@ -129,32 +129,35 @@ def build_claims(certified: Certified) -> dict[str, Any]:
     block = {"number": chain.number, "hash": show_hash(chain.block), "time": chain.time}
     return {
         "chain": {"id": chain.id, "genesis": show_hash(chain.genesis), "block": block},
-        "tasks": [{**_describe_task(one), "lacks": certified.list_lacking(one)} for one in certified.lineage.values()],
+        "tasks": [
+            {**_describe_task(settled), "lacks": certified.list_lacking(settled)}
+            for settled in certified.lineage.values()
+        ],
     }
 
 
-def _describe_task(one: SettledTask) -> dict[str, Any]:
+def _describe_task(settled: SettledTask) -> dict[str, Any]:
     replays = [
         {"verifier": to_ss58(verifier), "segments": list(segments), "stake": _show_amount(stake)}
-        for verifier, segments, stake in one.replays or ()
+        for verifier, segments, stake in settled.replays or ()
     ]
     claims = {
-        "id": show_hash(one.id),
-        "root": show_hash(one.task.final_root),
-        "submitter": to_ss58(one.task.submitter),
-        "solver": to_ss58(one.task.solver),
-        "stake": _show_amount(one.stake),
-        "private": one.is_private,
-        "audited": one.is_audited,
-        "record": _render(one.record),
-        "spec": _render(one.spec),
-        "base_model": one.base_url or None,
-        "origins": _render(one.origins),
-        "checkpoints": _render(one.checkpoints),
-        "replays": None if one.replays is None else replays,
+        "id": show_hash(settled.id),
+        "root": show_hash(settled.task.final_root),
+        "submitter": to_ss58(settled.task.submitter),
+        "solver": to_ss58(settled.task.solver),
+        "stake": _show_amount(settled.stake),
+        "private": settled.is_private,
+        "audited": settled.is_audited,
+        "record": _render(settled.record),
+        "spec": _render(settled.spec),
+        "base_model": settled.base_url or None,
+        "origins": _render(settled.origins),
+        "checkpoints": _render(settled.checkpoints),
+        "replays": None if settled.replays is None else replays,
     }
-    if one.drawn is not None:
-        claims["pool"] = render_drawn(one.drawn)
+    if settled.drawn is not None:
+        claims["pool"] = render_drawn(settled.drawn)
     return claims
 
 

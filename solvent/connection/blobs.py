@@ -106,9 +106,11 @@ def put_blob(
         headers = {"Authorization": authorization, "Content-Length": str(size - offset)}
         if offset:
             headers["Content-Range"] = f"bytes {offset}-{size - 1}/{size}"
-        content, usual = _pieces(data, offset), node.http.timeout
-        patience = None if usual.read is None else usual.read + size / CHECKED_BYTES
-        longer = httpx.Timeout(connect=usual.connect, read=patience, write=usual.write, pool=usual.pool)
+        content, default_timeout = _pieces(data, offset), node.http.timeout
+        patience = None if default_timeout.read is None else default_timeout.read + size / CHECKED_BYTES
+        longer = httpx.Timeout(
+            connect=default_timeout.connect, read=patience, write=default_timeout.write, pool=default_timeout.pool
+        )
         answer = node.http.put(f"/blobs/{root.hex()}", content=content, headers=headers, timeout=longer)
         require_node(answer)
         if answer.status_code in (200, 201):

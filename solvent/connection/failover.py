@@ -196,9 +196,9 @@ def _is_behind(health: Health, other: Health) -> bool:
 def _hash_at(node: Endpoint, height: int) -> str | None:
     """Return the hash of a node's block; None if it has pruned that height."""
     try:
-        [found] = node.post([("chain_getBlockHash", (height,))])
+        [block_hash] = node.post([("chain_getBlockHash", (height,))])
     except RateLimited:
         raise
     except RpcFailed:
         return None
-    return str(found)
+    return str(block_hash)

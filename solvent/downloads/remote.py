@@ -366,10 +366,10 @@ async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
     try:
         session = await files.set_session()
         try:
-            found = await files._info(target.url)
-            if found["type"] != "file":
+            info = await files._info(target.url)
+            if info["type"] != "file":
                 raise FetchFailed(f"{url} is a folder, not an object")
-            size = int(found["size"])
+            size = int(info["size"])
             transfer.require_fit(url, size)
             while (start := transfer.size) < size:
                 end = min(size, start + S3_PIECE_BYTES)
@@ -478,10 +478,10 @@ def _judge_answer(url: str, answer: aiohttp.ClientResponse, transfer: _Transfer)
         raise FetchFailed(f"{url} returned a compressed response, which is not accepted")
     size = answer.content_length or 0
     if answer.status == 206 and transfer.size:
-        found = re.fullmatch(r"bytes (\d+)-\d+/(\d+|\*)", answer.headers.get("Content-Range", ""))
-        if found is None or int(found[1]) != transfer.size:
+        match = re.fullmatch(r"bytes (\d+)-\d+/(\d+|\*)", answer.headers.get("Content-Range", ""))
+        if match is None or int(match[1]) != transfer.size:
             raise FetchFailed(f"{url} returned another range than the one requested")
-        size = int(found[2]) if found[2] != "*" else transfer.size + size
+        size = int(match[2]) if match[2] != "*" else transfer.size + size
     elif answer.status == 200:
         transfer.start_over()
         tag = answer.headers.get("ETag", "")

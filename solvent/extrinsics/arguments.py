@@ -52,8 +52,8 @@ def _write(args: Record) -> bytes:
             if isinstance(error, CodecError)
             else str(error)
         )
-        found = _PLACE.search(str(error))
-        place = int(found[1]) - 1 if found else -1
+        match = _PLACE.search(str(error))
+        place = int(match[1]) - 1 if match else -1
         field = f".{kind.__struct_fields__[place]}" if 0 <= place < len(kind.__struct_fields__) else ""
         raise BadArgument(f"{kind.__name__}{field}: {text.partition(' - at ')[0]}{_hint(text)}") from None
     return data

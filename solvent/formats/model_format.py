@@ -211,8 +211,8 @@ def find_format(inits: Iterable[bytes | None], names: Collection[str]) -> ModelF
     for init in inits:
         if init is None:
             break
-        if (found := read_format(init)) and found.fits(names):
-            return found
+        if (model_format := read_format(init)) and model_format.fits(names):
+            return model_format
     return PLAIN
 
 

@@ -142,13 +142,14 @@ def collusion_needed(job: Job, beliefs: Beliefs) -> float:
 
 def count_chances(chances: Sequence[float]) -> list[float]:
     """Return, for each k, the probability that exactly k of the independent events happen."""
-    found = [1.0]
+    distribution = [1.0]
     for chance in chances:
-        found = [
-            (found[count] if count < len(found) else 0.0) * (1 - chance) + (found[count - 1] if count else 0.0) * chance
-            for count in range(len(found) + 1)
+        distribution = [
+            (distribution[count] if count < len(distribution) else 0.0) * (1 - chance)
+            + (distribution[count - 1] if count else 0.0) * chance
+            for count in range(len(distribution) + 1)
         ]
-    return found
+    return distribution
 
 
 def pot_needed(job: Job) -> int:

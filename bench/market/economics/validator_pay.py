@@ -31,17 +31,19 @@ def run(
     levels, rows = [], []
     for count in TASKS_PER_DAY:
         total, kept = DAYS * count * to_validators, DAYS * count * to_treasury
-        each = total // validators
+        per_validator = total // validators
         levels.append(
             {
                 "tasks_per_day": count,
                 "treasury_units": kept,
                 "validators_units": total,
-                "one_validator_units": each,
-                "yearly_return": each / stake,
+                "one_validator_units": per_validator,
+                "yearly_return": per_validator / stake,
             }
         )
-        rows.append((f"{count:,}", *map(_tokens, (kept, total, each)), f"{100 * each / stake:,.2f} %"))
+        rows.append(
+            (f"{count:,}", *map(_tokens, (kept, total, per_validator)), f"{100 * per_validator / stake:,.2f} %")
+        )
     columns = (">tasks a day", ">treasury", ">all validators", ">one validator", ">return on stake")
     remark = (
         f"Each task pays its workers {_tokens(task_fee)} SOLV; {validators} validators stake {_tokens(stake)} SOLV "

@@ -63,7 +63,7 @@ class Books:
 
     def dispute(self, number: int = 0) -> disputes.Dispute:
         """Return a dispute's record. Raises `UnknownDispute`."""
-        found = disputes.DISPUTES.get(self.state, number)
-        if found is None:
+        dispute = disputes.DISPUTES.get(self.state, number)
+        if dispute is None:
             raise UnknownDispute(f"dispute {number}")
-        return found
+        return dispute

@@ -258,7 +258,8 @@ def _output(seed: int, slot: int) -> bytes:
 def _page(seed: int, page: int, has_outputs: bool) -> tuple[system.Link, ...]:
     parents = range(page * system.PAGE_LINKS, (page + 1) * system.PAGE_LINKS)
     return tuple(
-        system.Link(header_hash(_header(seed, one)), _output(seed, one + 1) if has_outputs else b"") for one in parents
+        system.Link(header_hash(_header(seed, parent)), _output(seed, parent + 1) if has_outputs else b"")
+        for parent in parents
     )
 
 

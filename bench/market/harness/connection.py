@@ -30,11 +30,11 @@ class BlobsInMemory:
 
     def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
         data = data.read_bytes() if isinstance(data, Path) else data
-        found = tensor_root(data)
-        if root not in (None, found):
-            raise BlobFailed(400, f"the bytes have root {found.hex()}, not the one that they were sent under")
-        self.blobs[found] = data
-        return found
+        actual_root = tensor_root(data)
+        if root not in (None, actual_root):
+            raise BlobFailed(400, f"the bytes have root {actual_root.hex()}, not the one that they were sent under")
+        self.blobs[actual_root] = data
+        return actual_root
 
     def save_blob(self, root: bytes, path: Path, max_bytes: int = ANY_SIZE) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)

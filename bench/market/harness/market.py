@@ -206,7 +206,9 @@ class Market(Books):
 
     def run_to_status(self, task: bytes, *statuses: str, blocks: int = 0) -> tasks.Task:
         """`run` until a task has one of these statuses, and return its record."""
-        self.run(lambda: (found := tasks.TASKS.get(self.state, task)) is not None and found.status in statuses, blocks)
+        self.run(
+            lambda: (record := tasks.TASKS.get(self.state, task)) is not None and record.status in statuses, blocks
+        )
         return self.task(task)
 
     def log(self) -> str:

@@ -89,8 +89,8 @@ class NodeLine(Connection):
     def wait(self, submitted: Sent, timeout: float = 60.0) -> Outcome:
         """Let time pass until a block includes an extrinsic; none with a ``timeout`` of 0."""
         for _ in range(PATIENCE):
-            if (found := self._find(submitted.raw, submitted.head)) is not None:
-                return found
+            if (included := self._find(submitted.raw, submitted.head)) is not None:
+                return included
             if not timeout:
                 raise WaitTimedOut("it is in no block yet")
             if submitted.anchor is not None and not self.machine.ledger.is_live(header_hash(submitted.anchor)):

@@ -77,7 +77,11 @@ class Conduct:
 
     def skipped(self, spec: tasks.TaskSpec) -> list[int]:
         """Return the segments of a task that a solver does not train."""
-        return [one for one in range(1, tasks.segment_count(spec)) if not self.trains or one in self.false_segments]
+        return [
+            segment
+            for segment in range(1, tasks.segment_count(spec))
+            if not self.trains or segment in self.false_segments
+        ]
 
     def strategy(self, role: str) -> object:
         """Return what replaces the strategy of a worker in this role, or None."""
@@ -241,7 +245,7 @@ class Player(AtOnce):
             return
         task = tasks.require_task(self.line.chain.state, bytes.fromhex(str(fields["task"])))
         if event == "proof_registered":
-            skipped = sum(tasks.segment_steps(task.spec, one) for one in self.conduct.skipped(task.spec))
+            skipped = sum(tasks.segment_steps(task.spec, segment) for segment in self.conduct.skipped(task.spec))
             self.gas += task.estimate.gas - gas_units(skipped * task.estimate.program_gas.gas)
         elif event == "task_measured":
             self.gas += task.estimate.profile_gas

@@ -72,9 +72,9 @@ class Rules:
         """Return a pallet. Raises `AttributeError` where this version has none of that name."""
         if pallet.startswith("_") or pallet not in self.registry.BY_NAME:
             raise AttributeError(f"runtime version {self.version} has no pallet {pallet}")
-        found = self.module(f"pallets.{pallet}")
-        setattr(self, pallet, found)
-        return found
+        module = self.module(f"pallets.{pallet}")
+        setattr(self, pallet, module)
+        return module
 
     def check(self, state: State) -> None:
         """Run every pallet's invariants. Raises `InvariantBroken`."""
@@ -102,11 +102,11 @@ class Rules:
             self.governance.FIGURES.put(state, _scale(self.governance.FIGURES.get(state), faster))
         if self.version == system.RULES_VERSION and (is_draft_requested() or self.version not in DIGESTS):
             system.RUNTIME_VERSION.put(state, draft_version())  # workers declare the draft only under its own number
-        found = self.system.parameters(state)
-        scaled = {group: _scale(getattr(found, group), faster) for group in ("market", "disputes", "blobs")}
-        found = replace(found, **scaled)
-        chosen = {group: replace(getattr(found, group), **fields) for group, fields in (parameters or {}).items()}
-        self.system.PARAMETERS.put(state, replace(found, **chosen))
+        network = self.system.parameters(state)
+        scaled = {group: _scale(getattr(network, group), faster) for group in ("market", "disputes", "blobs")}
+        network = replace(network, **scaled)
+        chosen = {group: replace(getattr(network, group), **fields) for group, fields in (parameters or {}).items()}
+        self.system.PARAMETERS.put(state, replace(network, **chosen))
         return state
 
 

@@ -177,7 +177,7 @@ def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
         seed=plan.salt,
         data=data,
         data_blob=tensor_root(encode_tensors(fields)),
-        scalar_names=tuple(one.name for one in plan.program.inputs if one.kind == "scalar"),
+        scalar_names=tuple(declared.name for declared in plan.program.inputs if declared.kind == "scalar"),
         scalars_root=table,
         scalars_blob=table,
         scalar_rows=steps,
@@ -251,14 +251,14 @@ def build_order(
     calls: list[Record] = [plain]
     has_options = options != tasks.NO_OPTIONS and rules.version >= tasks.OPTIONS_SINCE
     if readers or has_options:
-        given: tasks.SubmitCounted | tasks.SubmitFor
-        given = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
+        submit_call: tasks.SubmitCounted | tasks.SubmitFor
+        submit_call = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
         if readers:
             accounts = dict.fromkeys(map(account, (submitter, *readers)))
             proxies = {who: proxy.key for who in accounts if (proxy := caps.find(state, who, caps.WORK))}
             boxes = seal_keys((key,), accounts, proxies)
-            given = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
-        calls = [tasks.SubmitWithOptions(given, options) if has_options else given]
+            submit_call = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
+        calls = [tasks.SubmitWithOptions(submit_call, options) if has_options else submit_call]
     if rules.blobs.is_on(state):
         calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))

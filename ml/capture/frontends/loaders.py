@@ -47,7 +47,7 @@ class Recorded:
 
     def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
         """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
-        given = replace(self.given, loss=getattr(trainer, "loss", None))
+        originals = replace(self.given, loss=getattr(trainer, "loss", None))
         held_out = self._list_held_out()
         if isinstance(trainer, CustomStep):
             arranged = arrange_unchecked(self.recording, held_out)
@@ -76,7 +76,7 @@ class Recorded:
             steps=self.steps,
             batch_size=arranged.batch_size,
             arrangement=arranged,
-            given=given,
+            given=originals,
             **settings,
         )
 

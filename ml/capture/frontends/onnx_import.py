@@ -54,13 +54,13 @@ def read_onnx(path: Path) -> tuple[nn.Module, tuple[int | None, ...]]:
 class OnnxModel(nn.Module):
     """Runs the nodes of an ONNX graph in order. Mutable: parameters and running statistics."""
 
-    def __init__(self, graph: Any, given: str) -> None:
+    def __init__(self, graph: Any, input_name: str) -> None:
         super().__init__()
         # A tensor's name in the task avoids the names of these attributes, so renaming one may change a program.
         self.nodes = [
             (node.op_type, list(node.input), list(node.output), _attributes(node), node.name) for node in graph.node
         ]
-        self.given = given
+        self.given = input_name
         """The name of the graph's input."""
         self.result = graph.output[0].name
         """The name of the graph's output."""

@@ -25,10 +25,10 @@ VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET", "QUICK_GELU
 MODULE = "__solvent_task__"
 
 
-def parse_overrides(given: Sequence[str]) -> dict[str, Any]:
+def parse_overrides(assignments: Sequence[str]) -> dict[str, Any]:
     """Parse ``NAME=VALUE`` strings. A value is a Python literal, such as a number or a tuple, or else text."""
     overrides = {}
-    for assignment in given:
+    for assignment in assignments:
         name, separator, value = assignment.partition("=")
         if not separator or not name.isidentifier():
             raise TaskFileError(f"expected NAME=VALUE, such as lr=0.001 or BATCH_SIZE=32, got {assignment!r}")

@@ -21,5 +21,5 @@ def find_repository(objects: object) -> str | None:
     named = [module for module in modules if vars(module).get("name_or_path")]
     if not named:
         return None
-    name = str(max(named, key=lambda module: sum(one.numel() for one in module.parameters())).name_or_path)
+    name = str(max(named, key=lambda module: sum(parameter.numel() for parameter in module.parameters())).name_or_path)
     return name if REPOSITORY.fullmatch(name) and not Path(name).exists() else ""

@@ -24,8 +24,8 @@ def _moments(tensor: Tensor) -> tuple[float, float]:
 
 def _has_moments(tensor: Tensor, mean: float, deviation: float) -> bool:
     """Return whether mean and spread are within seven standard errors of a distribution's."""
-    count, (found, spread) = tensor.numel(), _moments(tensor)
-    near = abs(found - mean) < 7 * deviation / math.sqrt(count)
+    count, (actual_mean, spread) = tensor.numel(), _moments(tensor)
+    near = abs(actual_mean - mean) < 7 * deviation / math.sqrt(count)
     return near and abs(spread - deviation) < 7 * deviation / math.sqrt(2 * count)
 
 

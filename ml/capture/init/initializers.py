@@ -55,14 +55,14 @@ class Beginning:
 
 
 def find_beginning(
-    model: nn.Module, tensors: Mapping[str, Tensor], given: Mapping[str, Draw], frozen: Collection[str] = ()
+    model: nn.Module, tensors: Mapping[str, Tensor], explicit: Mapping[str, Draw], frozen: Collection[str] = ()
 ) -> Beginning:
-    """Decide how each parameter and buffer is initialised. ``given`` has explicit distributions by name.
+    """Decide how each parameter and buffer is initialised. ``explicit`` has explicit distributions by name.
 
     The ``frozen`` tensors keep their values. Tensors whose values are unknown, from the meta device, count as
     uploaded.
     """
-    made = {name: _emitter(draw, tensors[name]) for name, draw in given.items() if name in tensors}
+    made = {name: _emitter(draw, tensors[name]) for name, draw in explicit.items() if name in tensors}
     unknown = {name for name, tensor in tensors.items() if is_unknown(tensor)} - made.keys()
     tensors = {name: tensor for name, tensor in tensors.items() if name not in unknown}
     for name, tensor in tensors.items():
@@ -79,8 +79,10 @@ def find_beginning(
 
 def list_fresh(model: nn.Module) -> list[str]:
     """Return the weights that still have their layer's default initialisation, whether they train or not."""
-    tensors = {name: one for name, one in model.named_parameters() if not is_unknown(one)}
-    return sorted(_find_fresh(model, {name: one for name, one in tensors.items() if _find_pattern(one) is None}))
+    tensors = {name: parameter for name, parameter in model.named_parameters() if not is_unknown(parameter)}
+    return sorted(
+        _find_fresh(model, {name: tensor for name, tensor in tensors.items() if _find_pattern(tensor) is None})
+    )
 
 
 def _is_short(kept: Collection[Tensor]) -> bool:
@@ -108,15 +110,15 @@ def _draw_anew(tensors: Mapping[str, Tensor], origins: Mapping[str, Origin]) -> 
     drawn = {name for name, tensor in tensors.items() if _may_redraw(tensor, origins[name])}
     bound = {origin for name, origin in origins.items() if name not in drawn}
     bound = bound.union(*(origin.made_of for origin in origins.values()))
-    emitters, found = dict[Origin, Emit](), dict[str, Emit]()
+    emitters, emitter_of = dict[Origin, Emit](), dict[str, Emit]()
     for name in sorted(drawn):
         origin, tensor = origins[name], tensors[name]
         if origin in bound or not origin.made_of.isdisjoint(origins.values()):
             continue
         assert origin.draw is not None
         emit = emitters.setdefault(origin, cache(_emitter(origin.draw, tensor)))
-        found[name] = _keeping_zero_rows(emit, tensor)
-    return found
+        emitter_of[name] = _keeping_zero_rows(emit, tensor)
+    return emitter_of
 
 
 def _may_redraw(tensor: Tensor, origin: Origin) -> bool:
@@ -178,11 +180,11 @@ def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Dra
         if not (tensor.dtype == torch.float32 and _is_as_made(layer, tensor) and draw.fits(_split_rows(tensor)[1])):
             return {}
         wanted[name] = Wanted(tensor, draw, getattr(layer, "padding_idx", None))
-    found = find_replayed(wanted)
-    others = {_start(tensor) for name, tensor in unseen.items() if name not in found}
-    if any(_start(one.tensor) in others and (name in found or one.marks) for name, one in wanted.items()):
+    replayed = find_replayed(wanted)
+    others = {_start(tensor) for name, tensor in unseen.items() if name not in replayed}
+    if any(_start(drawn.tensor) in others and (name in replayed or drawn.marks) for name, drawn in wanted.items()):
         return {}
-    return {name: wanted[name].draw for name in found}
+    return {name: wanted[name].draw for name in replayed}
 
 
 def _start(tensor: Tensor) -> tuple[float, ...]:

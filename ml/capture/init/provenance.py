@@ -42,8 +42,8 @@ MOST_NOTED = 20_000
 
 def origin_of(tensor: Tensor) -> Origin | None:
     """Return a tensor's recorded origin, or None."""
-    found = _NOTED.get(tensor.untyped_storage()._cdata) if tensor.layout == torch.strided else None
-    return None if found is None else found[1]
+    origin = _NOTED.get(tensor.untyped_storage()._cdata) if tensor.layout == torch.strided else None
+    return None if origin is None else origin[1]
 
 
 def forget_origins() -> None:
@@ -53,7 +53,7 @@ def forget_origins() -> None:
 
 def was_zeroed(origin: Origin) -> bool:
     """Return whether zeros among a draw's numbers may have been written, and not drawn."""
-    return any(one in _ZEROED for one in (origin, *origin.made_of))
+    return any(source in _ZEROED for source in (origin, *origin.made_of))
 
 
 @contextmanager
@@ -77,8 +77,8 @@ SILENT_WRITES = {"native_batch_norm": (3, 4)}
 class _Noting(TorchDispatchMode):  # type: ignore[no-untyped-call]
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         name, kwargs = func._schema.name.removeprefix("aten::"), kwargs or {}
-        given = list(_tensors([*args, *kwargs.values()]))
-        read = given[1:] if name in OVERWRITES else given
+        operands = list(_tensors([*args, *kwargs.values()]))
+        read = operands[1:] if name in OVERWRITES else operands
         known = [origin for origin in map(origin_of, read) if origin is not None]
         result = func(*args, **kwargs)
         written = list(find_written(func, args, kwargs)) if name != "set_" else []  # a tensor gets another storage
@@ -95,11 +95,11 @@ class _Noting(TorchDispatchMode):  # type: ignore[no-untyped-call]
             _note(result, Origin())
         if written or name == "set_":
             return result
-        if name in COPIES and _is_whole(given[0]) and given[0].is_contiguous():
+        if name in COPIES and _is_whole(operands[0]) and operands[0].is_contiguous():
             if not known:
                 return result  # nobody saw where the numbers come from; the copy's own will tell
             origin = known[0]
-        places = {_place(tensor) for tensor in given}
+        places = {_place(tensor) for tensor in operands}
         for tensor in _tensors([result]):
             if _place(tensor) not in places:
                 _note(tensor, origin)
@@ -148,10 +148,10 @@ def _writes_zeros(name: str, args: Sequence[Any]) -> bool:
 
 
 def _draws_in(origins: Iterable[Origin]) -> frozenset[Origin]:
-    found = frozenset[Origin]()
+    draws = frozenset[Origin]()
     for origin in origins:
-        found |= origin.made_of if origin.draw is None else origin.made_of | {origin}
-    return found
+        draws |= origin.made_of if origin.draw is None else origin.made_of | {origin}
+    return draws
 
 
 def _find_origin(name: str, args: Sequence[Any], known: Sequence[Origin]) -> Origin:
@@ -176,8 +176,8 @@ def _find_origin(name: str, args: Sequence[Any], known: Sequence[Origin]) -> Ori
     return Origin(None, _draws_in(known))
 
 
-def _factor(given: Any) -> float:
+def _factor(argument: Any) -> float:
     """Return the scalar that a tensor is multiplied by; 0 if the factor is not a single number."""
-    if isinstance(given, Tensor):
-        return float(given) if given.numel() == 1 else 0.0
-    return float(given)
+    if isinstance(argument, Tensor):
+        return float(argument) if argument.numel() == 1 else 0.0
+    return float(argument)

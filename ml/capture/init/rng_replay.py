@@ -42,8 +42,8 @@ class Wanted(NamedTuple):
         """
         flat = self.tensor.detach().reshape(-1)
         if isinstance(self.draw, Uniform):
-            found = [(one - self.draw.low) / (self.draw.high - self.draw.low) for one in flat[:2].tolist()]
-            return (0, found[0], found[1]) if len(found) == 2 else None
+            fractions = [(value - self.draw.low) / (self.draw.high - self.draw.low) for value in flat[:2].tolist()]
+            return (0, fractions[0], fractions[1]) if len(fractions) == 2 else None
         width = self.tensor[0].numel()
         is_early = self.padding is not None and self.padding * width < BLOCK
         start = math.ceil(((self.padding or 0) + 1) * width / BLOCK) * BLOCK if is_early else 0
@@ -70,15 +70,15 @@ def find_replayed(wanted: Mapping[str, Wanted]) -> set[str]:
 
     A tensor without marks, such as a single bias, is looked for directly after the others.
     """
-    marks = {name: own for name, one in wanted.items() if (own := one.marks) is not None}
-    unmarked, found = [name for name in wanted if name not in marks], set[str]()
+    marks = {name: own for name, drawn in wanted.items() if (own := drawn.marks) is not None}
+    unmarked, replayed = [name for name in wanted if name not in marks], set[str]()
     for name, generator in _find_places(marks):
-        if name not in found and wanted[name].is_next(generator):
-            found.add(name)
-            found.update(one for one in unmarked if wanted[one].is_next(generator.clone_state()))
-        if found >= marks.keys():
+        if name not in replayed and wanted[name].is_next(generator):
+            replayed.add(name)
+            replayed.update(candidate for candidate in unmarked if wanted[candidate].is_next(generator.clone_state()))
+        if replayed >= marks.keys():
             break
-    return found
+    return replayed
 
 
 def _find_places(marks: Mapping[str, tuple[int, float, float]]) -> Iterator[tuple[str, torch.Generator]]:

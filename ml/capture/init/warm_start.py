@@ -44,19 +44,23 @@ def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Pro
     ends = (*init.node_starts[1:], len(init.values))
     needed = _needed_nodes(init, {entry.value for entry in program.state if entry.name not in taken}, ends)
     for index in needed:
-        nodes.append(replace(program.nodes[index], inputs=tuple(numbers[one] for one in program.nodes[index].inputs)))
+        nodes.append(
+            replace(program.nodes[index], inputs=tuple(numbers[operand] for operand in program.nodes[index].inputs))
+        )
         for value in range(init.node_starts[index], ends[index]):
             numbers[value], following = following, following + 1
-    left = (Named(one.name, read[one.name] if one.name in taken else numbers[one.value]) for one in program.state)
+    left = (
+        Named(entry.name, read[entry.name] if entry.name in taken else numbers[entry.value]) for entry in program.state
+    )
     inputs = (*(program.inputs[value] for value in own), *state)
     return replace(program, inputs=inputs, nodes=tuple(nodes), state=tuple(left), metrics=())
 
 
 def _needed_nodes(init: CheckedProgram, wanted: set[int], ends: tuple[int, ...]) -> list[int]:
     """Return the nodes behind some values, in program order."""
-    found = []
+    needed = []
     for index in reversed(range(len(init.program.nodes))):
         if not wanted.isdisjoint(range(init.node_starts[index], ends[index])):
             wanted |= set(init.program.nodes[index].inputs)
-            found.append(index)
-    return found[::-1]
+            needed.append(index)
+    return needed[::-1]

@@ -57,7 +57,7 @@ def arc_tangent_of_two(builder: Builder, node: Application) -> Ref:
     zero, turn = builder.constant(0.0), _with_sign(builder, builder.constant(math.pi), y)
     near = arc_tangent(builder, builder.emit("div", [y, x]))
     there = choose(builder, builder.emit("less", [x, zero]), builder.emit("add", [near, turn]), near)
-    is_origin = builder.emit("mul", [builder.emit("equal", [one, zero]) for one in (x, y)])
+    is_origin = builder.emit("mul", [builder.emit("equal", [operand, zero]) for operand in (x, y)])
     return choose(builder, is_origin, zero, there)
 
 
@@ -82,7 +82,7 @@ def inverse_hyperbolic(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.hypot.default")
 def hypotenuse(builder: Builder, node: Application) -> Ref:
-    squares = [builder.emit("mul", [one, one]) for one in operands(builder, node)]
+    squares = [builder.emit("mul", [operand, operand]) for operand in operands(builder, node)]
     return builder.emit("sqrt", [builder.emit("add", squares)])
 
 

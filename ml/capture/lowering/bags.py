@@ -76,9 +76,9 @@ def _largest(builder: Builder, table: Ref, index: Ref, bags: Ref, count: int) ->
     is_there = builder.emit("less", [integer(builder, NOWHERE), index])
     is_own = builder.emit("mul", [is_own, builder.reshape(is_there, (1, 1, places))])
     turned = builder.reshape(builder.permute(take_rows(builder, table, index), (1, 0)), (1, width, places))
-    values, found = builder.emit_all("row_max", [choose(builder, is_own, turned, float("-inf"))])
+    values, positions = builder.emit_all("row_max", [choose(builder, is_own, turned, float("-inf"))])
     is_empty = builder.emit("equal", [values, builder.constant(float("-inf"))])
-    rows = take_rows(builder, _column(builder, index), found)
+    rows = take_rows(builder, _column(builder, index), positions)
     rows = builder.reshape(rows, (count, width))
     return choose(builder, is_empty, 0.0, values), builder.emit("select", [is_empty, integer(builder, NOWHERE), rows])
 
@@ -98,11 +98,11 @@ def embedding_bag_backward(builder: Builder, node: Application) -> Ref:
     if mode == MEAN:
         sizes = builder.emit("maximum", [sizes, builder.constant(1.0)])
         gradient = builder.emit("div", [gradient, _column(builder, sizes)])
-    given = take_rows(builder, gradient, bags)
+    row_gradients = take_rows(builder, gradient, bags)
     if weights is not None:
-        given = builder.emit("mul", [given, _column(builder, weights)])
+        row_gradients = builder.emit("mul", [row_gradients, _column(builder, weights)])
     index = _without_padding(builder, index, node.argument(11, "padding_idx", -1))
-    return builder.emit("scatter_rows", [given, index], (rows,))
+    return builder.emit("scatter_rows", [row_gradients, index], (rows,))
 
 
 @lowers("aten._embedding_bag_per_sample_weights_backward.default")

@@ -82,14 +82,14 @@ def is_complex(argument: Any) -> bool:
 def lower_complex(builder: Builder, node: Application) -> Any:
     """Lower a node that takes or returns complex numbers. Raises `Refused`."""
     if node.name in COMPLEX:
-        found = COMPLEX[node.name](builder, node)
+        result = COMPLEX[node.name](builder, node)
     else:
         require(node.name in PARTWISE, "complex tensors are not supported by this operator")
         parts = [RULES[node.name](builder, _part(builder, node, name)) for name in ("real", "imaginary")]
-        found = _joined(parts[0], parts[1])
-    if isinstance(found, Complex):
-        return Complex(spread(builder, found.real, node.shape), spread(builder, found.imaginary, node.shape))
-    return found
+        result = _joined(parts[0], parts[1])
+    if isinstance(result, Complex):
+        return Complex(spread(builder, result.real, node.shape), spread(builder, result.imaginary, node.shape))
+    return result
 
 
 def _part(builder: Builder, node: Application, name: str) -> Application:
@@ -97,7 +97,7 @@ def _part(builder: Builder, node: Application, name: str) -> Application:
 
     def of(argument: Any) -> Any:
         if isinstance(argument, list | tuple):
-            return [of(one) for one in argument]
+            return [of(item) for item in argument]
         if isinstance(argument, Complex):
             return getattr(argument, name)
         alone = isinstance(argument, Ref) and name == "imaginary"
@@ -187,10 +187,10 @@ def multiply(builder: Builder, node: Application) -> Complex:
     if isinstance(number, Complex) and isinstance(factor, Ref | int | float):
         factor = tensor(builder, factor)
         return Complex(*(builder.emit("mul", [part, factor]) for part in (number.real, number.imaginary)))
-    left, right = (_number(builder, one) for one in (left, right))
+    left, right = (_number(builder, operand) for operand in (left, right))
     pairs = [(left.real, right.real), (left.imaginary, right.imaginary)]
     crossed = [(left.real, right.imaginary), (left.imaginary, right.real)]
-    real, imaginary = ([builder.emit("mul", list(one)) for one in both] for both in (pairs, crossed))
+    real, imaginary = ([builder.emit("mul", list(factors)) for factors in both] for both in (pairs, crossed))
     return Complex(builder.emit("sub", real), builder.emit("add", imaginary))
 
 
@@ -251,14 +251,14 @@ def _scaled(builder: Builder, part: Ref, count: int, normalisation: int) -> Ref:
     return builder.emit("mul", [part, builder.constant(1 / (math.sqrt(count) if normalisation == BY_ROOT else count))])
 
 
-def _axes(given: Sequence[int], rank: int) -> list[int]:
-    return [axis % rank for axis in given]
+def _axes(dims: Sequence[int], rank: int) -> list[int]:
+    return [axis % rank for axis in dims]
 
 
 @_of_complex("aten._fft_c2c.default")
 def transform(builder: Builder, node: Application) -> Complex:
-    number, given, normalisation, forward = node.args
-    axes = _axes(given, len(node.shape))
+    number, dims, normalisation, forward = node.args
+    axes = _axes(dims, len(node.shape))
     for axis in axes:
         number = _transform(builder, number, axis, forward)
     count = math.prod(node.shape[axis] for axis in axes)
@@ -268,8 +268,8 @@ def transform(builder: Builder, node: Application) -> Complex:
 @_of_complex("aten._fft_r2c.default")
 def transform_real(builder: Builder, node: Application) -> Complex:
     """Lower a real FFT. The last dimension comes first, and half of it suffices: the rest is its mirror image."""
-    source, given, normalisation, _ = node.args
-    axes, last = _axes(given, len(node.shape)), given[-1] % len(node.shape)
+    source, dims, normalisation, _ = node.args
+    axes, last = _axes(dims, len(node.shape)), dims[-1] % len(node.shape)
     cosine, sine = _waves(builder, builder.shape(source)[last])
     cosine, sine = (builder.seen(wave, builder.view(wave).slice(1, 0, node.shape[last])) for wave in (cosine, sine))
     number = Complex(
@@ -284,8 +284,8 @@ def transform_real(builder: Builder, node: Application) -> Complex:
 @_of_complex("aten._fft_c2r.default")
 def transform_to_real(builder: Builder, node: Application) -> Ref:
     """Lower the inverse of `transform_real`. Frequencies between the first and the middle one count twice."""
-    number, given, normalisation, count = node.args
-    axes, last = _axes(given, len(node.shape)), given[-1] % len(node.shape)
+    number, dims, normalisation, count = node.args
+    axes, last = _axes(dims, len(node.shape)), dims[-1] % len(node.shape)
     for axis in axes[:-1]:
         number = _transform(builder, number, axis, forward=False)
     half = builder.shape(number.real)[last]

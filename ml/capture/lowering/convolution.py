@@ -88,12 +88,12 @@ class Geometry:
         """Convolve the image with the gradient as the kernel, swapping the batch and channel dimensions."""
         count, _, *size = builder.shape(image)
         outputs, inner, *kernel = shape
-        groups, each = self.groups, outputs // self.groups
+        groups, per_group = self.groups, outputs // self.groups
         lower = builder.shape(gradient)[2:]
         split = builder.reshape(image, (count, groups, inner, *size))
         left = builder.materialise(builder.permute(split, (2, 1, 0, 3, 4)))
         left = builder.reshape(left, (inner, groups * count, *size))
-        split = builder.reshape(gradient, (count, groups, each, *lower))
+        split = builder.reshape(gradient, (count, groups, per_group, *lower))
         right = builder.materialise(builder.permute(split, (1, 2, 0, 3, 4)))
         right = builder.reshape(right, (outputs, count, *lower))
         sides = []
@@ -112,7 +112,7 @@ class Geometry:
 @lowers("aten.im2col.default")
 def unfold(builder: Builder, node: Application) -> Ref:
     """[N, C, H, W] as [N, C kernel elements, windows]: a view of the padded image."""
-    kernel, apart, padding, stride = (pair(one) for one in node.args[1:5])
+    kernel, apart, padding, stride = (pair(argument) for argument in node.args[1:5])
     shape = builder.shape(node.args[0])
     require(len(shape) == 4, "unfold needs a batch dimension; add one with unsqueeze(0)")
     sides = [(edge, edge, 0) for edge in padding]
@@ -126,7 +126,7 @@ def unfold(builder: Builder, node: Application) -> Ref:
 @lowers("aten.col2im.default")
 def fold(builder: Builder, node: Application) -> Ref:
     """Sum all windows at their positions, with one dilated image per kernel element."""
-    kernel, apart, padding, stride = (pair(one) for one in node.args[2:6])
+    kernel, apart, padding, stride = (pair(argument) for argument in node.args[2:6])
     wide = [size + 2 * edge for size, edge in zip(node.shape[2:], padding, strict=True)]
     windows = _windows(node.shape, kernel, apart, padding, stride)
     split = builder.reshape(node.args[0], (*node.shape[:2], *kernel, *windows))
@@ -234,8 +234,8 @@ class Volumes:
         pictures = self.depth.flatten(builder, volumes)
         outputs, inner, kernel, *window = self.weights
         shape = (outputs, inner * kernel, *window)
-        found = self.geometry.weight_gradient(builder, self._pictures(builder, gradient), pictures, shape)
-        return builder.reshape(found, self.weights)
+        flat_gradient = self.geometry.weight_gradient(builder, self._pictures(builder, gradient), pictures, shape)
+        return builder.reshape(flat_gradient, self.weights)
 
     def _flat(self, builder: Builder, weight: Ref) -> Ref:
         outputs, inner, kernel, *window = self.weights
@@ -264,8 +264,8 @@ def _convolve_volumes_backward(builder: Builder, node: Application) -> tuple[Ref
         back = layer.forward if transposed else layer.input_gradient
         result[0] = back(builder, gradient, weight)
     if wanted[1]:
-        given, source = (volumes, gradient) if transposed else (gradient, volumes)
-        result[1] = layer.weight_gradient(builder, given, source)
+        output_side, source = (volumes, gradient) if transposed else (gradient, volumes)
+        result[1] = layer.weight_gradient(builder, output_side, source)
     if wanted[2]:
         result[2] = sum_over(builder, gradient, [0, 2, 3, 4])
     return result[0], result[1], result[2]
@@ -318,8 +318,8 @@ def convolution_backward(builder: Builder, node: Application) -> tuple[Ref | Non
             main = geometry.input_gradient(builder, grad, w, builder.shape(x))
         result[0] = builder.reshape(main, builder.shape(image))
     if wanted[1]:
-        given, source = (x, grad) if transposed else (grad, x)
-        main = geometry.weight_gradient(builder, given, source, builder.shape(w))
+        output_side, source = (x, grad) if transposed else (grad, x)
+        main = geometry.weight_gradient(builder, output_side, source, builder.shape(w))
         result[1] = builder.reshape(main, builder.shape(weight))
     if wanted[2]:
         result[2] = sum_over(builder, gradient, [axis for axis in range(rank) if axis != 1])

@@ -12,8 +12,8 @@ from solvent.runtime.vm.operators_map import CODES
 
 def operands(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     """Two operands of one dtype; integers become floats where PyTorch promotes them."""
-    given = [argument for argument in node.args[:2] if isinstance(argument, Ref)]
-    dtypes = {builder.dtype(ref) for ref in given}
+    refs = [argument for argument in node.args[:2] if isinstance(argument, Ref)]
+    dtypes = {builder.dtype(ref) for ref in refs}
     numbers = [argument for argument in node.args[:2] if not isinstance(argument, Ref)]
     mixed = "f32" in dtypes or node.dtype == torch.float32 or any(isinstance(number, float) for number in numbers)
     wanted = "f32" if mixed else "i32"
@@ -286,7 +286,9 @@ def rounded_division(builder: Builder, node: Application) -> Ref:
     if mode == "floor":
         return quotient
     zero = integer(builder, 0)
-    unlike = negation(builder, builder.emit("equal", [builder.emit("less", [one, zero]) for one in (left, right)]))
+    unlike = negation(
+        builder, builder.emit("equal", [builder.emit("less", [operand, zero]) for operand in (left, right)])
+    )
     upwards = builder.emit("mul", [unlike, negation(builder, builder.emit("equal", [rest, zero]))])
     return builder.emit("add", [quotient, upwards])
 
@@ -308,13 +310,13 @@ def remainder(builder: Builder, node: Application) -> Ref:
         rest = divide_integers(builder, left, right)[1]
         sides = left, right
     else:
-        sizes = [builder.emit("abs", [one]) for one in (left, right)]
+        sizes = [builder.emit("abs", [operand]) for operand in (left, right)]
         rest = float_remainder(builder, *sizes)
         rest = choose(builder, builder.emit("less", [left, zero]), builder.emit("neg", [rest]), rest)
         sides = rest, right
     if (builder.dtype(left) == "i32") != (node.name.startswith("aten.fmod")):
         return rest
-    unlike = negation(builder, builder.emit("equal", [builder.emit("less", [one, zero]) for one in sides]))
+    unlike = negation(builder, builder.emit("equal", [builder.emit("less", [operand, zero]) for operand in sides]))
     unlike = builder.emit("mul", [unlike, negation(builder, builder.emit("equal", [rest, zero]))])
     other = builder.emit("sub" if builder.dtype(left) == "i32" else "add", [rest, right])
     return builder.emit("select", [unlike, other, rest])
@@ -331,7 +333,7 @@ def float_remainder(builder: Builder, left: Ref, right: Ref) -> Ref:
     return choose(builder, builder.emit("less", [left, right]), left, rest)
 
 
-def _exact_product(builder: Builder, one: Ref, other: Ref) -> tuple[Ref, Ref]:
+def _exact_product(builder: Builder, left: Ref, other: Ref) -> tuple[Ref, Ref]:
     """A product as the sum of its rounded value and the error of that (Dekker 1971)."""
 
     def sub(*pair: Ref) -> Ref:
@@ -342,7 +344,7 @@ def _exact_product(builder: Builder, one: Ref, other: Ref) -> tuple[Ref, Ref]:
         high = sub(wide, sub(wide, number))
         return high, sub(number, high)
 
-    (a, b), (c, d), whole = halves(one), halves(other), builder.emit("mul", [one, other])
+    (a, b), (c, d), whole = halves(left), halves(other), builder.emit("mul", [left, other])
     ac, ad, bc, bd = (builder.emit("mul", pair) for pair in ([a, c], [a, d], [b, c], [b, d]))
     return whole, sub(bd, sub(sub(sub(whole, ac), bc), ad))
 

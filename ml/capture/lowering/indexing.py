@@ -21,8 +21,8 @@ MOST_SELECTED = 64
 def _largest(builder: Builder, node: Application, source: Ref) -> tuple[Ref, Ref]:
     """(values, indices) of the maxima along dimensions, which are dropped from the shape."""
     shape = builder.shape(source)
-    given = node.args[1] if len(node.args) > 1 else None
-    axes = [given] if isinstance(given, int) else list(given or range(len(shape)))
+    dims = node.args[1] if len(node.args) > 1 else None
+    axes = [dims] if isinstance(dims, int) else list(dims or range(len(shape)))
     axes = [axis % len(shape) for axis in axes]
     kept = [axis for axis in range(len(shape)) if axis not in axes]
     rows = builder.permute(source, [*kept, *axes])
@@ -103,7 +103,7 @@ def log_sum_exp(builder: Builder, node: Application) -> Ref:
     """log(sum(exp(x - m))) + m, m being the largest where that is finite, else 0."""
     source, axes = node.args[:2]
     shape = builder.shape(source)
-    narrow = tuple(1 if axis in {one % len(shape) for one in axes} else size for axis, size in enumerate(shape))
+    narrow = tuple(1 if axis in {dim % len(shape) for dim in axes} else size for axis, size in enumerate(shape))
     largest = builder.reshape(_largest(builder, node, source)[0], narrow)
     finite = builder.emit("less", [builder.emit("abs", [largest]), builder.constant(float("inf"))])
     top = builder.emit("select", [finite, largest, builder.constant(0.0)])
@@ -173,13 +173,13 @@ def index_by_tensors(builder: Builder, node: Application) -> Ref:
 @lowers("aten.index_put.default", "aten._index_put_impl.default")
 def index_put(builder: Builder, node: Application) -> Ref:
     """x[..., i, j, ...] += values, as in the gradient of indexing, or = values."""
-    source, given, values = node.args[:3]
-    if all(one is None or builder.is_bool(one) for one in given):
+    source, indices, values = node.args[:3]
+    if all(entry is None or builder.is_bool(entry) for entry in indices):
         return _put_where(builder, node)
-    order, index = _index(builder, source, given)
+    order, index = _index(builder, source, indices)
     shape = tuple(builder.shape(source)[axis] for axis in order)
-    indexed = sum(one is not None for one in given)
-    inner, places, at = shape[indexed:], builder.shape(index), _first_place(given)
+    indexed = sum(entry is not None for entry in indices)
+    inner, places, at = shape[indexed:], builder.shape(index), _first_place(indices)
     wide = builder.expand(values, (*inner[:at], *places, *inner[at:]))
     middle = range(at, at + len(places))
     first_places = [*middle, *(axis for axis in range(len(builder.shape(wide))) if axis not in middle)]
@@ -220,8 +220,8 @@ def put_rows(builder: Builder, table: Ref, index: Ref, rows: Ref) -> Ref:
     last = builder.emit_all("row_max", [builder.emit("mul", [builder.emit("cast", [meant], [0]), order])])[0]
     chosen = builder.emit("sub", [builder.emit("cast", [last], [1]), integer(builder, 1)])
     is_free = builder.reshape(builder.emit("less", [chosen, integer(builder, 0)]), (height, 1))
-    found = take_rows(builder, builder.reshape(rows, (places, width)), chosen)
-    return builder.emit("select", [is_free, table, found])
+    written = take_rows(builder, builder.reshape(rows, (places, width)), chosen)
+    return builder.emit("select", [is_free, table, written])
 
 
 @lowers("aten.index_fill.int_Scalar", "aten.index_fill.int_Tensor")
@@ -245,44 +245,46 @@ def index_fill(builder: Builder, node: Application) -> Ref:
 @lowers("aten.index_copy.default")
 def index_copy(builder: Builder, node: Application) -> Ref:
     """Slices along a dimension replaced."""
-    source, axis, index, given = node.args
+    source, axis, index, values = node.args
     rank = len(node.shape)
     order = [axis % rank, *(other for other in range(rank) if other != axis % rank)]
-    table, rows = (matrix(builder, builder.permute(one, order), builder.shape(one)[axis]) for one in (source, given))
+    table, rows = (
+        matrix(builder, builder.permute(operand, order), builder.shape(operand)[axis]) for operand in (source, values)
+    )
     moved = builder.reshape(put_rows(builder, table, index, rows), tuple(node.shape[other] for other in order))
     return builder.permute(moved, [order.index(other) for other in range(rank)])
 
 
-def _read(builder: Builder, source: Ref, given: Sequence[Ref | None], shape: Shape) -> Ref:
-    order, index = _index(builder, source, given)
+def _read(builder: Builder, source: Ref, indices: Sequence[Ref | None], shape: Shape) -> Ref:
+    order, index = _index(builder, source, indices)
     sizes = tuple(builder.shape(source)[axis] for axis in order)
-    indexed = sum(one is not None for one in given)
-    inner, places, at = sizes[indexed:], builder.shape(index), _first_place(given)
+    indexed = sum(entry is not None for entry in indices)
+    inner, places, at = sizes[indexed:], builder.shape(index), _first_place(indices)
     table = matrix(builder, builder.permute(source, order), element_count(sizes[:indexed]))
     rows = builder.reshape(take_rows(builder, table, index), (*places, *inner))
     after = [len(places) + axis for axis in range(len(inner))]
     return builder.reshape(builder.permute(rows, [*after[:at], *range(len(places)), *after[at:]]), shape)
 
 
-def _first_place(given: Sequence[Ref | None]) -> int:
+def _first_place(indices: Sequence[Ref | None]) -> int:
     """Return the position of the index dimensions in the result: unchanged if they are adjacent, else first."""
-    axes = [axis for axis, one in enumerate(given) if one is not None]
+    axes = [axis for axis, index in enumerate(indices) if index is not None]
     return axes[0] if axes == list(range(axes[0], axes[-1] + 1)) else 0
 
 
-def _index(builder: Builder, source: Ref, given: Sequence[Ref | None]) -> tuple[list[int], Ref]:
+def _index(builder: Builder, source: Ref, indices: Sequence[Ref | None]) -> tuple[list[int], Ref]:
     """(permutation that puts the indexed dimensions first, the flat row number that each index reads)."""
     shape = builder.shape(source)
-    axes = [axis for axis, one in enumerate(given) if one is not None]
+    axes = [axis for axis, index in enumerate(indices) if index is not None]
     combined = integer(builder, 0)
     for axis in axes:
-        one = given[axis]
-        assert one is not None
-        is_number = builder.dtype(one) == "i32" and not builder.is_bool(one)
+        axis_index = indices[axis]
+        assert axis_index is not None
+        is_number = builder.dtype(axis_index) == "i32" and not builder.is_bool(axis_index)
         require(is_number, "boolean indexing gives a data-dependent shape; use torch.where, or multiply by the mask")
-        below = builder.emit("less", [one, integer(builder, 0)])
+        below = builder.emit("less", [axis_index, integer(builder, 0)])
         size = integer(builder, shape[axis])
-        place = builder.emit("select", [below, builder.emit("add", [one, size]), one])
+        place = builder.emit("select", [below, builder.emit("add", [axis_index, size]), axis_index])
         combined = builder.emit("add", [builder.emit("mul", [combined, size]), place]) if axis > axes[0] else place
     return [*axes, *(axis for axis in range(len(shape)) if axis not in axes)], combined
 
@@ -297,10 +299,10 @@ def gather(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.scatter_add.default")
 def scatter_add(builder: Builder, node: Application) -> Ref:
-    source, axis, index, given = node.args
+    source, axis, index, values = node.args
     shape = builder.shape(index)
-    require(builder.shape(given) == shape, "scatter_add needs src and index of the same shape")
-    rows = builder.reshape(given, (*shape, 1))
+    require(builder.shape(values) == shape, "scatter_add needs src and index of the same shape")
+    rows = builder.reshape(values, (*shape, 1))
     count = element_count(node.shape)
     summed = builder.emit("scatter_rows", [rows, places_of(builder, source, axis, index)], (count,))
     return builder.emit("add", [source, builder.reshape(summed, node.shape)])
@@ -309,12 +311,12 @@ def scatter_add(builder: Builder, node: Application) -> Ref:
 @lowers("aten.index_add.default")
 def index_add(builder: Builder, node: Application) -> Ref:
     """Add slices at indices along a dimension, as in the gradient of `index_select`."""
-    source, axis, index, given = node.args[:4]
+    source, axis, index, values = node.args[:4]
     require(node.argument(4, "alpha", 1) == 1, "alpha must be 1")
     rank = len(node.shape)
     axis %= rank
     order = [axis, *(other for other in range(rank) if other != axis)]
-    rows = matrix(builder, builder.permute(given, order), builder.shape(given)[axis])
+    rows = matrix(builder, builder.permute(values, order), builder.shape(values)[axis])
     summed = builder.emit("scatter_rows", [rows, builder.reshape(index, builder.shape(rows)[:1])], (node.shape[axis],))
     moved = builder.reshape(summed, tuple(node.shape[other] for other in order))
     return builder.emit("add", [source, builder.permute(moved, [order.index(other) for other in range(rank)])])
@@ -338,36 +340,36 @@ def places_of(builder: Builder, source: Ref, axis: int, index: Ref) -> Ref:
 @lowers("aten.scatter.src", "aten.scatter.value")
 def scatter(builder: Builder, node: Application) -> Ref:
     """Replace elements along a dimension, as in the gradient of max. For a repeated index, the last one wins."""
-    result, axis, places, given = first(node), *node.args[1:]
+    result, axis, places, values = first(node), *node.args[1:]
     shape, wide = node.shape, builder.shape(places)
     axis %= len(shape)
     count = wide[axis]
     fits = all(size == other for at, (size, other) in enumerate(zip(wide, shape, strict=True)) if at != axis)
-    if isinstance(given, Ref):
-        fits = fits and builder.shape(given) == wide
+    if isinstance(values, Ref):
+        fits = fits and builder.shape(values) == wide
     if count > MOST_SELECTED or not fits:
         return _scatter_many(builder, node)
     column = along(builder, shape, axis)
     for number in range(count):
-        place, value = (_slice(builder, ref, axis, number) if isinstance(ref, Ref) else ref for ref in (places, given))
+        place, value = (_slice(builder, ref, axis, number) if isinstance(ref, Ref) else ref for ref in (places, values))
         value = tensor(builder, value, builder.dtype(result))
         result = builder.emit("select", [builder.emit("equal", [place, column]), value, result])
     return result
 
 
 def _scatter_many(builder: Builder, node: Application) -> Ref:
-    source, axis, places, given = node.args
-    if isinstance(given, Ref):
-        view = builder.view(given)
+    source, axis, places, values = node.args
+    if isinstance(values, Ref):
+        view = builder.view(values)
         for other, size in enumerate(builder.shape(places)):
             view = view.slice(other, 0, size)
-        given = builder.seen(given, view)
+        values = builder.seen(values, view)
     else:
-        given = builder.expand(tensor(builder, given, builder.dtype(source)), builder.shape(places))
+        values = builder.expand(tensor(builder, values, builder.dtype(source)), builder.shape(places))
     table = matrix(builder, source, element_count(node.shape))
     count = element_count(builder.shape(places))
     index = builder.reshape(places_of(builder, source, axis, places), (count,))
-    return builder.reshape(put_rows(builder, table, index, builder.reshape(given, (count, 1))), node.shape)
+    return builder.reshape(put_rows(builder, table, index, builder.reshape(values, (count, 1))), node.shape)
 
 
 def _slice(builder: Builder, source: Ref, axis: int, number: int) -> Ref:

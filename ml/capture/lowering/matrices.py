@@ -67,7 +67,7 @@ class Square:
             rest = builder.emit("select", [self.after(self.columns(), place), self.less(matrix, share, pivot), matrix])
             rest = builder.emit("select", [self.at(self.columns(), place), share, rest])
             matrix = builder.emit("select", [self.after(self.rows(), place), rest, matrix])
-        joined = [builder.reshape(one, (count, 1)) for one in swaps]
+        joined = [builder.reshape(swap, (count, 1)) for swap in swaps]
         return matrix, builder.emit("add", [join(builder, joined, 1), integer(builder, 1)])
 
     def order(self, swaps: Ref) -> Ref:
@@ -83,38 +83,38 @@ class Square:
             order = builder.emit("select", [self.at(self.columns(), place), builder.reshape(there, (count, 1)), moved])
         return order
 
-    def permute(self, given: Ref, order: Ref, *, back: bool = False) -> Ref:
+    def permute(self, sides: Ref, order: Ref, *, back: bool = False) -> Ref:
         """Apply a row permutation, or its inverse."""
         is_here = self.builder.emit(
             "equal", [self.builder.reshape(order, (*self.builder.shape(order), 1)), self.columns()]
         )
         chosen = self.builder.emit("cast", [is_here], [0])
-        return self.builder.batch_matmul(self.builder.permute(chosen, (0, 2, 1)) if back else chosen, given)
+        return self.builder.batch_matmul(self.builder.permute(chosen, (0, 2, 1)) if back else chosen, sides)
 
-    def substitute(self, matrix: Ref, given: Ref, *, upper: bool, ones: bool = False) -> Ref:
+    def substitute(self, matrix: Ref, sides: Ref, *, upper: bool, ones: bool = False) -> Ref:
         """x with a x = b, of a triangular matrix; with ``ones`` its diagonal counts as such."""
         builder = self.builder
         for place in reversed(range(self.size)) if upper else range(self.size):
-            found, column = self.take(given, 1, place), self.take(matrix, 2, place)
+            solved, column = self.take(sides, 1, place), self.take(matrix, 2, place)
             if not ones:
-                found = builder.emit("div", [found, self.take(column, 1, place)])
+                solved = builder.emit("div", [solved, self.take(column, 1, place)])
             rows = self.rows()
             is_open = self.after(rows, place)
             if upper:
                 is_open = builder.emit("less", [rows, integer(builder, place)])
-            given = builder.emit("select", [is_open, self.less(given, column, found), given])
-            given = builder.emit("select", [self.at(rows, place), found, given])
-        return given
+            sides = builder.emit("select", [is_open, self.less(sides, column, solved), sides])
+            sides = builder.emit("select", [self.at(rows, place), solved, sides])
+        return sides
 
-    def solve(self, factors: Ref, swaps: Ref, given: Ref, *, turned: bool = False) -> Ref:
+    def solve(self, factors: Ref, swaps: Ref, sides: Ref, *, turned: bool = False) -> Ref:
         """x with a x = b, or a^T x = b, from the factors of a."""
         order = self.order(swaps)
         if not turned:
-            given = self.substitute(factors, self.permute(given, order), upper=False, ones=True)
-            return self.substitute(factors, given, upper=True)
+            sides = self.substitute(factors, self.permute(sides, order), upper=False, ones=True)
+            return self.substitute(factors, sides, upper=True)
         factors = self.builder.permute(factors, (0, 2, 1))
-        given = self.substitute(factors, given, upper=False)
-        return self.permute(self.substitute(factors, given, upper=True, ones=True), order, back=True)
+        sides = self.substitute(factors, sides, upper=False)
+        return self.permute(self.substitute(factors, sides, upper=True, ones=True), order, back=True)
 
     def root(self, matrix: Ref) -> Ref:
         """L, below the diagonal, with L L^T = a (Cholesky); NaN where there is none."""
@@ -146,8 +146,10 @@ def _stacked(builder: Builder, matrix: Ref) -> Ref:
 
 
 def _multiplied(builder: Builder, rows: Ref) -> Ref:
-    found: Ref = multiply_all(builder, Application("aten.prod.dim_int", (rows, -1), {}, builder.shape(rows)[:-1], None))
-    return found
+    result: Ref = multiply_all(
+        builder, Application("aten.prod.dim_int", (rows, -1), {}, builder.shape(rows)[:-1], None)
+    )
+    return result
 
 
 # -- Rules ------------------------------------------------------------------------------------------------------------
@@ -163,24 +165,26 @@ def _turned(builder: Builder, node: Application) -> Ref:
     return builder.permute(matrix, (*range(rank - 2), rank - 1, rank - 2)) if node.in_order else matrix
 
 
-def _right_sides(builder: Builder, given: Ref, shape: Shape) -> Ref:
+def _right_sides(builder: Builder, right_side: Ref, shape: Shape) -> Ref:
     """Vectors as matrices of one column."""
-    return _stacked(builder, builder.reshape(given, shape))
+    return _stacked(builder, builder.reshape(right_side, shape))
 
 
 @lowers("aten._linalg_solve_ex.default")
 def solve(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref, Ref]:
     """(solution, factors, swaps, 0 for no error)."""
-    matrix, given = node.args[:2]
+    matrix, right_side = node.args[:2]
     is_left, shape = node.kwargs.get("left", True), builder.shape(matrix)
     loops, flat = Square.of(builder, matrix)
     factors, swaps = loops.factors(flat)
-    is_vector = len(builder.shape(given)) == len(shape) - 1
-    sides = _right_sides(builder, given, (*builder.shape(given), 1) if is_vector else builder.shape(given))
-    found = loops.solve(factors, swaps, sides if is_left else _flipped(builder, sides), turned=not is_left)
-    found = found if is_left else _flipped(builder, found)
+    is_vector = len(builder.shape(right_side)) == len(shape) - 1
+    sides = _right_sides(
+        builder, right_side, (*builder.shape(right_side), 1) if is_vector else builder.shape(right_side)
+    )
+    solution = loops.solve(factors, swaps, sides if is_left else _flipped(builder, sides), turned=not is_left)
+    solution = solution if is_left else _flipped(builder, solution)
     return (
-        builder.reshape(found, node.shapes[0]),
+        builder.reshape(solution, node.shapes[0]),
         builder.reshape(factors, shape),
         builder.reshape(swaps, shape[:-1]),
         integer(builder, 0),
@@ -189,21 +193,21 @@ def solve(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref, Ref]:
 
 @lowers("aten.linalg_lu_solve.default")
 def solve_from_factors(builder: Builder, node: Application) -> Ref:
-    factors, swaps, given = node.args[:3]
+    factors, swaps, right_side = node.args[:3]
     is_left, is_turned = node.kwargs.get("left", True), node.kwargs.get("adjoint", False)
     loops, flat = Square.of(builder, factors)
     swaps = builder.reshape(swaps, builder.shape(flat)[:-1])
-    sides = _stacked(builder, given)
-    found = loops.solve(flat, swaps, sides if is_left else _flipped(builder, sides), turned=is_turned == is_left)
-    return builder.reshape(found if is_left else _flipped(builder, found), node.shape)
+    sides = _stacked(builder, right_side)
+    solution = loops.solve(flat, swaps, sides if is_left else _flipped(builder, sides), turned=is_turned == is_left)
+    return builder.reshape(solution if is_left else _flipped(builder, solution), node.shape)
 
 
 @lowers("aten.linalg_inv_ex.default")
 def invert(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     loops, flat = Square.of(builder, first(node))
     sides = builder.materialise(builder.expand(builder.unsqueeze(loops.one()), builder.shape(flat)))
-    found = loops.solve(*loops.factors(flat), sides)
-    return builder.reshape(found, node.shapes[0]), integer(builder, 0)
+    inverse = loops.solve(*loops.factors(flat), sides)
+    return builder.reshape(inverse, node.shapes[0]), integer(builder, 0)
 
 
 @lowers("aten._linalg_det.default")
@@ -211,9 +215,9 @@ def determinant(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
     loops, flat = Square.of(builder, _turned(builder, node))
     factors, swaps = loops.factors(flat)
     diagonal, signs = loops.signed_diagonal(factors, swaps)
-    found = _multiplied(builder, builder.emit("mul", [diagonal, signs]))
+    result = _multiplied(builder, builder.emit("mul", [diagonal, signs]))
     shape = builder.shape(first(node))
-    return builder.reshape(found, shape[:-2]), builder.reshape(factors, shape), builder.reshape(swaps, shape[:-1])
+    return builder.reshape(result, shape[:-2]), builder.reshape(factors, shape), builder.reshape(swaps, shape[:-1])
 
 
 @lowers("aten._linalg_slogdet.default")
@@ -226,16 +230,16 @@ def logarithm_of_determinant(builder: Builder, node: Application) -> tuple[Ref, 
     sign = _multiplied(builder, builder.emit("mul", [signs, choose(builder, below, -1.0, 1.0)]))
     size = sum_over(builder, builder.emit("log", [builder.emit("abs", [diagonal])]), -1)
     shape = builder.shape(first(node))
-    found = (builder.reshape(one, shape[:-2]) for one in (sign, size))
-    return *found, builder.reshape(factors, shape), builder.reshape(swaps, shape[:-1])  # type: ignore[return-value]
+    results = (builder.reshape(part, shape[:-2]) for part in (sign, size))
+    return *results, builder.reshape(factors, shape), builder.reshape(swaps, shape[:-1])  # type: ignore[return-value]
 
 
 @lowers("aten.linalg_cholesky_ex.default")
 def cholesky(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     loops, flat = Square.of(builder, first(node))
     is_upper = node.kwargs.get("upper", False)
-    found = loops.root(_flipped(builder, flat) if is_upper else flat)
-    return builder.reshape(_flipped(builder, found) if is_upper else found, node.shapes[0]), integer(builder, 0)
+    factor = loops.root(_flipped(builder, flat) if is_upper else flat)
+    return builder.reshape(_flipped(builder, factor) if is_upper else factor, node.shapes[0]), integer(builder, 0)
 
 
 @lowers("aten.cholesky_solve.default", "aten.cholesky_inverse.default")
@@ -248,5 +252,5 @@ def solve_from_root(builder: Builder, node: Application) -> Ref:
         flat = _flipped(builder, flat)
     sides = builder.expand(builder.unsqueeze(loops.one()), builder.shape(flat))
     sides = builder.materialise(sides if is_inverse else _stacked(builder, node.args[0]))
-    found = loops.substitute(flat, sides, upper=False)
-    return builder.reshape(loops.substitute(_flipped(builder, flat), found, upper=True), node.shape)
+    solution = loops.substitute(flat, sides, upper=False)
+    return builder.reshape(loops.substitute(_flipped(builder, flat), solution, upper=True), node.shape)

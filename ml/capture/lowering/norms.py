@@ -21,8 +21,8 @@ def layer_norm(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
     source, normalised, weight, bias, epsilon = node.args
     shape = builder.shape(source)
     dimensions = len(normalised)
-    given = [builder.reshape(ref, (element_count(tuple(normalised)),)) for ref in (weight, bias) if ref is not None]
-    inputs = [_rows(builder, source, dimensions), *given]
+    affine = [builder.reshape(ref, (element_count(tuple(normalised)),)) for ref in (weight, bias) if ref is not None]
+    inputs = [_rows(builder, source, dimensions), *affine]
     mean, rstd, output = builder.emit_all("layer_norm", inputs, (float_bits(epsilon),))
     statistic = (*shape[: len(shape) - dimensions], *(1,) * dimensions)
     return builder.reshape(output, shape), builder.reshape(mean, statistic), builder.reshape(rstd, statistic)
@@ -36,10 +36,10 @@ def layer_norm_backward(builder: Builder, node: Application) -> tuple[Ref | None
     narrow = (*builder.shape(x)[:-1], 1)
     mean, rstd = builder.reshape(mean, narrow), builder.reshape(rstd, narrow)
     columns = builder.shape(x)[-1]
-    given = [] if weight is None else [builder.reshape(weight, (columns,))]
+    affine = [] if weight is None else [builder.reshape(weight, (columns,))]
     result: list[Ref | None] = [None, None, None]
     if wanted[0]:
-        main = builder.emit("layer_norm_backward", [grad, x, mean, rstd, *given])
+        main = builder.emit("layer_norm_backward", [grad, x, mean, rstd, *affine])
         result[0] = builder.reshape(main, shape)
     flat = (element_count(shape) // columns, columns)
     if wanted[1]:

@@ -50,11 +50,11 @@ def place_in_between(builder: Builder, node: Application) -> Any:
     shape, at = builder.shape(source), 2 if node.name == "aten.kthvalue.default" else 1
     axis = (-1 if is_whole else node.argument(at, "dim", -1)) % len(shape)
     place = node.args[1] - 1 if at == 2 else (shape[axis] - 1) // 2
-    found = sort(builder, Application("aten.sort.default", (source, axis), {}, shape, None))
-    parts = [builder.seen(one, builder.view(one).slice(axis, place, 1)) for one in found]
+    sorted_parts = sort(builder, Application("aten.sort.default", (source, axis), {}, shape, None))
+    parts = [builder.seen(part, builder.view(part).slice(axis, place, 1)) for part in sorted_parts]
     if is_whole:
         return builder.reshape(parts[0], ())
-    return tuple(builder.reshape(one, size) for one, size in zip(parts, node.shapes, strict=True))
+    return tuple(builder.reshape(part, size) for part, size in zip(parts, node.shapes, strict=True))
 
 
 @lowers("aten.topk.default")
@@ -68,7 +68,7 @@ def largest_few(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     rows = builder.permute(source if descending else builder.emit("neg", [source]), last)
     column, lowest, free = along(builder, (shape[axis],), 0), builder.constant(float("-inf")), None
-    found = []
+    picks = []
     for _ in range(count):
         value, place = builder.emit_all("row_max", [rows])
         if free is not None:  # what was taken is -inf in ``rows``, as others may be by themselves
@@ -77,10 +77,10 @@ def largest_few(builder: Builder, node: Application) -> tuple[Ref, Ref]:
         taken = builder.emit("equal", [builder.reshape(place, (*builder.shape(place), 1)), column])
         rows = builder.emit("select", [taken, lowest, rows])
         free = builder.emit("select", [taken, builder.constant(0.0), builder.constant(1.0) if free is None else free])
-        found.append((value if descending else builder.emit("neg", [value]), place))
+        picks.append((value if descending else builder.emit("neg", [value]), place))
     back = [last.index(other) for other in range(len(shape))]
     joined = []
-    for parts in zip(*found, strict=True):
-        columns = [builder.reshape(one, (*builder.shape(one), 1)) for one in parts]
+    for parts in zip(*picks, strict=True):
+        columns = [builder.reshape(part, (*builder.shape(part), 1)) for part in parts]
         joined.append(builder.permute(join(builder, columns, len(shape) - 1), back))
     return joined[0], joined[1]

@@ -59,15 +59,15 @@ def random_normal(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.normal.Tensor_Tensor", "aten.normal.Tensor_float", "aten.normal.float_Tensor")
 def normal_around(builder: Builder, node: Application) -> Ref:
-    mean, deviation = (tensor(builder, one) for one in (node.args[0], node.argument(1, "std", 1.0)))
+    mean, deviation = (tensor(builder, argument) for argument in (node.args[0], node.argument(1, "std", 1.0)))
     drawn = Normal(0.0, 1.0).emit(builder, node.shape)
     return builder.emit("add", [mean, builder.emit("mul", [drawn, deviation])])
 
 
 def _bounds(node: Application) -> tuple[float, float]:
     """Return the arguments of `uniform_` or `normal_` after the tensor: (low, high), or (mean, deviation)."""
-    given = node.args[1:] if node.name in ("aten.uniform.default", "aten.normal_functional.default") else ()
-    return float((*given, 0.0)[0]), float((*given, 0.0, 1.0)[1] if len(given) != 1 else 1.0)
+    bounds = node.args[1:] if node.name in ("aten.uniform.default", "aten.normal_functional.default") else ()
+    return float((*bounds, 0.0)[0]), float((*bounds, 0.0, 1.0)[1] if len(bounds) != 1 else 1.0)
 
 
 MOST_NUMBERS = 1 << 24

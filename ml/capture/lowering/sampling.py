@@ -85,7 +85,7 @@ class Sampler:
             at = self._kept_inside(at, size)[0]
         kept = builder.emit("minimum", [builder.emit("maximum", [at, none]), last])
         is_inside = builder.emit("equal", [kept, at])
-        weight, slope = (choose(builder, is_inside, one, none) for one in (weight, slope))
+        weight, slope = (choose(builder, is_inside, part, none) for part in (weight, slope))
         return Neighbour(builder.emit("cast", [kept], [1]), weight, slope)
 
     def _kept_inside(self, place: Ref, size: int) -> tuple[Ref, Ref]:
@@ -145,15 +145,15 @@ class Reading:
         for combination in itertools.product(*self.sides):
             rank = len(builder.shape(combination[0].number))
             row = builder.reshape(samples, (self.shape[0], *(1,) * (rank - 1)))
-            for one, size in zip(combination, self.shape[2:], strict=True):
-                row = builder.emit("add", [builder.emit("mul", [row, integer(builder, size)]), one.number])
+            for neighbour, size in zip(combination, self.shape[2:], strict=True):
+                row = builder.emit("add", [builder.emit("mul", [row, integer(builder, size)]), neighbour.number])
             yield combination, builder.materialise(row)
 
     def weight(self, combination: tuple[Neighbour, ...], steep: int | None = None) -> Ref:
         """Return the product of the weights, as a column. Dimension ``steep`` contributes its derivative instead."""
-        parts = [one.slope if axis == steep else one.weight for axis, one in enumerate(combination)]
-        found = product(self.builder, *parts)
-        return self.builder.reshape(found, (*self.builder.shape(combination[0].number), 1))
+        parts = [neighbour.slope if axis == steep else neighbour.weight for axis, neighbour in enumerate(combination)]
+        combined = product(self.builder, *parts)
+        return self.builder.reshape(combined, (*self.builder.shape(combination[0].number), 1))
 
     def rows(self, pictures: Ref) -> Ref:
         """[N, C, ...] with the channels last, as a matrix."""
@@ -175,7 +175,7 @@ def _channels_second(builder: Builder, pictures: Ref) -> Ref:
 
 
 def _sum(builder: Builder, parts: list[Ref]) -> Ref:
-    return reduce(lambda one, other: builder.emit("add", [one, other]), parts)
+    return reduce(lambda total, other: builder.emit("add", [total, other]), parts)
 
 
 @lowers("aten.grid_sampler_2d.default", "aten.grid_sampler_3d.default")
@@ -195,17 +195,19 @@ def grid_sample_backward(builder: Builder, node: Application) -> tuple[Ref | Non
     gradient, pictures, grid = node.args[:3]
     wanted = node.argument(6, "output_mask", (True, True))
     reading = Reading.of(builder, node, pictures, grid, 3)
-    given, table = channels_last(builder, gradient), reading.rows(pictures)
+    output_gradient, table = channels_last(builder, gradient), reading.rows(pictures)
     of_pictures, of_grid = list[Ref](), list[list[Ref]]([] for _ in reading.sides)
     for combination, row in reading.combinations():
         if wanted[0]:
-            share = builder.materialise(builder.emit("mul", [reading.weight(combination), given]))
+            share = builder.materialise(builder.emit("mul", [reading.weight(combination), output_gradient]))
             of_pictures.append(builder.emit("scatter_rows", [share, row], (reading.elements,)))
         if wanted[1]:
-            found = sum_over(builder, builder.emit("mul", [given, builder.emit("take_rows", [table, row])]), -1)
-            found = builder.reshape(found, (*builder.shape(found), 1))
+            projected = sum_over(
+                builder, builder.emit("mul", [output_gradient, builder.emit("take_rows", [table, row])]), -1
+            )
+            projected = builder.reshape(projected, (*builder.shape(projected), 1))
             for axis, parts in enumerate(of_grid):
-                parts.append(builder.emit("mul", [reading.weight(combination, axis), found]))
+                parts.append(builder.emit("mul", [reading.weight(combination, axis), projected]))
     shape = (reading.shape[0], *reading.shape[2:], reading.shape[1])
     return (
         _channels_second(builder, builder.reshape(_sum(builder, of_pictures), shape)) if wanted[0] else None,

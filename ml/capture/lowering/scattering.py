@@ -14,26 +14,26 @@ NEUTRAL = {"amax": float("-inf"), "amin": float("inf"), "prod": 1.0}
 
 @lowers("aten.scatter_reduce.two")
 def scatter_reduce(builder: Builder, node: Application) -> Ref:
-    source, axis, index, given, how = node.args[:5]
-    view = builder.view(given)
+    source, axis, index, values, how = node.args[:5]
+    view = builder.view(values)
     for other, size in enumerate(builder.shape(index)):
         view = view.slice(other, 0, size)
-    given = builder.seen(given, view)
-    return _reduce(builder, source, axis % len(node.shape), index, given, how, node.argument(5, "include_self", True))
+    values = builder.seen(values, view)
+    return _reduce(builder, source, axis % len(node.shape), index, values, how, node.argument(5, "include_self", True))
 
 
 @lowers("aten.index_reduce.default")
 def index_reduce(builder: Builder, node: Application) -> Ref:
-    source, axis, index, given, how = node.args[:5]
+    source, axis, index, values, how = node.args[:5]
     axis %= len(node.shape)
     lies = builder.reshape(index, (*builder.shape(index), *(1,) * (len(node.shape) - axis - 1)))
-    places = builder.materialise(builder.expand(lies, builder.shape(given)))
-    return _reduce(builder, source, axis, places, given, how, node.argument(5, "include_self", True))
+    places = builder.materialise(builder.expand(lies, builder.shape(values)))
+    return _reduce(builder, source, axis, places, values, how, node.argument(5, "include_self", True))
 
 
-def _reduce(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, how: str, with_own: bool) -> Ref:
+def _reduce(builder: Builder, source: Ref, axis: int, index: Ref, values: Ref, how: str, with_own: bool) -> Ref:
     if how not in ("sum", "mean"):
-        return _compare(builder, source, axis, index, given, how, with_own)
+        return _compare(builder, source, axis, index, values, how, with_own)
     shape = builder.shape(source)
     places = builder.materialise(places_of(builder, source, axis, index))
 
@@ -41,17 +41,17 @@ def _reduce(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, ho
         rows = builder.reshape(values, (*builder.shape(values), 1))
         return builder.reshape(builder.emit("scatter_rows", [rows, places], (element_count(shape),)), shape)
 
-    found, count = summed(given), summed(builder.constant(1.0, builder.shape(index)))
+    result, count = summed(values), summed(builder.constant(1.0, builder.shape(index)))
     is_free = builder.emit("equal", [count, builder.constant(0.0)])
     own = source if with_own else choose(builder, is_free, source, 0.0)
-    total = builder.emit("add", [own, found])
+    total = builder.emit("add", [own, result])
     if how == "sum":
         return total
     count = builder.emit("add", [count, builder.constant(1.0)]) if with_own else count
     return builder.emit("div", [total, builder.emit("maximum", [count, builder.constant(1.0)])])
 
 
-def _compare(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, how: str, with_own: bool) -> Ref:
+def _compare(builder: Builder, source: Ref, axis: int, index: Ref, values: Ref, how: str, with_own: bool) -> Ref:
     """Compare every position along the dimension with every index."""
     shape, wide = builder.shape(source), builder.shape(index)
     fits = all(size == other for at, (size, other) in enumerate(zip(shape, wide, strict=True)) if at != axis)
@@ -62,17 +62,17 @@ def _compare(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, h
     pairs = element_count(wide) * shape[axis]
     require(pairs <= MOST_COMPARED, f"{how} by index compares {pairs:,} pairs, and the limit is {MOST_COMPARED:,}")
     last = [other for other in range(len(shape)) if other != axis] + [axis]
-    index, given = (_before_last(builder, builder.permute(one, last)) for one in (index, given))
+    index, values = (_before_last(builder, builder.permute(operand, last)) for operand in (index, values))
     numbers = builder.reshape(builder.emit("iota", (), (0, 1, shape[axis])), (shape[axis], 1))
     is_meant = builder.emit("equal", [index, numbers])
-    seen = choose(builder, is_meant, given, NEUTRAL[how])
-    found = _joined(builder, seen, how)
+    seen = choose(builder, is_meant, values, NEUTRAL[how])
+    result = _joined(builder, seen, how)
     back = [last.index(other) for other in range(len(shape))]
-    found = builder.permute(found, back)
+    result = builder.permute(result, back)
     if with_own:
-        return builder.emit({"amax": "maximum", "amin": "minimum", "prod": "mul"}[how], [source, found])
+        return builder.emit({"amax": "maximum", "amin": "minimum", "prod": "mul"}[how], [source, result])
     count = builder.permute(sum_over(builder, builder.emit("cast", [is_meant], [0]), -1), back)
-    return choose(builder, builder.emit("equal", [count, builder.constant(0.0)]), source, found)
+    return choose(builder, builder.emit("equal", [count, builder.constant(0.0)]), source, result)
 
 
 def _before_last(builder: Builder, ref: Ref) -> Ref:
@@ -106,11 +106,11 @@ def _turns(builder: Builder, mask: Ref, shape: Shape) -> tuple[Ref, Ref]:
 @lowers("aten.masked_scatter.default")
 def masked_scatter(builder: Builder, node: Application) -> Ref:
     """Fill the masked positions in order, as multimodal models do to insert image tokens among text."""
-    source, mask, given = node.args
+    source, mask, values = node.args
     flat, turn = _turns(builder, mask, node.shape)
-    count = element_count(builder.shape(given))
+    count = element_count(builder.shape(values))
     rows = take_rows(
-        builder, builder.reshape(given, (count, 1)), builder.emit("select", [flat, turn, integer(builder, 0)])
+        builder, builder.reshape(values, (count, 1)), builder.emit("select", [flat, turn, integer(builder, 0)])
     )
     return builder.emit("select", [builder.expand(mask, node.shape), builder.reshape(rows, node.shape), source])
 

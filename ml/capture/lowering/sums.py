@@ -57,8 +57,8 @@ def product_along(builder: Builder, source: Ref, axis: int, matrix: Ref) -> Ref:
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     moved = builder.permute(source, last)
     rows = builder.reshape(moved, (math.prod(shape) // shape[axis], shape[axis]))
-    found = builder.reshape(builder.matmul(rows, matrix), (*builder.shape(moved)[:-1], builder.shape(matrix)[1]))
-    return builder.permute(found, [last.index(other) for other in range(len(shape))])
+    result = builder.reshape(builder.matmul(rows, matrix), (*builder.shape(moved)[:-1], builder.shape(matrix)[1]))
+    return builder.permute(result, [last.index(other) for other in range(len(shape))])
 
 
 def total(builder: Builder, source: Ref) -> Ref:
@@ -93,8 +93,8 @@ def sum_over(builder: Builder, source: Ref, axes: list[int] | int | None) -> Ref
     """Sums over some dimensions, the others in order: leading ones as columns, trailing ones as rows."""
     shape = builder.shape(source)
     rank = len(shape)
-    given = [axes] if isinstance(axes, int) else axes
-    summed = sorted(axis % rank for axis in given or range(rank)) if rank else []
+    listed_axes = [axes] if isinstance(axes, int) else axes
+    summed = sorted(axis % rank for axis in listed_axes or range(rank)) if rank else []
     kept = [axis for axis in range(rank) if axis not in summed]
     if not kept:
         return total(builder, source)
@@ -141,8 +141,8 @@ def variance(builder: Builder, node: Application) -> Ref:
 @lowers("aten.var_mean.correction")
 def variance_and_mean(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     axes = [node.args[1]] if len(node.args) > 1 and node.args[1] is not None else []
-    one = replace(node, args=(first(node), *axes), shape=node.shapes[0])
-    return variance(builder, one), mean(builder, one)
+    reduction = replace(node, args=(first(node), *axes), shape=node.shapes[0])
+    return variance(builder, reduction), mean(builder, reduction)
 
 
 @lowers("aten.linalg_vector_norm.default", "aten.norm.ScalarOpt_dim")
@@ -221,15 +221,15 @@ def distances(builder: Builder, node: Application) -> Ref:
 def distances_backward(builder: Builder, node: Application) -> Ref:
     """Lower the gradient of pairwise distances by the first argument: each difference over its distance (0 where that
     is 0), or its sign for order 1."""
-    gradient, _, _, order, found = node.args
+    gradient, _, _, order, norms = node.args
     apart, zero, shape = _differences(builder, node, 1), builder.constant(0.0), (*builder.shape(gradient), 1)
     if order == 1:
         sides = [builder.emit("less", pair) for pair in ([zero, apart], [apart, zero])]
         slope = builder.emit("sub", [builder.emit("cast", [side], [0]) for side in sides])
     else:
-        found = builder.reshape(found, shape)
+        norms = builder.reshape(norms, shape)
         slope = builder.emit(
-            "select", [builder.emit("equal", [found, zero]), zero, builder.emit("div", [apart, found])]
+            "select", [builder.emit("equal", [norms, zero]), zero, builder.emit("div", [apart, norms])]
         )
     return sum_over(builder, builder.emit("mul", [slope, builder.reshape(gradient, shape)]), -2)
 
@@ -305,9 +305,9 @@ def cumulative_product(builder: Builder, node: Application) -> Ref:
 @lowers("aten.any.default", "aten.any.dim", "aten.any.dims", "aten.all.default", "aten.all.dim", "aten.all.dims")
 def any_or_all(builder: Builder, node: Application) -> Ref:
     """Test whether the count of true, or of false, elements is above 0."""
-    held = truth(builder, first(node))
+    is_true = truth(builder, first(node))
     every = node.name.startswith("aten.all")
-    counted = builder.emit("cast", [negation(builder, held) if every else held], [0])
+    counted = builder.emit("cast", [negation(builder, is_true) if every else is_true], [0])
     axes = node.args[1] if len(node.args) > 1 else None
     count = builder.reshape(sum_over(builder, counted, axes), node.shape)
     is_none = builder.emit("equal", [count, builder.constant(0.0)])
@@ -318,24 +318,26 @@ def any_or_all(builder: Builder, node: Application) -> Ref:
 def solve_triangular(builder: Builder, node: Application) -> Ref:
     """x with a x = b. With a = d (1 - n), d its diagonal, x is (1 + n) (1 + n^2) (1 + n^4) ... b / d: powers of n from
     its size on are 0."""
-    matrix, given = node.args[:2]
+    matrix, right_side = node.args[:2]
     upper, left = node.kwargs["upper"], node.kwargs.get("left", True)
     turn = [*range(len(node.shape) - 2), len(node.shape) - 1, len(node.shape) - 2]
     if not left:  # x a = b is a^T x^T = b^T
-        matrix, given, upper = builder.permute(matrix, turn), builder.permute(given, turn), not upper
+        matrix, right_side, upper = builder.permute(matrix, turn), builder.permute(right_side, turn), not upper
     size = builder.shape(matrix)[-1]
-    row, column = (builder.reshape(builder.emit("iota", (), (0, 1, size)), one) for one in ((size, 1), (1, size)))
+    row, column = (
+        builder.reshape(builder.emit("iota", (), (0, 1, size)), index_shape) for index_shape in ((size, 1), (1, size))
+    )
     beside = builder.emit("less", [row, column] if upper else [column, row])
     zero = builder.constant(0.0)
     if not node.kwargs.get("unitriangular", False):
         chosen = builder.emit("select", [builder.emit("equal", [row, column]), matrix, zero])
         diagonal = builder.reshape(sum_over(builder, chosen, -1), (*builder.shape(matrix)[:-1], 1))
-        matrix, given = (builder.emit("div", [ref, diagonal]) for ref in (matrix, given))
+        matrix, right_side = (builder.emit("div", [ref, diagonal]) for ref in (matrix, right_side))
     power = builder.emit("select", [beside, builder.emit("neg", [matrix]), zero])
     reached = 1
     while reached < size:
-        given = builder.emit("add", [given, builder.batch_matmul(power, given)])
+        right_side = builder.emit("add", [right_side, builder.batch_matmul(power, right_side)])
         reached *= 2
         if reached < size:
             power = builder.batch_matmul(power, power)
-    return given if left else builder.permute(given, turn)
+    return right_side if left else builder.permute(right_side, turn)

@@ -21,32 +21,32 @@ def eye(builder: Builder, node: Application) -> Ref:
 def diagonal(builder: Builder, node: Application) -> Ref:
     """Elements (i, i + offset) of two dimensions, which come last."""
     source = first(node)
-    view, (shift, one, other) = builder.view(source), _diagonal(node, builder.shape(source), 1)
-    start = shift * view.strides[other] if shift >= 0 else -shift * view.strides[one]
-    kept = [axis for axis in range(len(view.shape)) if axis not in (one, other)]
-    strides = (*(view.strides[axis] for axis in kept), view.strides[one] + view.strides[other])
+    view, (shift, first_axis, other) = builder.view(source), _diagonal(node, builder.shape(source), 1)
+    start = shift * view.strides[other] if shift >= 0 else -shift * view.strides[first_axis]
+    kept = [axis for axis in range(len(view.shape)) if axis not in (first_axis, other)]
+    strides = (*(view.strides[axis] for axis in kept), view.strides[first_axis] + view.strides[other])
     return builder.seen(source, View(view.offset + start, node.shape, strides))
 
 
 @lowers("aten.diagonal_scatter.default")
 def diagonal_scatter(builder: Builder, node: Application) -> Ref:
-    source, given = node.args[:2]
-    shift, one, other = _diagonal(node, node.shape, 2)
-    rank, (rows, columns) = len(node.shape), (node.shape[one], node.shape[other])
-    order = [axis for axis in range(rank) if axis not in (one, other)] + [one, other]
+    source, values = node.args[:2]
+    shift, first_axis, other = _diagonal(node, node.shape, 2)
+    rank, (rows, columns) = len(node.shape), (node.shape[first_axis], node.shape[other])
+    order = [axis for axis in range(rank) if axis not in (first_axis, other)] + [first_axis, other]
     row, column = builder.emit("iota", (), (shift, 1, rows)), builder.emit("iota", (), (0, 1, columns))
     on_it = builder.emit("equal", [builder.reshape(row, (rows, 1)), column])
     before = max(0, -shift)  # the row of the first element
-    amounts = [(0, 0, 0)] * (rank - 2) + [(before, rows - before - builder.shape(given)[-1], 0)]
-    spread_out = builder.reshape(pad(builder, given, amounts), (*builder.shape(given)[:-1], rows, 1))
+    amounts = [(0, 0, 0)] * (rank - 2) + [(before, rows - before - builder.shape(values)[-1], 0)]
+    spread_out = builder.reshape(pad(builder, values, amounts), (*builder.shape(values)[:-1], rows, 1))
     chosen = builder.emit("select", [on_it, spread_out, builder.permute(source, order)])
     return builder.permute(chosen, [order.index(axis) for axis in range(rank)])
 
 
 def _diagonal(node: Application, shape: Shape, at: int) -> tuple[int, int, int]:
     """(offset, first and second dimension), which begin at argument ``at``."""
-    one, other = node.argument(at + 1, "dim1", 0), node.argument(at + 2, "dim2", 1)
-    return node.argument(at, "offset", 0), one % len(shape), other % len(shape)
+    first_axis, other = node.argument(at + 1, "dim1", 0), node.argument(at + 2, "dim2", 1)
+    return node.argument(at, "offset", 0), first_axis % len(shape), other % len(shape)
 
 
 @lowers("aten.tril_indices.default", "aten.triu_indices.default")

@@ -34,8 +34,8 @@ def permute(builder: Builder, node: Application) -> Ref:
     if len(node.args) == 1:
         order.reverse()
     elif len(node.args) == 3:
-        one, other = node.args[1] % rank, node.args[2] % rank
-        order[one], order[other] = other, one
+        first_axis, other = node.args[1] % rank, node.args[2] % rank
+        order[first_axis], order[other] = other, first_axis
     else:
         order = [axis % rank for axis in node.args[1]]
     return builder.permute(first(node), order)
@@ -65,7 +65,7 @@ def expand(builder: Builder, node: Application) -> Ref:
 def repeat(builder: Builder, node: Application) -> Ref:
     times = list(node.args[1])
     shape = (1,) * (len(times) - len(builder.shape(first(node)))) + builder.shape(first(node))
-    apart = builder.reshape(first(node), tuple(size for one in shape for size in (1, one)))
+    apart = builder.reshape(first(node), tuple(size for length in shape for size in (1, length)))
     wide = builder.expand(apart, tuple(size for pair in zip(times, shape, strict=True) for size in pair))
     return builder.reshape(wide, node.shape)
 
@@ -79,10 +79,10 @@ def cut(builder: Builder, node: Application) -> Ref:
 
 def _slice_of(node: Application, shape: Shape, at: int) -> tuple[int, int, int, int]:
     """(axis, start, end, step) of a slice of a tensor whose axis is argument ``at``, from 0 and within bounds."""
-    given = (*node.args[at:], *(None,) * 4)
-    axis = (given[0] or 0) % len(shape)
+    arguments = (*node.args[at:], *(None,) * 4)
+    axis = (arguments[0] or 0) % len(shape)
     size = shape[axis]
-    start, end, step = given[1] or 0, size if given[2] is None else given[2], given[3] or 1
+    start, end, step = arguments[1] or 0, size if arguments[2] is None else arguments[2], arguments[3] or 1
     start, end = (min(max(edge + size if edge < 0 else edge, 0), size) for edge in (start, end))
     return axis, start, end, step
 
@@ -104,16 +104,16 @@ def pick(builder: Builder, node: Application) -> Ref:
 def split(builder: Builder, node: Application) -> tuple[Ref, ...]:
     source = first(node)
     shape = builder.shape(source)
-    given = node.argument(1, "dim", 0)
+    second_argument = node.argument(1, "dim", 0)
     unbinding = len(node.args) < 2 or node.name == "aten.unbind.int"
-    axis = (given if unbinding else node.argument(2, "dim", 0)) % len(shape)
+    axis = (second_argument if unbinding else node.argument(2, "dim", 0)) % len(shape)
     if unbinding:
         sizes = [1] * shape[axis]
-    elif isinstance(given, int):
-        width = -(-shape[axis] // given) if node.name == "aten.chunk.default" else given
+    elif isinstance(second_argument, int):
+        width = -(-shape[axis] // second_argument) if node.name == "aten.chunk.default" else second_argument
         sizes = [min(width, shape[axis] - start) for start in range(0, shape[axis], width)]
     else:
-        sizes = list(given)
+        sizes = list(second_argument)
     pieces, start = [], 0
     for size in sizes:
         view = builder.view(source).slice(axis, start, size)
@@ -249,13 +249,13 @@ def select_backward(builder: Builder, node: Application) -> Ref:
 @lowers("aten.slice_scatter.default")
 def slice_scatter(builder: Builder, node: Application) -> Ref:
     """x with a slice of it replaced, which is what an assignment to the slice becomes."""
-    source, given = first(node), node.args[1]
-    if 0 in builder.shape(given):
+    source, values = first(node), node.args[1]
+    if 0 in builder.shape(values):
         return source
     axis, start, _, step = _slice_of(node, node.shape, 2)
-    size, count = node.shape[axis], builder.shape(given)[axis]
+    size, count = node.shape[axis], builder.shape(values)[axis]
     if step == 1:
-        return _replace(builder, source, given, axis, start)
+        return _replace(builder, source, values, axis, start)
     after = size - start - (count - 1) * step - 1
     amounts = [(0, 0, 0)] * len(node.shape)
     amounts[axis] = (start, after, step - 1)
@@ -263,24 +263,24 @@ def slice_scatter(builder: Builder, node: Application) -> Ref:
     chosen = builder.reshape(
         pad(builder, ones, [(start, after, step - 1)]), (size, *(1,) * (len(node.shape) - axis - 1))
     )
-    return builder.emit("select", [chosen, pad(builder, given, amounts), source])
+    return builder.emit("select", [chosen, pad(builder, values, amounts), source])
 
 
 @lowers("aten.select_scatter.default")
 def select_scatter(builder: Builder, node: Application) -> Ref:
-    source, given, axis, index = node.args
+    source, values, axis, index = node.args
     axis %= len(node.shape)
     narrow = (*node.shape[:axis], 1, *node.shape[axis + 1 :])
-    return _replace(builder, source, builder.reshape(given, narrow), axis, index % node.shape[axis])
+    return _replace(builder, source, builder.reshape(values, narrow), axis, index % node.shape[axis])
 
 
-def _replace(builder: Builder, source: Ref, given: Ref, axis: int, start: int) -> Ref:
+def _replace(builder: Builder, source: Ref, values: Ref, axis: int, start: int) -> Ref:
     """A tensor with consecutive elements along an axis replaced."""
-    end, size = start + builder.shape(given)[axis], builder.shape(source)[axis]
+    end, size = start + builder.shape(values)[axis], builder.shape(source)[axis]
     view = builder.view(source)
     before = [builder.seen(source, view.slice(axis, 0, start))] if start else []
     after = [builder.seen(source, view.slice(axis, end, size - end))] if end < size else []
-    return join(builder, [*before, given, *after], axis)
+    return join(builder, [*before, values, *after], axis)
 
 
 @lowers("aten.copy.default")

@@ -62,17 +62,17 @@ def _largest_pools(builder: Builder, node: Application, source: Ref, at: int, ou
     (inner, outer), apart = _split(node, at), _three(node.argument(at + 3, "dilation", 1))
     shape = builder.shape(source)
     flat = (shape[0], shape[1] * shape[2], *out[-2:])
-    one = replace(node, args=(_layers(builder, source), *inner, apart[1:]), kwargs={}, shapes=(flat,))
-    values = _columns(builder, max_pool(builder, one)[0], shape)
+    planes = replace(node, args=(_layers(builder, source), *inner, apart[1:]), kwargs={}, shapes=(flat,))
+    values = _columns(builder, max_pool(builder, planes)[0], shape)
     wide = (*shape[:2], out[-3], element_count(out[-2:]))
-    return one, replace(node, args=(values, *outer, (apart[0], 1)), kwargs={}, shapes=(wide,))
+    return planes, replace(node, args=(values, *outer, (apart[0], 1)), kwargs={}, shapes=(wide,))
 
 
 @lowers("aten.max_pool3d_with_indices.default")
 def largest_in_volumes(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    one, two = _largest_pools(builder, node, first(node), 1, node.shapes[0])
+    planes, two = _largest_pools(builder, node, first(node), 1, node.shapes[0])
     values, places = max_pool(builder, two)
-    within = _columns(builder, max_pool(builder, one)[1], builder.shape(first(node)))
+    within = _columns(builder, max_pool(builder, planes)[1], builder.shape(first(node)))
     return builder.reshape(values, node.shapes[0]), _places(builder, first(node), within, places, node.shapes[0])
 
 
@@ -92,12 +92,14 @@ def _places(builder: Builder, source: Ref, within: Ref, places: Ref, shape: Shap
 def largest_in_volumes_backward(builder: Builder, node: Application) -> Ref:
     """Apply the gradient of each pool, sharing the indices of the forward pass."""
     gradient, source = node.args[:2]
-    one, two = _largest_pools(builder, node, source, 2, builder.shape(gradient))
-    given = builder.reshape(gradient, two.shapes[0])
-    for pool in (two, one):
-        given = builder.reshape(given, pool.shapes[0])
-        given = max_pool_backward(builder, replace(pool, args=(given, *pool.args, False, max_pool(builder, pool)[1])))
-    return builder.reshape(given, builder.shape(source))
+    planes, two = _largest_pools(builder, node, source, 2, builder.shape(gradient))
+    depth_gradient = builder.reshape(gradient, two.shapes[0])
+    for pool in (two, planes):
+        depth_gradient = builder.reshape(depth_gradient, pool.shapes[0])
+        depth_gradient = max_pool_backward(
+            builder, replace(pool, args=(depth_gradient, *pool.args, False, max_pool(builder, pool)[1]))
+        )
+    return builder.reshape(depth_gradient, builder.shape(source))
 
 
 # -- Averages ---------------------------------------------------------------------------------------------------------
@@ -109,10 +111,12 @@ def _average_pools(builder: Builder, node: Application, source: Ref, at: int, ou
     rest = [node.argument(at + 3, "ceil_mode", False), node.argument(at + 4, "count_include_pad", True)]
     divisor, shape = node.argument(at + 5, "divisor_override"), builder.shape(source)
     flat = (shape[0], shape[1] * shape[2], *out[-2:])
-    one = replace(node, args=(_layers(builder, source), *inner, *rest, 1 if divisor else None), kwargs={}, shape=flat)
-    values = _columns(builder, average_pool(builder, one), shape)
+    planes = replace(
+        node, args=(_layers(builder, source), *inner, *rest, 1 if divisor else None), kwargs={}, shape=flat
+    )
+    values = _columns(builder, average_pool(builder, planes), shape)
     wide = (*shape[:2], out[-3], element_count(out[-2:]))
-    return one, replace(node, args=(values, *outer, *rest, divisor), kwargs={}, shape=wide)
+    return planes, replace(node, args=(values, *outer, *rest, divisor), kwargs={}, shape=wide)
 
 
 @lowers("aten.avg_pool3d.default")
@@ -123,11 +127,11 @@ def averages_of_volumes(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.avg_pool3d_backward.default")
 def averages_of_volumes_backward(builder: Builder, node: Application) -> Ref:
-    given, source = node.args[:2]
-    for pool in reversed(_average_pools(builder, node, source, 2, builder.shape(given))):
-        given = builder.reshape(given, pool.shape)
-        given = average_pool_backward(builder, replace(pool, args=(given, *pool.args)))
-    return builder.reshape(given, builder.shape(source))
+    gradient, source = node.args[:2]
+    for pool in reversed(_average_pools(builder, node, source, 2, builder.shape(gradient))):
+        gradient = builder.reshape(gradient, pool.shape)
+        gradient = average_pool_backward(builder, replace(pool, args=(gradient, *pool.args)))
+    return builder.reshape(gradient, builder.shape(source))
 
 
 # -- Adaptive pools ---------------------------------------------------------------------------------------------------
@@ -155,11 +159,11 @@ def _adaptive_pools(builder: Builder, node: Application, source: Ref, out: Shape
     """Both pools, ready for `adaptive_max`. In the second, each column of slices is an image of one row."""
     shape = builder.shape(source)
     flat = (shape[0], shape[1] * shape[2], *out[-2:])
-    one = replace(node, args=(_layers(builder, source), out[-2:]), shapes=(flat,))
-    turned = builder.permute(_columns(builder, adaptive_max(builder, one)[0], shape), (0, 1, 3, 2))
+    planes = replace(node, args=(_layers(builder, source), out[-2:]), shapes=(flat,))
+    turned = builder.permute(_columns(builder, adaptive_max(builder, planes)[0], shape), (0, 1, 3, 2))
     count = shape[1] * element_count(out[-2:])
     values = builder.reshape(turned, (shape[0], count, 1, shape[2]))
-    return one, replace(node, args=(values, (1, out[-3])), shapes=((shape[0], count, 1, out[-3]),))
+    return planes, replace(node, args=(values, (1, out[-3])), shapes=((shape[0], count, 1, out[-3]),))
 
 
 @lowers("aten.adaptive_max_pool3d.default")
@@ -176,10 +180,16 @@ def adaptive_largest(builder: Builder, node: Application) -> tuple[Ref, None]:
 def adaptive_largest_backward(builder: Builder, node: Application) -> Ref:
     gradient, source = node.args[:2]
     shape, out = builder.shape(source), builder.shape(gradient)
-    one, two = _adaptive_pools(builder, node, source, out)
-    given = builder.reshape(builder.permute(gradient, (0, 1, 3, 4, 2)), two.shapes[0])
-    given = adaptive_max_backward(builder, replace(two, args=(given, two.args[0], adaptive_max(builder, two)[1])))
-    given = builder.permute(builder.reshape(given, (*shape[:2], *out[-2:], shape[2])), (0, 1, 4, 2, 3))
-    given = builder.reshape(given, one.shapes[0])
-    given = adaptive_max_backward(builder, replace(one, args=(given, one.args[0], adaptive_max(builder, one)[1])))
-    return builder.reshape(given, shape)
+    planes, two = _adaptive_pools(builder, node, source, out)
+    depth_gradient = builder.reshape(builder.permute(gradient, (0, 1, 3, 4, 2)), two.shapes[0])
+    depth_gradient = adaptive_max_backward(
+        builder, replace(two, args=(depth_gradient, two.args[0], adaptive_max(builder, two)[1]))
+    )
+    depth_gradient = builder.permute(
+        builder.reshape(depth_gradient, (*shape[:2], *out[-2:], shape[2])), (0, 1, 4, 2, 3)
+    )
+    depth_gradient = builder.reshape(depth_gradient, planes.shapes[0])
+    depth_gradient = adaptive_max_backward(
+        builder, replace(planes, args=(depth_gradient, planes.args[0], adaptive_max(builder, planes)[1]))
+    )
+    return builder.reshape(depth_gradient, shape)

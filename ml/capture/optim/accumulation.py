@@ -105,8 +105,8 @@ def emit_update(
     if (weight := inputs.get(WEIGHT)) is not None:
         loss = add(LOSS, loss, weight)
         gradients = {
-            name: one if name in untouched else add(f"{ACCUMULATED}.{name}", one, weight)
-            for name, one in gradients.items()
+            name: gradient if name in untouched else add(f"{ACCUMULATED}.{name}", gradient, weight)
+            for name, gradient in gradients.items()
         }
     if ENDS in inputs:
         loss, one, zero = builder.emit("mul", [loss, inputs[SCALE]]), builder.constant(1.0), builder.constant(0.0)

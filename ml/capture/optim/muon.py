@@ -31,10 +31,10 @@ def apply_muon(
     return [buffer, builder.emit("sub", [parameter, builder.emit("mul", [rate, step])])]
 
 
-def _mix(builder: Builder, one: Ref, other: Ref, weight: float) -> Ref:
+def _mix(builder: Builder, first: Ref, other: Ref, weight: float) -> Ref:
     """one + weight (other - one)."""
-    apart = builder.emit("sub", [other, one])
-    return builder.emit("add", [one, builder.emit("mul", [builder.constant(weight), apart])])
+    apart = builder.emit("sub", [other, first])
+    return builder.emit("add", [first, builder.emit("mul", [builder.constant(weight), apart])])
 
 
 def _orthogonal(builder: Builder, matrix: Ref, options: Mapping[str, Any]) -> Ref:
@@ -52,8 +52,10 @@ def _orthogonal(builder: Builder, matrix: Ref, options: Mapping[str, Any]) -> Re
 
 def _combine(builder: Builder, *parts: tuple[float, Ref]) -> Ref:
     """Return the weighted sum of two matrices."""
-    one, other = (ref if weight == 1 else builder.emit("mul", [builder.constant(weight), ref]) for weight, ref in parts)
-    return builder.emit("add", [one, other])
+    first, other = (
+        ref if weight == 1 else builder.emit("mul", [builder.constant(weight), ref]) for weight, ref in parts
+    )
+    return builder.emit("add", [first, other])
 
 
 def _scale(options: Mapping[str, Any], shape: Shape) -> float:

@@ -140,12 +140,14 @@ def read_groups(
         zip(optimizer.param_groups, _courses(optimizer, updates[0], rates), strict=True)
     ):
         owned = {id(parameter) for parameter in options["params"]}
-        names = [name for name, one in model.named_parameters() if id(one) in owned and one.requires_grad]
+        names = [
+            name for name, parameter in model.named_parameters() if id(parameter) in owned and parameter.requires_grad
+        ]
         for done in sorted({get_carried(name).updates for name in names}):
-            given = (
+            group_options = (
                 dict(options) if momenta is None else with_momentum(options, np.array([row[place] for row in momenta]))
             )
-            group = _read_group(type(optimizer), given, course, columns, updates[1], done)
+            group = _read_group(type(optimizer), group_options, course, columns, updates[1], done)
             yield from ((name, group) for name in names if get_carried(name).updates == done)
 
 
@@ -201,7 +203,7 @@ def _read_group(
     if changes and "betas" not in options and not momentum.all():  # PyTorch leaves the buffer alone at these steps
         raise _no_such_momentum(kind, "that is 0 at some steps only")
     whole = with_momentum(options, np.pad(momentum, (done, 0), "edge")) if changes else options
-    own = {name: one[done:] for name, one in definition.columns(whole, np.pad(course, (done, 0), "edge")).items()}
+    own = {name: column[done:] for name, column in definition.columns(whole, np.pad(course, (done, 0), "edge")).items()}
     if changes:
         own[MOMENTUM] = 1 - momentum if "betas" in options else momentum
     if 2 + len(definition.kept(options, ())) + len(own) > MAX_INPUTS:

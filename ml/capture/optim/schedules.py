@@ -41,16 +41,16 @@ class Interval:
 EVERY_STEP = Interval()
 
 
-def choose_interval(said: str | None, epochs: float, steps: int, epoch: int) -> Interval:
-    """Return the interval for the user's setting ``said``: "step", "epoch" or None.
+def choose_interval(requested: str | None, epochs: float, steps: int, epoch: int) -> Interval:
+    """Return the interval for the user's setting ``requested``: "step", "epoch" or None.
 
     ``epochs`` is 0 if the length of training was given in steps. ``epoch`` is the number of steps per epoch.
     """
-    if said not in ("step", "epoch", None):
-        raise TaskFileError(f'SCHEDULE_INTERVAL must be "step" or "epoch", got {said!r}')
-    if said == "epoch":
+    if requested not in ("step", "epoch", None):
+        raise TaskFileError(f'SCHEDULE_INTERVAL must be "step" or "epoch", got {requested!r}')
+    if requested == "epoch":
         return Interval(steps / Fraction(epochs) if 0 < epochs <= steps else Fraction(epoch), is_said=True)
-    return Interval(is_said=said is not None, epochs=epochs)
+    return Interval(is_said=requested is not None, epochs=epochs)
 
 
 @dataclass
@@ -71,8 +71,8 @@ def learning_rates(rates: Any, steps: int) -> list[Row] | None:
     if rates is None:
         return None
     try:
-        given = [rates(step) for step in range(steps)] if callable(rates) else list(rates)
-        numbers = [tuple(map(float, one)) if isinstance(one, tuple | list) else float(one) for one in given]
+        listed = [rates(step) for step in range(steps)] if callable(rates) else list(rates)
+        numbers = [tuple(map(float, rate)) if isinstance(rate, tuple | list) else float(rate) for rate in listed]
     except (TypeError, ValueError) as error:
         raise TaskFileError(f"LEARNING_RATES must be a sequence of numbers, one per step: {error}") from None
     if len(numbers) < steps:
@@ -130,15 +130,15 @@ def _record(
     interval: Fraction,
 ) -> list[Course]:
     courses = [Course([], []) for _ in optimizers]
-    found = {id(optimizer): course for optimizer, course in zip(optimizers, courses, strict=True)}
+    by_optimizer = {id(optimizer): course for optimizer, course in zip(optimizers, courses, strict=True)}
     before = [_fixed(optimizer) for optimizer in optimizers]
     for number in range(1, steps + 1):
-        for one in order:
-            if id(one) in found:
-                found[id(one)].rates.append(tuple(float(group["lr"]) for group in one.param_groups))
-                found[id(one)].momenta.append(tuple(momentum_of(group) for group in one.param_groups))
-            if id(one) in found or number % interval < 1:
-                one.step()
+        for stepped in order:
+            if id(stepped) in by_optimizer:
+                by_optimizer[id(stepped)].rates.append(tuple(float(group["lr"]) for group in stepped.param_groups))
+                by_optimizer[id(stepped)].momenta.append(tuple(momentum_of(group) for group in stepped.param_groups))
+            if id(stepped) in by_optimizer or number % interval < 1:
+                stepped.step()
         if [_fixed(optimizer) for optimizer in optimizers] != before:
             names = ", ".join(type(scheduler).__name__ for scheduler in schedulers)
             raise TaskFileError(f"{names} changes weight_decay or beta2, which must stay constant during training")
@@ -154,14 +154,14 @@ def _with_inner(scheduler: Any) -> Iterator[Any]:
 def _refuse_lengths(scheduler: Any, steps: int, epochs: float) -> None:
     """Raise `TaskFileError` where the numbers that a scheduler was given look like epochs."""
     parts = list(_with_inner(scheduler))
-    turns = [turn for one in parts for turn in (*getattr(one, "milestones", ()), *getattr(one, "_milestones", ()))]
+    turns = [turn for part in parts for turn in (*getattr(part, "milestones", ()), *getattr(part, "_milestones", ()))]
     last = parts[-1]
     if isinstance(last, CosineAnnealingLR) and steps > max(turns, default=0) + 2 * last.T_max:
         raise TaskFileError(
             f"CosineAnnealingLR reaches its minimum after T_max={last.T_max} of {steps} steps and then rises again, "
             f"because it is stepped after every step. {BY_EPOCH}; for restarts, use CosineAnnealingWarmRestarts"
         )
-    longest = max([*turns, *(vars(one).get(name) or 0 for one in parts for name in LENGTHS)])
+    longest = max([*turns, *(vars(part).get(name) or 0 for part in parts for name in LENGTHS)])
     if 0 < longest <= epochs < steps:
         raise TaskFileError(
             f"{type(scheduler).__name__} has a length of {longest:g}, which could mean epochs or steps (training has "

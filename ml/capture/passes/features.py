@@ -41,7 +41,7 @@ def keep_at_home(
     with keeping_modes(model):
         model.eval()
         make = partial(_output_of, last, partial(objective.output, model))
-        train, test = (send_through(one, objective, FEATURES_FIELD, make) for one in data)
+        train, test = (send_through(split, objective, FEATURES_FIELD, make) for split in data)
         with torch.no_grad():
             whole = objective.output(model, take_rows(data[0]))
         with leaving_out(model, parts):

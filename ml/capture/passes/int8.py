@@ -79,15 +79,15 @@ def check_int8(task: CapturedTask, training: Trainable, data: Dataset, halves: H
         return ""
     size = next(source.shape[0] for source in task.train.inputs if source.kind == "batch")
     rows = np.random.default_rng(0).choice(len(data), size, replace=size > len(data))
-    found = measure_errors(task, training, {name: array[rows] for name, array in data.fields.items()}, halves)
-    if not found.gradients:
+    errors = measure_errors(task, training, {name: array[rows] for name, array in data.fields.items()}, halves)
+    if not errors.gradients:
         return UNMEASURED
-    middle, largest = median(found.gradients), max(found.gradients)
+    middle, largest = median(errors.gradients), max(errors.gradients)
     text = (
         f"On one batch, int8 gradients differ from float32's by {middle:.1%} in the median layer and {largest:.1%} at "
-        f"most, and the loss by {found.loss:.2%}"
+        f"most, and the loss by {errors.loss:.2%}"
     )
-    if middle > MEDIAN_ERROR or largest > LARGEST_ERROR or found.loss > LOSS_ERROR:
+    if middle > MEDIAN_ERROR or largest > LARGEST_ERROR or errors.loss > LOSS_ERROR:
         limits = f"{MEDIAN_ERROR:.0%}, {LARGEST_ERROR:.0%} and {LOSS_ERROR:.0%}"
         raise Int8Harms(f"int8 would harm this model. {text}; the limits are {limits}. {ADVICE}")
     return f"{text}."
@@ -114,11 +114,13 @@ def measure_errors(task: CapturedTask, training: Trainable, batch: Batch, halves
     return Errors(list(errors.values()), loss if math.isfinite(float(states[0]["loss"])) else 0.0)
 
 
-def _compare(wanted: State, found: State) -> dict[str, float]:
+def _compare(wanted: State, actual: State) -> dict[str, float]:
     """Return the relative error of each tensor whose norm is positive and finite. NaN counts as infinite."""
     errors = {}
-    for name, one in wanted.items():
-        norm, apart = (float(torch.linalg.vector_norm(it, dtype=torch.float64)) for it in (one, one - found[name]))
+    for name, tensor in wanted.items():
+        norm, apart = (
+            float(torch.linalg.vector_norm(it, dtype=torch.float64)) for it in (tensor, tensor - actual[name])
+        )
         if 0 < norm < math.inf:
             errors[name] = math.inf if math.isnan(apart) else apart / norm
     return errors

@@ -76,15 +76,15 @@ def take_rows(data: Dataset, start: int = 0) -> dict[str, Tensor]:
 def send_through(data: Dataset, objective: Objective, field: str, make: Callable[[Batch], Tensor]) -> Dataset:
     """Return the samples with the model's inputs replaced by ``field``, which ``make`` computes per batch."""
     kept = {name: array for name, array in data.fields.items() if name not in objective.evidence}
-    rows, found = len(data), np.empty(0, np.float32)
+    rows, outputs = len(data), np.empty(0, np.float32)
     with stage(f"computing {field} locally", rows, "samples") as advance:
         for start in range(0, max(rows, 1), ROWS):
             made = make(take_rows(data, start))
             if not start:
-                found = room_for((rows, *made.shape[1:]), np.float32)
-            found[start : start + ROWS] = made.numpy()
+                outputs = room_for((rows, *made.shape[1:]), np.float32)
+            outputs[start : start + ROWS] = made.numpy()
             advance(start + len(made))
-    return Dataset({field: found, **kept}, data.types, data.note)
+    return Dataset({field: outputs, **kept}, data.types, data.note)
 
 
 def run_until(handle: RemovableHandle, run: Callable[[], Any]) -> None:

@@ -69,10 +69,10 @@ def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data:
         layer, before = _find_layer(model, partial(objective.output, model, batch))
         make, weight = partial(_read_by, model, layer, objective), f"{layer}.weight"
         _require_steady(model, partial(make, batch))
-        train, test = (send_through(one, objective, MAPPED_FIELD, make) for one in data)
+        train, test = (send_through(split, objective, MAPPED_FIELD, make) for split in data)
         matrix = draw_map(train.fields[MAPPED_FIELD])
-        for one in (train, test):
-            _apply(matrix, one.fields[MAPPED_FIELD])
+        for split in (train, test):
+            _apply(matrix, split.fields[MAPPED_FIELD])
         tensors = _try_weights(model)
         with torch.no_grad():
             whole = objective.output(with_tensors(model, tensors), batch)
@@ -109,10 +109,10 @@ def _find_layer(model: nn.Module, run: Callable[[], Any]) -> tuple[str, dict[str
     """Return the fully connected layer that reads the samples, and the layers without weights that these pass before
     it."""
     called = list[str]()
-    modules = {name: one for name, one in model.named_modules() if not any(True for _ in one.children())}
+    modules = {name: module for name, module in model.named_modules() if not any(True for _ in module.children())}
     with ExitStack() as hooks, torch.no_grad():
-        for name, one in modules.items():
-            hooks.enter_context(one.register_forward_pre_hook(lambda _, __, name=name: called.append(name)))
+        for name, module in modules.items():
+            hooks.enter_context(module.register_forward_pre_hook(lambda _, __, name=name: called.append(name)))
         run()
     learned = [name for name in called if modules[name].state_dict()]
     if not learned:
@@ -121,21 +121,21 @@ def _find_layer(model: nn.Module, run: Callable[[], Any]) -> tuple[str, dict[str
     if not isinstance(first, nn.Linear) or "weight" not in dict(first.named_parameters()):
         reason = next((why for kind, why in REASONS if isinstance(first, kind)), "is not an nn.Linear")
         raise TaskFileError(f"{ONLY}. This model starts with {name!r}, a {type(first).__name__}, which {reason}")
-    return name, {one: modules[one] for one in called[: called.index(name)] if called.count(one) == 1}
+    return name, {earlier: modules[earlier] for earlier in called[: called.index(name)] if called.count(earlier) == 1}
 
 
 def _read_by(model: nn.Module, layer: str, objective: Objective, batch: Batch) -> Tensor:
     """Return a layer's input, and stop the forward pass there."""
     seen = list[Tensor]()
 
-    def note(_: nn.Module, given: tuple[Tensor, ...]) -> None:
-        seen.extend(given)
+    def note(_: nn.Module, arguments: tuple[Tensor, ...]) -> None:
+        seen.extend(arguments)
         raise Reached
 
     hook = model.get_submodule(layer).register_forward_pre_hook(note)
     run_until(hook, partial(objective.output, model, batch))
     if len(seen) != 1 or seen[0].ndim != 2:
-        shapes = ", ".join(str(list(one.shape[1:])) for one in seen)
+        shapes = ", ".join(str(list(tensor.shape[1:])) for tensor in seen)
         raise TaskFileError(f"{ONLY} on flattened samples, but {layer!r} gets inputs of shape {shapes}")
     if seen[0].shape[1] > MOST_NUMBERS:
         raise TaskFileError(
@@ -171,9 +171,9 @@ def _try_weights(model: nn.Module) -> dict[str, Tensor]:
     """Return trial weights for the model, none of them 0 or 1, so that each one's effect on the output shows."""
     own, drawn = dict(model.named_parameters()), torch.Generator().manual_seed(0)
     return {
-        name: one.detach() * (1 + 0.1 * torch.randn(one.shape, generator=drawn))
-        + 0.01 * torch.randn(one.shape, generator=drawn)
-        for name, one in own.items()
+        name: tensor.detach() * (1 + 0.1 * torch.randn(tensor.shape, generator=drawn))
+        + 0.01 * torch.randn(tensor.shape, generator=drawn)
+        for name, tensor in own.items()
     }
 
 

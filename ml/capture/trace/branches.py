@@ -19,12 +19,12 @@ from torch.optim.swa_utils import AveragedModel, get_swa_avg_fn
 @contextmanager
 def without_branches() -> Iterator[None]:
     """Patch in the branch-free replacements while tracing."""
-    usual = _BatchNorm.forward
+    original = _BatchNorm.forward
 
     def normalise(layer: _BatchNorm, source: Tensor) -> Tensor:
         if layer.momentum is None and layer.training and layer.track_running_stats:
             return _normalise_and_average(layer, source)
-        return usual(layer, source)
+        return original(layer, source)
 
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(_BatchNorm, "forward", normalise))

@@ -58,7 +58,7 @@ class _Flipping(TorchFunctionMode):
         if self.known is None:
             self.drawn.append(new.clone())
             return new
-        if [one.shape for one in self.known[len(self.drawn) :][:1]] != [new.shape]:
+        if [flip.shape for flip in self.known[len(self.drawn) :][:1]] != [new.shape]:
             raise Refused(UNLIKE)
         self.drawn.append(self.known[len(self.drawn)])
         return new.copy_(self.drawn[-1])
@@ -76,8 +76,8 @@ def _run_all_sides(run: Callable[[], Any], answers: Sequence[bool] = (), known: 
     return result
 
 
-def _pick(condition: Tensor, one: Any, other: Any) -> Any:
-    (ours, form), (theirs, other_form) = tree_flatten(one), tree_flatten(other)
+def _pick(condition: Tensor, first: Any, other: Any) -> Any:
+    (ours, form), (theirs, other_form) = tree_flatten(first), tree_flatten(other)
     kinds = [[(x.shape, x.dtype) if isinstance(x, Tensor) else x for x in side] for side in (ours, theirs)]
     if form != other_form or kinds[0] != kinds[1]:
         raise Refused(UNLIKE)
@@ -88,16 +88,16 @@ def _pick(condition: Tensor, one: Any, other: Any) -> Any:
 @contextmanager
 def flipping_coins() -> Iterator[None]:
     """Let layers without weights or buffers branch on their own random numbers in this block."""
-    usual = nn.Module._call_impl
+    original = nn.Module._call_impl
 
     def call(layer: nn.Module, *places: Any, **named: Any) -> Any:
         is_torchs = type(layer).__module__.startswith("torch.")
         if is_torchs or any(True for _ in (*layer.parameters(), *layer.buffers())):
-            return usual(layer, *places, **named)  # type: ignore[no-untyped-call]
+            return original(layer, *places, **named)  # type: ignore[no-untyped-call]
 
         def run() -> Any:
             copies = tree_map_only(Tensor, Tensor.clone, (places, named))  # one side may write into them
-            return usual(layer, *copies[0], **copies[1])  # type: ignore[no-untyped-call]
+            return original(layer, *copies[0], **copies[1])  # type: ignore[no-untyped-call]
 
         return _run_all_sides(run)
 

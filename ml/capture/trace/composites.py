@@ -71,24 +71,24 @@ def log_cumulative_sum_exp(source: Tensor, dim: int) -> Tensor:
     return torch.where(places <= places.unsqueeze(1), rows, NEVER).logsumexp(-1).transpose(dim, -1)
 
 
-def _without_looking(usual: Any) -> Any:
+def _without_looking(original: Any) -> Any:
     """Wrap a function to skip its range check of tensor values."""
 
-    def run(*given: Any, **named: Any) -> Any:
+    def run(*args: Any, **named: Any) -> Any:
         with mock.patch.object(torch, "any", return_value=False):
-            return usual(*given, **named)
+            return original(*args, **named)
 
     return run
 
 
-def _in_batches(usual: Any, rank: int) -> Any:
+def _in_batches(original: Any, rank: int) -> Any:
     """Wrap a pooling function to accept an unbatched sample too."""
 
-    def run(source: Tensor, *given: Any, **named: Any) -> Any:
+    def run(source: Tensor, *args: Any, **named: Any) -> Any:
         if source.dim() != rank + 1:
-            return usual(source, *given, **named)
-        found = usual(source.unsqueeze(0), *given, **named)
-        return tuple(one.squeeze(0) for one in found) if isinstance(found, tuple) else found.squeeze(0)
+            return original(source, *args, **named)
+        result = original(source.unsqueeze(0), *args, **named)
+        return tuple(part.squeeze(0) for part in result) if isinstance(result, tuple) else result.squeeze(0)
 
     return run
 
@@ -133,16 +133,16 @@ def istft(  # noqa: PLR0913 - PyTorch has so many
     return functional.pad(summed / weights, (0, (length or 0) and first + length - last)).reshape(*input.shape[:-2], -1)
 
 
-def bilinear(one: Tensor, other: Tensor, weight: Tensor, bias: Tensor | None = None) -> Tensor:
+def bilinear(first: Tensor, other: Tensor, weight: Tensor, bias: Tensor | None = None) -> Tensor:
     """x1^T A x2 + b for each A of the weights [outputs, x1, x2]."""
-    found = torch.einsum("...i,oij,...j->...o", one, weight, other)
-    return found if bias is None else found + bias
+    result = torch.einsum("...i,oij,...j->...o", first, weight, other)
+    return result if bias is None else result + bias
 
 
 def pdist(rows: Tensor, p: float = 2.0) -> Tensor:
     """Distances of all pairs of rows, each pair once."""
-    one, other = torch.triu_indices(len(rows), len(rows), 1)
-    return torch.cdist(rows, rows, p)[one, other]
+    first, other = torch.triu_indices(len(rows), len(rows), 1)
+    return torch.cdist(rows, rows, p)[first, other]
 
 
 def _reduced(loss: Tensor, reduction: str) -> Tensor:
@@ -150,7 +150,7 @@ def _reduced(loss: Tensor, reduction: str) -> Tensor:
 
 
 def multi_margin_loss(
-    found: Tensor,
+    targets: Tensor,
     target: Tensor,
     p: int = 1,
     margin: float = 1.0,
@@ -159,9 +159,9 @@ def multi_margin_loss(
     **_: Any,
 ) -> Tensor:
     """Return the mean over all other classes of max(0, margin - x[target] + x[class])^p."""
-    classes = found.shape[-1]
-    own = found.gather(-1, target.unsqueeze(-1))
-    beyond = (margin - own + found).clamp(min=0) ** p
+    classes = targets.shape[-1]
+    own = targets.gather(-1, target.unsqueeze(-1))
+    beyond = (margin - own + targets).clamp(min=0) ** p
     if weight is not None:
         beyond = beyond * weight[target].unsqueeze(-1)
     others = torch.arange(classes) != target.unsqueeze(-1)
@@ -188,13 +188,13 @@ def ctc_loss(
     steps, count, _ = log_probs.shape
     inputs, sizes = _row(input_lengths), _row(target_lengths)
     labels = _between_blanks(_in_rows(targets, sizes, count), blank)
-    said = log_probs.gather(2, labels.expand(steps, -1, -1))
+    label_log_probs = log_probs.gather(2, labels.expand(steps, -1, -1))
     is_other = (labels != blank) & (labels != _late(labels, 2, blank))
     place = torch.arange(labels.shape[1])
-    ways = torch.where((place < 2) & (place <= 2 * sizes.unsqueeze(1)), said[0], NEVER)
+    ways = torch.where((place < 2) & (place <= 2 * sizes.unsqueeze(1)), label_log_probs[0], NEVER)
     for step in range(1, steps):
         near = torch.logaddexp(ways, _late(ways, 1, NEVER))
-        new = torch.logaddexp(near, torch.where(is_other, _late(ways, 2, NEVER), NEVER)) + said[step]
+        new = torch.logaddexp(near, torch.where(is_other, _late(ways, 2, NEVER), NEVER)) + label_log_probs[step]
         ways = torch.where((step < inputs).unsqueeze(1), new, ways)
     ends = 2 * sizes.unsqueeze(1)
     last = torch.where(sizes > 0, ways.gather(1, (ends - 1).clamp(min=0)).squeeze(1), NEVER)

@@ -93,7 +93,7 @@ class Asking(TorchFunctionMode):
         mask = self._mask_behind(name, args)
         if mask is not None:
             parts = result if isinstance(result, tuple) else (result,)
-            self.selected |= {id(one): (one, mask) for one in parts}
+            self.selected |= {id(part): (part, mask) for part in parts}
         return result
 
     def _asked_by_extreme(self, name: str, args: tuple[Any, ...]) -> Question | None:
@@ -116,9 +116,9 @@ class Asking(TorchFunctionMode):
         return self._as_count(int(number), mask)
 
     def _as_count(self, number: int, mask: Tensor) -> Count:
-        found = Count(number)
-        found.ask = partial(self._answer_alone, mask)
-        return found
+        count = Count(number)
+        count.ask = partial(self._answer_alone, mask)
+        return count
 
     def _answer_alone(self, mask: Tensor) -> bool:
         """An answer outside of a function of PyTorch, which is no question itself."""

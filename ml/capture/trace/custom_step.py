@@ -48,7 +48,7 @@ torch.library.define("solvent::update", "(int place, Tensor[] tensors, Tensor[] 
 @torch.library.register_fake("solvent::update")  # type: ignore[untyped-decorator]
 def _fake_update(place: int, tensors: list[Tensor], numbers: list[Tensor]) -> list[Tensor]:
     parameter, _, *kept = tensors
-    return [torch.empty_like(one) for one in (*kept, parameter)]
+    return [torch.empty_like(tensor) for tensor in (*kept, parameter)]
 
 
 class UpdatingBuilder(Builder):
@@ -86,13 +86,15 @@ class Updates:
         updates = cls()
         for place, (optimizer, course) in enumerate(zip(loop.optimizers, loop.courses, strict=True)):
             in_a_step = loop.updates(place)
-            each: list[dict[str, Group]] = [{} for _ in range(in_a_step)]
+            groups_by_update: list[dict[str, Group]] = [{} for _ in range(in_a_step)]
             if in_a_step:
                 count, momenta = (steps * in_a_step, in_a_step), course.changing_momenta
-                for name, found in read_groups(optimizer, loop.model, updates.columns, count, course.rates, momenta):
-                    for groups, group in zip(each, found, strict=True):
+                for name, parameter_group in read_groups(
+                    optimizer, loop.model, updates.columns, count, course.rates, momenta
+                ):
+                    for groups, group in zip(groups_by_update, parameter_group, strict=True):
                         groups[name] = group
-            updates.groups.append(each)
+            updates.groups.append(groups_by_update)
         return updates
 
 
@@ -108,7 +110,9 @@ def capture_loop(
     """Capture a training whose step is the user's own, after `Loop.follow`. Raises what `capture_task` does."""
     updates, tensors = Updates.read(loop, steps), loop.tensors
     owners = [groups[0] for groups in updates.groups if groups]
-    twice = {name for place, one in enumerate(owners) for other in owners[:place] for name in one.keys() & other.keys()}
+    twice = {
+        name for place, owner in enumerate(owners) for other in owners[:place] for name in owner.keys() & other.keys()
+    }
     if twice:
         raise ObjectiveError(f"{min(twice)} belongs to two optimizers, each with its own state; pass it to only one")
     joined = {name: group for groups in owners for name, group in groups.items()}
@@ -131,27 +135,31 @@ def _train_program(
     loop: Loop, fields: Sequence[Field], batch_size: int, updates: Updates, settings: Optimizer
 ) -> Program:
     tensors, shapes = loop.tensors, settings.buffers()
-    batch = [batch_input(one, batch_size) for one in fields if one.name in loop.parts.fields]
+    batch = [batch_input(spec, batch_size) for spec in fields if spec.name in loop.parts.fields]
     scalars = [Input(kind="scalar", name=name, dtype="f32", shape=()) for name in settings.columns]
     builder = UpdatingBuilder([*state_inputs(tensors, shapes), *batch, *scalars, KEY])
-    places = [(optimizer, update) for optimizer, each in enumerate(updates.groups) for update in range(len(each))]
+    places = [
+        (optimizer, update)
+        for optimizer, its_updates in enumerate(updates.groups)
+        for update in range(len(its_updates))
+    ]
     flat = {(*place, name): group for place in places for name, group in updates.groups[place[0]][place[1]].items()}
     builder.groups = list(flat.values())
     numbers = {f"{source.kind}:{source.name}": Ref(value) for value, source in enumerate(builder.inputs)}
     numbers |= {source.name: Ref(value) for value, source in enumerate(builder.inputs) if source.kind == "state"}
-    kept = [one for one in builder.inputs if one.kind == "state" and one.name in shapes]
-    given = [replace(one, name=f"{one.kind}:{one.name}") for one in (*batch, *kept, *scalars)]
+    kept = [spec for spec in builder.inputs if spec.kind == "state" and spec.name in shapes]
+    named_inputs = [replace(spec, name=f"{spec.kind}:{spec.name}") for spec in (*batch, *kept, *scalars)]
     order = sorted(tensors)
 
     def step(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
-        named = {source.name: value for source, value in zip(given, values, strict=True)}
+        named = {source.name: value for source, value in zip(named_inputs, values, strict=True)}
         tracing = _Tracing(loop, list(flat), builder.groups, named)
-        loss = tracing.run(state, {one.name: named[f"batch:{one.name}"] for one in batch})
-        return [loss, *(tracing.state[name] for name in order), *(tracing.kept[one.name] for one in kept)]
+        loss = tracing.run(state, {spec.name: named[f"batch:{spec.name}"] for spec in batch})
+        return [loss, *(tracing.state[name] for name in order), *(tracing.kept[spec.name] for spec in kept)]
 
     with training_mode(loop.model):
-        loss, *after = lower_function(loop.model, builder, step, tensors, (), given, numbers)
-    names = [*(f"model.{name}" for name in order), *(one.name for one in kept)]
+        loss, *after = lower_function(loop.model, builder, step, tensors, (), named_inputs, numbers)
+    names = [*(f"model.{name}" for name in order), *(spec.name for spec in kept)]
     state = {name: builder.materialise(ref).value for name, ref in zip(names, after, strict=True)}
     return builder.program(state, {"loss": builder.materialise(loss).value})
 
@@ -167,7 +175,7 @@ class _Tracing:
         self.groups = groups
         self.named = named
         self.state: dict[str, Tensor] = {}
-        self.kept = {name.removeprefix("state:"): one for name, one in named.items() if name.startswith("state:")}
+        self.kept = {name.removeprefix("state:"): tensor for name, tensor in named.items() if name.startswith("state:")}
         self.done = [0] * len(loop.optimizers)
 
     def run(self, state: Mapping[str, Tensor], batch: Mapping[str, Tensor]) -> Tensor:
@@ -191,8 +199,8 @@ class _Tracing:
         self.state |= model  # in which layers may have other tensors by now
         return loss
 
-    def _answer(self, one: Stepped) -> Callable[..., Any]:
-        place = next((place for place, other in enumerate(self.loop.optimizers) if other is one), None)
+    def _answer(self, stepped: Stepped) -> Callable[..., Any]:
+        place = next((place for place, other in enumerate(self.loop.optimizers) if other is stepped), None)
         if place is None:
             return lambda *_, **__: None
 
@@ -218,14 +226,14 @@ class _Tracing:
                 continue
             group = self.groups[place]
             kept = [f"{prefix}.{name}" for prefix in group.kept(tuple(parameter.shape))]
-            tensors = [parameter, parameter.grad, *(self.kept[one] for one in kept)]
+            tensors = [parameter, parameter.grad, *(self.kept[state_name] for state_name in kept)]
             numbers = [self.named[f"scalar:{column}"] for column in group.columns.values()]
             *after, new = torch.ops.solvent.update(place, tensors, numbers)
             use = find_use(parameter)
             if use is not None:
                 new, *after = (
-                    torch.where(use, one, before)
-                    for one, before in zip((new, *after), (parameter, *tensors[2:]), strict=True)
+                    torch.where(use, updated, before)
+                    for updated, before in zip((new, *after), (parameter, *tensors[2:]), strict=True)
                 )
             self.kept |= dict(zip(kept, after, strict=True))
             parameter.copy_(new)
@@ -250,7 +258,12 @@ def _giving(optimizers: Sequence[torch.optim.Optimizer], traced: Mapping[int, Te
 
 def evaluation_program(loop: Loop, fields: Sequence[Field], batch_size: int) -> Program:
     """Build the evaluation program from the first trained model, if it accepts the data."""
-    trained = {id(one) for optimizer in loop.optimizers for group in optimizer.param_groups for one in group["params"]}
+    trained = {
+        id(parameter)
+        for optimizer in loop.optimizers
+        for group in optimizer.param_groups
+        for parameter in group["params"]
+    }
     for model in loop.parts.models if batch_size != NO_EVALUATION else ():
         if any(id(parameter) in trained for parameter in model.parameters()):
             try:
@@ -261,9 +274,9 @@ def evaluation_program(loop: Loop, fields: Sequence[Field], batch_size: int) -> 
 
 
 def _predictions(loop: Loop, model: nn.Module, fields: Sequence[Field], batch_size: int) -> Program:
-    used = [one.name for one in fields if one.name in loop.parts.fields]
+    used = [spec.name for spec in fields if spec.name in loop.parts.fields]
     objective = find_objective(model, None, used[:1], loop.parts.prepare, loop.parts.types)
-    batch = [batch_input(one, batch_size) for one in fields if one.name in objective.evidence]
+    batch = [batch_input(spec, batch_size) for spec in fields if spec.name in objective.evidence]
     tensors = loop.own_tensors
 
     def forward(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:

@@ -17,13 +17,13 @@ HALVINGS, TERMS = 5, 8
 
 def matrix_exponential(matrix: Tensor) -> Tensor:
     """exp(A) = exp(A / 32)^32, by the first terms of its series: exact to rounding for norms up to 16."""
-    small, one = matrix / 2**HALVINGS, torch.eye(matrix.shape[-1])
-    found = one.expand_as(matrix)
+    small, identity = matrix / 2**HALVINGS, torch.eye(matrix.shape[-1])
+    result = identity.expand_as(matrix)
     for term in range(TERMS, 0, -1):
-        found = one + small @ found / term
+        result = identity + small @ result / term
     for _ in range(HALVINGS):
-        found = found @ found
-    return found
+        result = result @ result
+    return result
 
 
 def fake_quantize(source: Tensor, scale: float, zero: int, least: int, most: int) -> tuple[Tensor, Tensor]:

@@ -72,7 +72,9 @@ class Trainable(ABC):
     @property
     def hooks(self) -> list[Any]:
         """Return the optimizers' hooks."""
-        return [(one._optimizer_step_pre_hooks, one._optimizer_step_post_hooks) for one in self.optimizers]
+        return [
+            (optimizer._optimizer_step_pre_hooks, optimizer._optimizer_step_post_hooks) for optimizer in self.optimizers
+        ]
 
     @property
     def tensors(self) -> dict[str, Tensor]:
@@ -102,8 +104,8 @@ class Trainable(ABC):
         for optimizer in self.optimizers:
             for name, tensor in tensors.items():
                 kept = optimizer.state.get(tensor, {})
-                found = {ours: kept[theirs] for theirs, ours in KEPT.items() if kept.get(theirs) is not None}
-                state |= {f"{ours}.{name}": value for ours, value in found.items()}
+                moments = {ours: kept[theirs] for theirs, ours in KEPT.items() if kept.get(theirs) is not None}
+                state |= {f"{ours}.{name}": value for ours, value in moments.items()}
         return state
 
 
@@ -148,8 +150,8 @@ class Training(Trainable):
         with torch.enable_grad():
             loss = self.compute_loss(batch, draws)
             loss.backward()  # type: ignore[no-untyped-call]
-        gradients = [one.grad for one in self.model.parameters() if one.grad is not None]
-        return float(loss.detach()) + sum(float(one.abs().sum()) for one in gradients)
+        gradients = [parameter.grad for parameter in self.model.parameters() if parameter.grad is not None]
+        return float(loss.detach()) + sum(float(gradient.abs().sum()) for gradient in gradients)
 
     def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
         with HandedDraws(draws):
@@ -190,7 +192,7 @@ def nudge(model: nn.Module, roundings: int, seed: int) -> list[tuple[Tensor, Ten
     if roundings == 0:
         return []
     generator = torch.Generator().manual_seed(seed)
-    before: list[tuple[Tensor, Tensor]] = [(one, one.detach().clone()) for one in others]
+    before: list[tuple[Tensor, Tensor]] = [(tensor, tensor.detach().clone()) for tensor in others]
     with torch.no_grad():
         for parameter, _ in before:
             noise = torch.rand(parameter.shape, generator=generator).mul_(2).sub_(1)  # in place: weights may be large
@@ -214,14 +216,14 @@ class HandedDraws(TorchDispatchMode):
     def hand(self, name: str, func: Any, args: Any, kwargs: Any, result: Tensor) -> Tensor:
         """Overwrite the result of the random call ``name`` with what the next numbers give."""
         if name in ("_standard_gamma", "_sample_dirichlet") and len(self.draws) > 1:
-            normals, uniforms = (torch.from_numpy(one) for one in (normal_of(self.draws.pop(0)), self.draws.pop(0)))
+            normals, uniforms = (torch.from_numpy(array) for array in (normal_of(self.draws.pop(0)), self.draws.pop(0)))
             drawn = gamma_of(args[0], normals, uniforms)
             return result.copy_(drawn if name == "_standard_gamma" else shares_of(drawn))
         if not self.draws or self.draws[0].shape != tuple(result.shape):
             return result
         if name == "bernoulli":
-            usual = 0.5 if func._schema.name.endswith("_") else args[0]
-            chance = args[1] if len(args) > 1 else (kwargs or {}).get("p", usual)
+            default = 0.5 if func._schema.name.endswith("_") else args[0]
+            chance = args[1] if len(args) > 1 else (kwargs or {}).get("p", default)
             return result.copy_(torch.from_numpy(self.draws.pop(0)) < torch.as_tensor(chance, dtype=torch.float32))
         if name == "multinomial":
             sums = args[0].cumsum(-1)
@@ -250,7 +252,10 @@ def putting_back(training: Trainable) -> Iterator[None]:
     tensors = training.tensors
     numbers = {name: tensor.detach().clone() for name, tensor in tensors.items()}
     gradients = {name: (tensor.grad, tensor.requires_grad) for name, tensor in tensors.items()}
-    kept = [{one: copy.deepcopy(entries) for one, entries in each.state.items()} for each in training.optimizers]
+    kept = [
+        {parameter: copy.deepcopy(entries) for parameter, entries in optimizer.state.items()}
+        for optimizer in training.optimizers
+    ]
     groups = [[dict(group) for group in optimizer.param_groups] for optimizer in training.optimizers]
     drawn, writes = torch.get_rng_state(), tuple(tensor._version for tensor in tensors.values())
     try:

@@ -92,10 +92,10 @@ class Loop(Trainable):
 
     def updates(self, optimizer: int) -> int:
         """How often a step lets this optimizer update the model."""
-        return sum(one is self.optimizers[optimizer] for one in self.order)
+        return sum(stepped is self.optimizers[optimizer] for stepped in self.order)
 
     def _rates_now(self) -> list[float]:
-        return [float(group["lr"]) for one in self.optimizers for group in one.param_groups]
+        return [float(group["lr"]) for optimizer in self.optimizers for group in optimizer.param_groups]
 
     def follow(self, batch: Batch, steps: int, interval: Interval = EVERY_STEP) -> Loop:
         """Return the loop with its order and courses recorded. Raises what ``step`` raises.
@@ -104,30 +104,30 @@ class Loop(Trainable):
         """
         called: list[Stepped] = []
 
-        def listening(one: Stepped) -> Callable[..., Any]:
-            own = one.step
+        def listening(stepped: Stepped) -> Callable[..., Any]:
+            own = stepped.step
 
             def step(*arguments: Any, **named: Any) -> Any:
-                called.append(one)
-                return own(*arguments, **named) if isinstance(one, torch.optim.Optimizer) else None
+                called.append(stepped)
+                return own(*arguments, **named) if isinstance(stepped, torch.optim.Optimizer) else None
 
             return step
 
-        given = as_tensors(batch)
-        outside = Outside([*self.tensors.values(), *given.values()])
+        batch_tensors = as_tensors(batch)
+        outside = Outside([*self.tensors.values(), *batch_tensors.values()])
         with putting_back(self), answering_steps([*self.optimizers, *self.parts.schedulers], listening), outside:
             before = {name: tensor.detach().clone() for name, tensor in self.own_tensors.items()}
             rates = self._rates_now()
             with mock.patch.object(torch.autograd, "backward", wraps=torch.autograd.backward) as backward:
-                self._run(given)
+                self._run(batch_tensors)
             if self._rates_now() != rates:
                 raise ObjectiveError(RATES_IN_A_STEP)
             is_same = all(torch.equal(tensor, before[name]) for name, tensor in self.own_tensors.items())
-        if is_same and not any(isinstance(one, torch.optim.Optimizer) for one in called):
+        if is_same and not any(isinstance(stepped, torch.optim.Optimizer) for stepped in called):
             raise ObjectiveError("step() never calls optimizer.step(), so nothing would be trained")
         if not self.parts.schedulers and PythonState([self.function]).schedulers:
             raise ObjectiveError(RATES_IN_A_STEP)
-        if any(isinstance(one, LRScheduler) for one in called):
+        if any(isinstance(stepped, LRScheduler) for stepped in called):
             interval = EVERY_STEP
         else:
             called += self.parts.schedulers
@@ -154,12 +154,12 @@ class Loop(Trainable):
     def find_own_cause(self, batch: Batch, draws: Draws) -> str | None:
         """Detect gradients that accumulate across steps."""
         with putting_back(self):
-            usual = self.fingerprint(batch, draws)
+            baseline = self.fingerprint(batch, draws)
         with putting_back(self):
             for tensor in self.tensors.values():
                 tensor.grad = torch.ones_like(tensor) if tensor.requires_grad else None
             loaded = self.fingerprint(batch, draws)
-        if loaded == usual:
+        if loaded == baseline:
             return None
         return "gradient accumulation across steps is not supported; call zero_grad() in step()"
 
@@ -172,17 +172,17 @@ class Loop(Trainable):
         done = dict.fromkeys(map(id, self.optimizers), 0)
         places = {id(optimizer): place for place, optimizer in enumerate(self.optimizers)}
 
-        def placed(one: Stepped) -> Callable[..., Any]:
-            if not isinstance(one, torch.optim.Optimizer):
-                return _silent(one)
-            own, place = one.step, places[id(one)]
+        def placed(stepped: Stepped) -> Callable[..., Any]:
+            if not isinstance(stepped, torch.optim.Optimizer):
+                return _silent(stepped)
+            own, place = stepped.step, places[id(stepped)]
 
             def step(*arguments: Any, **named: Any) -> Any:
-                update = number * self.updates(place) + done[id(one)]
+                update = number * self.updates(place) + done[id(stepped)]
                 course = self.courses[place]
                 momenta = course.changing_momenta
-                place_in_schedule(one, update, course.rates[update], momenta and momenta[update])
-                done[id(one)] += 1
+                place_in_schedule(stepped, update, course.rates[update], momenta and momenta[update])
+                done[id(stepped)] += 1
                 return own(*arguments, **named)
 
             return step
@@ -199,9 +199,9 @@ class Loop(Trainable):
             return self._run(as_tensors(batch))
 
     def _run(self, batch: Mapping[str, Tensor]) -> Tensor:
-        given, named = self.parts.arguments(batch)
+        positional, named = self.parts.arguments(batch)
         with torch.enable_grad():
-            return shown_loss(self.function(*given, **named))
+            return shown_loss(self.function(*positional, **named))
 
 
 def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> Loop:
@@ -242,7 +242,7 @@ def _as_row(row: float | Sequence[float]) -> float | tuple[float, ...]:
     return tuple(row) if isinstance(row, Sequence) else row
 
 
-def _silent(one: Stepped) -> Callable[..., Any]:
+def _silent(stepped: Stepped) -> Callable[..., Any]:
     """Ignore a scheduler's step: its rates are already known."""
     return lambda *_, **__: None
 
@@ -257,18 +257,18 @@ def unheard() -> Iterator[None]:
 @contextmanager
 def answering_steps(objects: Sequence[Any], answer: Callable[[Any], Callable[..., Any]]) -> Iterator[None]:
     """Let ``answer(object)`` be called instead of each object's ``step``."""
-    before = [one.__dict__.get("step") for one in objects]
-    answers = [answer(one) for one in objects]
-    for one, found in zip(objects, answers, strict=True):
-        one.__dict__["step"] = found
+    before = [stepped.__dict__.get("step") for stepped in objects]
+    answers = [answer(stepped) for stepped in objects]
+    for stepped, replacement in zip(objects, answers, strict=True):
+        stepped.__dict__["step"] = replacement
     try:
         yield
     finally:
-        for one, own in zip(objects, before, strict=True):
+        for stepped, own in zip(objects, before, strict=True):
             if own is None:
-                del one.__dict__["step"]
+                del stepped.__dict__["step"]
             else:
-                one.__dict__["step"] = own
+                stepped.__dict__["step"] = own
 
 
 def shown_loss(returned: Any) -> Tensor:

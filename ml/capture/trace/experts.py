@@ -42,11 +42,11 @@ def ask_every_expert(layer: Any, tokens: Tensor, chosen: Tensor, shares: Tensor)
     name = "gate_up_proj" if layer.has_gate else "up_proj"
     inner = _linear(layer, name, tokens.unsqueeze(0).expand(layer.num_experts, -1, -1))
     inner = layer._apply_gate(inner) if layer.has_gate else layer.act_fn(inner)
-    found = _linear(layer, "down_proj", inner)
+    outputs = _linear(layer, "down_proj", inner)
     if getattr(layer, "has_post_expert_norm", False):
         numbers = numbers.repeat_interleave(len(tokens))
-        found = layer._apply_post_expert_norm(found.flatten(0, 1), numbers).unflatten(0, found.shape[:2])
-    mixed: Tensor = (found * weights.t().unsqueeze(-1)).sum(0)
+        outputs = layer._apply_post_expert_norm(outputs.flatten(0, 1), numbers).unflatten(0, outputs.shape[:2])
+    mixed: Tensor = (outputs * weights.t().unsqueeze(-1)).sum(0)
     return mixed.to(tokens.dtype)
 
 

@@ -28,27 +28,31 @@ def as_float32(objects: Any, seen: Seen) -> Iterator[bool]:
     whether all weights are known, which those are not.
     """
     layers = dict.fromkeys(layer for model in find_all(objects, nn.Module) for layer in model.modules())
-    holders: list[dict[str, Any]] = [held for layer in layers for held in (layer._parameters, layer._buffers)]
-    tensors = {id(one): one for held in holders for one in held.values() if one is not None}
-    tensors = {key: one for key, one in tensors.items() if not nn.parameter.is_lazy(one)}  # `validate_built` says why
-    has_halves = any(one.dtype in SUFFIXES for one in tensors.values())
+    holders: list[dict[str, Any]] = [registry for layer in layers for registry in (layer._parameters, layer._buffers)]
+    tensors = {id(tensor): tensor for registry in holders for tensor in registry.values() if tensor is not None}
+    tensors = {
+        key: tensor for key, tensor in tensors.items() if not nn.parameter.is_lazy(tensor)
+    }  # `validate_built` says why
+    has_halves = any(tensor.dtype in SUFFIXES for tensor in tensors.values())
     seen.is_widened |= has_halves
     seen.is_building = False
     stand_ins = _make_stand_ins(tensors.values(), seen)
-    groups = [group["params"] for one in find_all(objects, torch.optim.Optimizer) for group in one.param_groups]
+    groups = [
+        group["params"] for optimizer in find_all(objects, torch.optim.Optimizer) for group in optimizer.param_groups
+    ]
     with ExitStack() as stack:
-        for held in (*holders, *groups):
-            for key, own in list(enumerate(held) if isinstance(held, list) else held.items()):
+        for holder in (*holders, *groups):
+            for key, own in list(enumerate(holder) if isinstance(holder, list) else holder.items()):
                 if id(own) in stand_ins:
-                    held[key] = stand_ins[id(own)]
-                    stack.callback(held.__setitem__, key, own)
+                    holder[key] = stand_ins[id(own)]
+                    stack.callback(holder.__setitem__, key, own)
         for key, own in tensors.items():
             if isinstance(own, LazyWeight) and own.requires_grad:
                 own.numbers.make_writable()
             elif has_halves and key not in stand_ins and own.is_floating_point() and own.dtype != torch.float32:
                 stack.callback(_put_back, own, own.data, own.grad)
                 own.grad, own.data = None, own.data.float()
-        yield not any(one.is_meta for one in tensors.values())
+        yield not any(tensor.is_meta for tensor in tensors.values())
 
 
 def _put_back(tensor: Tensor, data: Tensor, gradient: Tensor | None) -> None:
@@ -58,8 +62,8 @@ def _put_back(tensor: Tensor, data: Tensor, gradient: Tensor | None) -> None:
 
 def _make_stand_ins(tensors: Iterable[Tensor], seen: Seen) -> dict[int, Tensor]:
     """Return what replaces some of the tensors, by their identity."""
-    tensors, found = list(tensors), {}
-    unknown = max((one.numel() * 8 for one in tensors if one.is_meta), default=0)
+    tensors, stand_ins = list(tensors), {}
+    unknown = max((tensor.numel() * 8 for tensor in tensors if tensor.is_meta), default=0)
     unreserved = mmap.mmap(-1, max(unknown, 8), flags=mmap.MAP_PRIVATE | MAP_NORESERVE)
     zeros = torch.frombuffer(unreserved, dtype=torch.uint8)  # never written, so it takes no memory
     for own in tensors:
@@ -73,8 +77,8 @@ def _make_stand_ins(tensors: Iterable[Tensor], seen: Seen) -> dict[int, Tensor]:
             new = LazyWeight.of(own)
         else:
             continue
-        found[id(own)] = nn.Parameter(new, own.requires_grad) if isinstance(own, nn.Parameter) else new
-    return found
+        stand_ins[id(own)] = nn.Parameter(new, own.requires_grad) if isinstance(own, nn.Parameter) else new
+    return stand_ins
 
 
 def _is_worth_wrapping(frozen: Tensor) -> bool:

@@ -17,25 +17,29 @@ def holding(model: nn.Module, tensors: dict[str, Tensor]) -> Iterator[None]:
     assigned in their place.
     """
     names = {id(own): name for name, own in (*model.named_parameters(), *model.named_buffers()) if name in tensors}
-    kinds: list[dict[str, Any]] = [held for layer in model.modules() for held in (layer._parameters, layer._buffers)]
-    places = [(held, key, own, names[id(own)]) for held in kinds for key, own in held.items() if id(own) in names]
-    given = dict(tensors)
-    for held, key, _, name in places:
-        held[key] = given[name]
+    kinds: list[dict[str, Any]] = [
+        registry for layer in model.modules() for registry in (layer._parameters, layer._buffers)
+    ]
+    places = [
+        (registry, key, own, names[id(own)]) for registry in kinds for key, own in registry.items() if id(own) in names
+    ]
+    substitutes = dict(tensors)
+    for registry, key, _, name in places:
+        registry[key] = substitutes[name]
     try:
         yield
     finally:
-        for held, key, own, name in places:
-            if held.get(key) is not given[name]:
-                tensors[name] = held[key]
-            held[key] = own
+        for registry, key, own, name in places:
+            if registry.get(key) is not substitutes[name]:
+                tensors[name] = registry[key]
+            registry[key] = own
 
 
 def with_tensors(model: nn.Module, tensors: dict[str, Tensor]) -> Callable[..., Any]:
     """Return the model with these parameters and buffers; its own stay as they are."""
 
-    def call(*given: Any, **named: Any) -> Any:
+    def call(*args: Any, **named: Any) -> Any:
         with holding(model, tensors):
-            return model(*given, **named)
+            return model(*args, **named)
 
     return call

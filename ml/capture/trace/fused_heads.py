@@ -37,7 +37,7 @@ def compute_log_probabilities(
 ) -> tuple[Tensor | None, ...]:
     """Hidden states [N, H] and targets [N] give the targets' log-probabilities [N], and the statistics TRL asks for."""
     temperature, _, cap, scale, wanted, *candidates = options
-    if any(one is not None for one in candidates):
+    if any(candidate is not None for candidate in candidates):
         raise Refused("support_ids and score_ids of TRL's fused head are not supported")
     logits = functional.linear(hidden, weight, bias).float()
     logits = logits if scale == 1 else logits * scale
@@ -49,5 +49,5 @@ def compute_log_probabilities(
         "mean_logits": lambda: logits.detach().mean(-1),
         "is_top1": lambda: logits.argmax(-1) == targets,
     }
-    found = (compute() if name in wanted else None for name, compute in statistics.items())
-    return -functional.cross_entropy(logits, targets, reduction="none"), *found, None
+    results = (compute() if name in wanted else None for name, compute in statistics.items())
+    return -functional.cross_entropy(logits, targets, reduction="none"), *results, None

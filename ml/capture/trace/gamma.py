@@ -23,8 +23,8 @@ def log_gamma(source: Tensor) -> Tensor:
     series = (above - 0.5) * above.log() - above + 0.5 * math.log(2 * math.pi)
     inverse = 1 / above
     series = series + inverse * (1 / 12 - inverse**2 * (1 / 360 - inverse**2 / 1260))
-    found = series - torch.where(own < FAR, math.prod(own + place for place in range(SHIFT)), 1).log()
-    return torch.where(source < 0.5, (math.pi / (math.pi * source).sin().abs()).log() - found, found)
+    result = series - torch.where(own < FAR, math.prod(own + place for place in range(SHIFT)), 1).log()
+    return torch.where(source < 0.5, (math.pi / (math.pi * source).sin().abs()).log() - result, result)
 
 
 def digamma(source: Tensor) -> Tensor:
@@ -32,8 +32,8 @@ def digamma(source: Tensor) -> Tensor:
     above, own = _moved(source)
     square = 1 / above**2
     series = above.log() - 0.5 / above - square * (1 / 12 - square * (1 / 120 - square / 252))
-    found = series - torch.where(own < FAR, sum(1 / (own + place) for place in range(SHIFT)), 0)
-    return torch.where(source < 0.5, found - math.pi / (math.pi * source).tan(), found)
+    result = series - torch.where(own < FAR, sum(1 / (own + place) for place in range(SHIFT)), 0)
+    return torch.where(source < 0.5, result - math.pi / (math.pi * source).tan(), result)
 
 
 def polygamma(order: int, source: Tensor) -> Any:
@@ -43,8 +43,8 @@ def polygamma(order: int, source: Tensor) -> Any:
     above, own = _moved(source)
     square = 1 / above**2
     series = 1 / above + square / 2 + square / above * (1 / 6 - square * (1 / 30 - square / 42))
-    found = series + torch.where(own < FAR, sum(1 / (own + place) ** 2 for place in range(SHIFT)), 0)
-    return torch.where(source < 0.5, (math.pi / (math.pi * source).sin()) ** 2 - found, found)
+    result = series + torch.where(own < FAR, sum(1 / (own + place) ** 2 for place in range(SHIFT)), 0)
+    return torch.where(source < 0.5, (math.pi / (math.pi * source).sin()) ** 2 - result, result)
 
 
 def _moved(source: Tensor) -> tuple[Tensor, Tensor]:

@@ -90,22 +90,22 @@ class LazyWeight(Tensor):
         kwargs = kwargs or {}
         if args and isinstance(args[0], cls) and (shared := args[0]._share(func, args[1:], kwargs)) is not None:
             return shared
-        written = [one for one in find_written(func, args, kwargs) if isinstance(one, cls)]
+        written = [tensor for tensor in find_written(func, args, kwargs) if isinstance(tensor, cls)]
         if written and torch.Tag.inplace_view in func.tags:
             raise NotImplementedError(f"{func} changes the shape of a loaded weight in place; assign to .data instead")
-        for one in written:
-            one.numbers.make_writable()
-        plain = {id(one): one.read() for one in tree_leaves((args, kwargs)) if isinstance(one, cls)}
-        args, kwargs = tree_map_only(cls, lambda one: plain[id(one)], (args, kwargs))
-        returned = {id(plain[id(one)]): one for one in written}
-        return tree_map_only(Tensor, lambda one: returned.get(id(one), one), func(*args, **kwargs))
+        for tensor in written:
+            tensor.numbers.make_writable()
+        plain = {id(tensor): tensor.read() for tensor in tree_leaves((args, kwargs)) if isinstance(tensor, cls)}
+        args, kwargs = tree_map_only(cls, lambda tensor: plain[id(tensor)], (args, kwargs))
+        returned = {id(plain[id(tensor)]): tensor for tensor in written}
+        return tree_map_only(Tensor, lambda tensor: returned.get(id(tensor), tensor), func(*args, **kwargs))
 
     def _share(self, func: Any, others: Any, kwargs: Any) -> Any:
         """Return the result of an operator that needs no widened copy; None for any other."""
         numbers, stored = self.numbers, self.stored
         if func.is_view and func is not aten.view.dtype:
             views = func(stored, *others, **kwargs)
-            if all(torch._C._is_alias_of(one, stored) for one in tree_leaves(views)):  # type: ignore[attr-defined]
+            if all(torch._C._is_alias_of(tensor, stored) for tensor in tree_leaves(views)):  # type: ignore[attr-defined]
                 return tree_map_only(Tensor, self._view_as, views)
         if (
             func is aten.clone.default

@@ -40,44 +40,44 @@ class Selecting(TorchFunctionMode):
         self.emptied: list[Any] = []
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        kwargs = {name: as_traced(one) for name, one in (kwargs or {}).items()}
+        kwargs = {name: as_traced(argument) for name, argument in (kwargs or {}).items()}
         args = tuple(map(as_traced, args))
         name = getattr(func, "__name__", "").strip("_")
         if name in ("getitem", "setitem"):
             index = args[1] if isinstance(args[1], tuple) else (args[1],)
-            if isinstance(args[0], Selection) or any(isinstance(one, Selection) or is_mask(one) for one in index):
+            if isinstance(args[0], Selection) or any(isinstance(item, Selection) or is_mask(item) for item in index):
                 return (self._read if name == "getitem" else self._write)(args[0], index, *args[2:])
         if name in ("where", "nonzero", "argwhere") and len(args) == 1 and isinstance(args[0], Tensor):
             places = self._places(args[0])
             is_tuple = name == "where" or kwargs.get("as_tuple", False)
-            return places if is_tuple else places[0].like(torch.stack([one.rows for one in places], 1))
+            return places if is_tuple else places[0].like(torch.stack([selection.rows for selection in places], 1))
         if name == "masked_select":
             return self._read(*_both_expanded(*args[:2]))
-        given = [one for one in _flat((*args, *kwargs.values())) if isinstance(one, Tensor)]
-        found = [one for one in given if isinstance(one, Selection)]
-        if found:
-            if any(one.key != found[0].key for one in found):
+        operands = [argument for argument in _flat((*args, *kwargs.values())) if isinstance(argument, Tensor)]
+        selections = [operand for operand in operands if isinstance(operand, Selection)]
+        if selections:
+            if any(selection.key != selections[0].key for selection in selections):
                 raise Refused(
                     f"cannot combine rows selected by two masks, whose counts may differ; use one mask, or {INSTEAD}"
                 )
-            self._note_use(given, found[0])
-            return apply_to_rows(found[0], func, name, args, kwargs)
+            self._note_use(operands, selections[0])
+            return apply_to_rows(selections[0], func, name, args, kwargs)
         result = func(*args, **kwargs)
         if torch.is_grad_enabled() and isinstance(result, Tensor) and result.grad_fn is not None:
-            self._note_use(given, None)
+            self._note_use(operands, None)
         if name in ONE_BY_ONE or name in ("getitem", "sort"):
             made = (name, *map(self.key_of, args), *map(self.key_of, kwargs.values()))
-            for place, one in enumerate(result if isinstance(result, tuple) else (result,)):
-                self.origins[id(one)] = one, (place, *made)
+            for place, output in enumerate(result if isinstance(result, tuple) else (result,)):
+                self.origins[id(output)] = output, (place, *made)
         return result
 
-    def key_of(self, one: Any) -> Any:
+    def key_of(self, value: Any) -> Any:
         """Return a key that all tensors with the same values share."""
-        if isinstance(one, Tensor):
-            if id(one) not in self.origins:
-                self.origins[id(one)] = one, ("tensor", id(one))
-            return (*self.origins[id(one)][1], one._version)
-        return tuple(map(self.key_of, one)) if isinstance(one, tuple | list) else one
+        if isinstance(value, Tensor):
+            if id(value) not in self.origins:
+                self.origins[id(value)] = value, ("tensor", id(value))
+            return (*self.origins[id(value)][1], value._version)
+        return tuple(map(self.key_of, value)) if isinstance(value, tuple | list) else value
 
     def assume(self, mask: Tensor, is_emptied: bool = False) -> None:
         """Assume that a mask is non-empty, as a condition asserts, or force it empty although the condition holds."""
@@ -88,10 +88,10 @@ class Selecting(TorchFunctionMode):
         if is_emptied:
             self.emptied.append(key)
 
-    def _note_use(self, given: list[Tensor], rows: Selection | None) -> None:
-        for one in given if torch.is_grad_enabled() else ():
-            if one.requires_grad and one.grad_fn is None:
-                self.uses.setdefault(id(one), (one, []))[1].append(rows)
+    def _note_use(self, operands: list[Tensor], rows: Selection | None) -> None:
+        for operand in operands if torch.is_grad_enabled() else ():
+            if operand.requires_grad and operand.grad_fn is None:
+                self.uses.setdefault(id(operand), (operand, []))[1].append(rows)
 
     def use_of(self, parameter: Tensor) -> Tensor | None:
         """Return whether conditions let a parameter be used; None if it is used unconditionally."""
@@ -106,16 +106,16 @@ class Selecting(TorchFunctionMode):
             if first is not Ellipsis and not (isinstance(first, slice) and first == slice(None)):
                 raise refuse("indexing the rows")
             return source.like(source.rows[index])
-        if is_mask(first) and not any(isinstance(one, Tensor) for one in rest):
+        if is_mask(first) and not any(isinstance(item, Tensor) for item in rest):
             rows = source.flatten(0, first.dim() - 1)
             return self._select(first, rows[(slice(None), *rest)] if rest else rows)
         if first is None and len(rest) == 1:  # x[None, places], of which reshape makes rows again
             return self._read(source, tuple(rest))
         places = self._as_places(index)
-        one = next(one for one in places if isinstance(one, Selection))
-        if places[0] is not one:
+        selection = next(item for item in places if isinstance(item, Selection))
+        if places[0] is not selection:
             raise refuse("indexing a later dimension with the indices")
-        return one.like(source[tuple(other.rows if isinstance(other, Selection) else other for other in places)])
+        return selection.like(source[tuple(other.rows if isinstance(other, Selection) else other for other in places)])
 
     def _select(self, mask: Tensor, rows: Tensor) -> Selection:
         """Those of the rows, one for each place of the mask, that it selects."""
@@ -130,19 +130,19 @@ class Selecting(TorchFunctionMode):
         first, *rest = index
         if isinstance(target, Selection):
             raise refuse("assigning to a part")
-        if is_mask(first) and not any(isinstance(one, Tensor) for one in rest):
+        if is_mask(first) and not any(isinstance(item, Tensor) for item in rest):
             part = target[(*(slice(None),) * first.dim(), *rest)]
             part.copy_(torch.where(beside(self._settled(first), part), self._rows(value, first, part), part))
             return
         places = self._as_places(index)
-        one = next(one for one in places if isinstance(one, Selection))
+        selection = next(item for item in places if isinstance(item, Selection))
         plain = tuple(other.rows if isinstance(other, Selection) else other for other in places)
         new = value.rows if isinstance(value, Selection) else torch.as_tensor(value, dtype=target.dtype)
         new = new.expand_as(target[plain])
-        count = beside(one.mask, new)
+        count = beside(selection.mask, new)
         hit = torch.zeros_like(target).index_put(plain, count.expand_as(new).to(target.dtype), accumulate=True)
-        found = torch.zeros_like(target).index_put(plain, torch.where(count, new, 0), accumulate=True)
-        target.copy_(torch.where(hit != 0, found, target))
+        summed = torch.zeros_like(target).index_put(plain, torch.where(count, new, 0), accumulate=True)
+        target.copy_(torch.where(hit != 0, summed, target))
 
     def _rows(self, value: Any, mask: Tensor, part: Tensor) -> Any:
         """Broadcast the assigned value to the target's shape."""
@@ -158,16 +158,16 @@ class Selecting(TorchFunctionMode):
 
     def _as_places(self, index: Index) -> Index:
         """Replace the masks in an index by their coordinates."""
-        return tuple(place for one in index for place in (self._places(one) if is_mask(one) else (one,)))
+        return tuple(place for item in index for place in (self._places(item) if is_mask(item) else (item,)))
 
     def _places(self, mask: Tensor) -> tuple[Selection, ...]:
         """Return the coordinates of what a mask selects."""
         places = torch.arange(mask.numel(), device=mask.device)
-        found = []
+        axis_indices = []
         for size in reversed(mask.shape):
-            found.append(self._select(mask, places % size))
+            axis_indices.append(self._select(mask, places % size))
             places = places // size
-        return tuple(reversed(found))
+        return tuple(reversed(axis_indices))
 
 
 def find_use(parameter: Tensor) -> Tensor | None:
@@ -176,9 +176,11 @@ def find_use(parameter: Tensor) -> Tensor | None:
     return modes[-1].use_of(parameter) if modes else None
 
 
-def is_mask(one: Any) -> bool:
+def is_mask(value: Any) -> bool:
     """Return whether a value is a boolean mask."""
-    return isinstance(one, Tensor) and one.dtype == torch.bool and one.dim() > 0 and not isinstance(one, Selection)
+    return (
+        isinstance(value, Tensor) and value.dtype == torch.bool and value.dim() > 0 and not isinstance(value, Selection)
+    )
 
 
 def _both_expanded(source: Tensor, mask: Tensor) -> tuple[Tensor, Index]:
@@ -187,5 +189,5 @@ def _both_expanded(source: Tensor, mask: Tensor) -> tuple[Tensor, Index]:
 
 
 def _flat(values: Iterable[Any]) -> Iterable[Any]:
-    for one in values:
-        yield from _flat(one) if isinstance(one, tuple | list) else (one,)
+    for value in values:
+        yield from _flat(value) if isinstance(value, tuple | list) else (value,)

@@ -62,22 +62,27 @@ class Objective:
     @property
     def fields(self) -> frozenset[str]:
         """Return the fields that are used."""
-        return frozenset(one.field for one in (*self.inputs, *self.targets))
+        return frozenset(argument.field for argument in (*self.inputs, *self.targets))
 
     @property
     def evidence(self) -> frozenset[str]:
         """Return the inputs of a prediction."""
-        return frozenset(one.field for one in self.inputs) - self.hints
+        return frozenset(argument.field for argument in self.inputs) - self.hints
 
     def output(self, model: Callable[..., Any], batch: Mapping[str, Tensor]) -> Any:
         """Call the model on its fields. ``batch`` may lack optional ones."""
-        inputs = [one for one in self.inputs if one.field in batch]
-        values = {one: self._input(one.field, batch[one.field], one is self.inputs[0]) for one in inputs}
+        inputs = [argument for argument in self.inputs if argument.field in batch]
+        values = {
+            argument: self._input(argument.field, batch[argument.field], argument is self.inputs[0])
+            for argument in inputs
+        }
         if self.is_batch:
-            return model({one.field: value for one, value in values.items()})
-        places = [value for one, value in values.items() if not one.parameter]
+            return model({argument.field: value for argument, value in values.items()})
+        places = [value for argument, value in values.items() if not argument.parameter]
         try:
-            return model(*places, **{one.parameter: value for one, value in values.items() if one.parameter})
+            return model(
+                *places, **{argument.parameter: value for argument, value in values.items() if argument.parameter}
+            )
         except TypeError as error:  # a wrapper passes on what the model inside does not take
             refused = {name for name in self.offered if f"unexpected keyword argument '{name}'" in str(error)}
             if refused.isdisjoint(batch):
@@ -88,12 +93,12 @@ class Objective:
         """Compute the loss of a batch."""
         output = self.output(model, batch)
         if self.loss is None:
-            return own_loss(output, [one.field for one in self.inputs])
+            return own_loss(output, [argument.field for argument in self.inputs])
         if _is_torchs(self.loss):  # which takes a tensor, where models of Hugging Face return more
             output = getattr(output, "logits", output)
-        values = {one: self._target(one.field, batch[one.field]) for one in self.targets}
-        places = [value for one, value in values.items() if not one.parameter]
-        named = {one.parameter: value for one, value in values.items() if one.parameter}
+        values = {argument: self._target(argument.field, batch[argument.field]) for argument in self.targets}
+        places = [value for argument, value in values.items() if not argument.parameter]
+        named = {argument.parameter: value for argument, value in values.items() if argument.parameter}
         with warnings.catch_warnings():
             warnings.filterwarnings("error", message="Using a target size")
             try:
@@ -147,21 +152,21 @@ def own_loss(output: Any, fields: Sequence[str] = ()) -> Tensor:
 
     Among several numbers, those with a gradient count, and then the first part of a tuple. Raises `ObjectiveError`.
     """
-    found = output.get("loss") if isinstance(output, Mapping) else getattr(output, "loss", None)
-    parts = _list_parts(output if found is None else found)
-    numbers = {place: one for place, one in parts.items() if one.numel() == 1 and one.is_floating_point()}
-    numbers = {place: one for place, one in numbers.items() if one.requires_grad} or numbers
-    numbers = {place: one for place, one in numbers.items() if not one.ndim} or numbers
-    if len(numbers) > 1 and "[0]" not in numbers and any(one.requires_grad for one in numbers.values()):
+    loss = output.get("loss") if isinstance(output, Mapping) else getattr(output, "loss", None)
+    parts = _list_parts(output if loss is None else loss)
+    numbers = {place: tensor for place, tensor in parts.items() if tensor.numel() == 1 and tensor.is_floating_point()}
+    numbers = {place: tensor for place, tensor in numbers.items() if tensor.requires_grad} or numbers
+    numbers = {place: tensor for place, tensor in numbers.items() if not tensor.ndim} or numbers
+    if len(numbers) > 1 and "[0]" not in numbers and any(tensor.requires_grad for tensor in numbers.values()):
         raise ObjectiveError(
             f"the model returns several numbers that could be its loss ({', '.join(f'output{x}' for x in numbers)}): "
             'return the loss first or under the name "loss", or pass a loss function that combines them'
         )
     if numbers:
         return next(iter(numbers.values())).reshape(())
-    shapes = " and ".join(f"a tensor of shape {list(one.shape)}" for one in list(parts.values())[:3])
+    shapes = " and ".join(f"a tensor of shape {list(tensor.shape)}" for tensor in list(parts.values())[:3])
     way = "add a field called labels"
-    if found is not None or any(name in TARGETS for name in fields):
+    if loss is not None or any(name in TARGETS for name in fields):
         way = "let forward() return its loss as a single number, such as loss.mean()"
     raise ObjectiveError(
         f"no loss function was given, and the model returns {shapes or type(output).__name__} instead of a loss: pass "
@@ -179,7 +184,7 @@ def _list_parts(output: Any) -> dict[str, Tensor]:
         output = {name: getattr(output, name) for name in output.__dataclass_fields__}
     elif not isinstance(output, Tensor):
         output = getattr(output, "__dict__", output)
-    return {keystr(path): one for path, one in tree_leaves_with_path(output) if isinstance(one, Tensor)}
+    return {keystr(path): tensor for path, tensor in tree_leaves_with_path(output) if isinstance(tensor, Tensor)}
 
 
 def find_logits(output: Any) -> Tensor | None:
@@ -212,15 +217,17 @@ class _Taker:
             parameters = list(inspect.signature(function).parameters.values())[skipped:]
         except (TypeError, ValueError):  # some functions of C have none
             return cls((), (), float("inf"))
-        plain = [one for one in parameters if one.kind in KINDS]
-        needed = tuple(one.name for one in plain if one.default is inspect.Parameter.empty)
-        many = any(one.kind == inspect.Parameter.VAR_POSITIONAL for one in parameters)
-        return cls(tuple(one.name for one in plain), needed, float("inf") if many else len(plain))
+        plain = [parameter for parameter in parameters if parameter.kind in KINDS]
+        needed = tuple(parameter.name for parameter in plain if parameter.default is inspect.Parameter.empty)
+        many = any(parameter.kind == inspect.Parameter.VAR_POSITIONAL for parameter in parameters)
+        return cls(tuple(parameter.name for parameter in plain), needed, float("inf") if many else len(plain))
 
 
 def _takes_any(model: nn.Module) -> bool:
     """Return whether ``forward`` has ``**kwargs``."""
-    return any(one.kind == one.VAR_KEYWORD for one in inspect.signature(model.forward).parameters.values())
+    return any(
+        parameter.kind == parameter.VAR_KEYWORD for parameter in inspect.signature(model.forward).parameters.values()
+    )
 
 
 def _read_forward(model: nn.Module, fields: Sequence[str]) -> _Taker:
@@ -230,8 +237,8 @@ def _read_forward(model: nn.Module, fields: Sequence[str]) -> _Taker:
         return _read_forward(inside[0], fields)
     if not _takes_any(model):
         return takes
-    within = [_read_forward(one, fields) for one in inside]
-    main = max(within, key=lambda one: len({*one.names, *one.passed} & {*fields}), default=_Taker((), (), 0))
+    within = [_read_forward(module, fields) for module in inside]
+    main = max(within, key=lambda taker: len({*taker.names, *taker.passed} & {*fields}), default=_Taker((), (), 0))
     if not takes.names and len({*main.names} & {*fields}) > 1:
         return main
     return replace(takes, passed=(*main.names, *main.passed))
@@ -251,16 +258,19 @@ def find_objective(
         raise ObjectiveError(f"the loss is the class {loss.__name__}; pass an instance, {loss.__name__}()")
     takes = _read_forward(model, names)
     if _takes_any(model) and not _Taker.of(model.forward).most:  # it takes nothing by order
-        given = tuple(name for name in names if loss is None or name not in TARGETS)
-        takes = replace(takes, most=0) if {*takes.names} & {*names} else _Taker(given, (), 0)
+        input_fields = tuple(name for name in names if loss is None or name not in TARGETS)
+        takes = replace(takes, most=0) if {*takes.names} & {*names} else _Taker(input_fields, (), 0)
     try:
-        found = _find_objective(takes, loss, names, prepare, types)
-        return _offer_rest(found, names) if _takes_any(model) else found
+        objective = _find_objective(takes, loss, names, prepare, types)
+        return _offer_rest(objective, names) if _takes_any(model) else objective
     except ObjectiveError:
-        given = tuple(name for name in names if loss is None or name not in TARGETS)
-        if takes.names != ("batch",) or (loss is not None and len(given) in (0, len(names))):
+        input_fields = tuple(name for name in names if loss is None or name not in TARGETS)
+        if takes.names != ("batch",) or (loss is not None and len(input_fields) in (0, len(names))):
             raise
-    return replace(_find_objective(_Taker(given, given, len(given)), loss, names, prepare, types), is_batch=True)
+    return replace(
+        _find_objective(_Taker(input_fields, input_fields, len(input_fields)), loss, names, prepare, types),
+        is_batch=True,
+    )
 
 
 def _offer_rest(objective: Objective, names: Sequence[str]) -> Objective:
@@ -284,7 +294,11 @@ def _find_objective(
     if loss is not None:
         return Objective(loss, *_share(takes, loss, names), prepare, types or {})
     inputs = _inputs_alone(takes, names)
-    hints = frozenset(one.field for one in inputs if one.field in TARGETS and one.parameter not in ("", *takes.needed))
+    hints = frozenset(
+        argument.field
+        for argument in inputs
+        if argument.field in TARGETS and argument.parameter not in ("", *takes.needed)
+    )
     return Objective(None, inputs, (), prepare, types or {}, hints)
 
 
@@ -294,9 +308,9 @@ def _inputs_alone(takes: _Taker, names: Sequence[str]) -> tuple[Argument, ...]:
     places = [name for name in LABELS if name in takes.names] or [name for name in takes.passed if name == "labels"]
     if places and places[0] not in names and len(label) == 1 and (named or "labels" in takes.names):  # as Trainer does
         others = named or tuple(Argument(name) for name in names if name not in label)
-        if not named or {one.field for one in named} >= set(takes.needed) - {places[0]}:
+        if not named or {argument.field for argument in named} >= set(takes.needed) - {places[0]}:
             return (*others, Argument(label[0], places[0]))
-    if named and {one.field for one in named} >= set(takes.needed):
+    if named and {argument.field for argument in named} >= set(takes.needed):
         return named
     if len(takes.needed) <= len(names) <= takes.most:
         return tuple(map(Argument, names))
@@ -326,13 +340,13 @@ def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argum
         if len(rest) > len(open_places):
             unknown = [name for name in rest if name not in takes.passed]
             rest = ([name for name in rest if name in TARGETS] or unknown) if open_places else []
-        given = tuple(Argument(name, name) for name in inputs)
+        input_arguments = tuple(Argument(name, name) for name in inputs)
     else:
         count = len(rest) - len(open_places)
-        given, rest = tuple(map(Argument, rest[: max(0, count)])), rest[max(0, count) :]
+        input_arguments, rest = tuple(map(Argument, rest[: max(0, count)])), rest[max(0, count) :]
         if not len(takes.needed) <= count <= takes.most:
-            given = ()
-    if not given or len(rest) != len(open_places):
+            input_arguments = ()
+    if not input_arguments or len(rest) != len(open_places):
         way = (
             "name the fields after these arguments, and remove unused fields"
             if names[1:]
@@ -344,4 +358,4 @@ def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argum
             f"{way}"
         )
     named = [Argument(name, name) for name in asked]
-    return given, (*named, *(Argument(name, place) for name, place in zip(rest, open_places, strict=True)))
+    return input_arguments, (*named, *(Argument(name, place) for name, place in zip(rest, open_places, strict=True)))

@@ -34,12 +34,12 @@ def digest_operations(training: Training, batch: Batch) -> str:
     stay as they are."""
     if any(hooks for pair in training.hooks for hooks in pair):
         return ""
-    given = as_tensors(batch)
+    batch_tensors = as_tensors(batch)
     with putting_back(training), training_mode(training.model), torch.enable_grad():
         try:
-            log = _Log({**training.tensors, **{f"field {name}": tensor for name, tensor in given.items()}})
+            log = _Log({**training.tensors, **{f"field {name}": tensor for name, tensor in batch_tensors.items()}})
             with log:
-                loss = training.objective.compute(training.model, given)
+                loss = training.objective.compute(training.model, batch_tensors)
                 loss.backward()  # type: ignore[no-untyped-call]
             log.add([loss, *([tensor, tensor.grad] for tensor in training.tensors.values())])
         except Exception:  # whatever the user's code makes of `_Incomplete`, or raises with real numbers only
@@ -64,9 +64,9 @@ class _Log(TorchDispatchMode):
             raise _Incomplete
         self.add([str(func), args, sorted(kwargs.items())])
         result = func(*args, **kwargs)
-        for one in result if isinstance(result, tuple | list) else (result,):
-            if isinstance(one, Tensor):
-                self._names.setdefault(_storage_of(one), f"#{len(self._names)}")
+        for output in result if isinstance(result, tuple | list) else (result,):
+            if isinstance(output, Tensor):
+                self._names.setdefault(_storage_of(output), f"#{len(self._names)}")
         return result
 
     def add(self, value: Any) -> None:
@@ -74,7 +74,7 @@ class _Log(TorchDispatchMode):
 
     def _describe(self, value: Any) -> Any:
         if isinstance(value, tuple | list):
-            return [self._describe(one) for one in value]
+            return [self._describe(item) for item in value]
         if isinstance(value, Tensor):
             name = self._names.get(_storage_of(value)) or hashlib.blake2b(bytes_of(value)).hexdigest()
             return name, value.dtype, value.storage_offset(), tuple(value.shape), value.stride()
@@ -97,5 +97,5 @@ def _storage_of(tensor: Tensor) -> object:
 def _reads_numbers(func: Any, args: Any) -> bool:
     """Return whether an operator hands numbers to Python, or makes a shape of them."""
     if func is torch.ops.aten.index.Tensor:
-        return any(one is not None and one.dtype in (torch.bool, torch.uint8) for one in args[1])
+        return any(index is not None and index.dtype in (torch.bool, torch.uint8) for index in args[1])
     return torch.Tag.data_dependent_output in func.tags or torch.Tag.dynamic_output_shape in func.tags

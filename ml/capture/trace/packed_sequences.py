@@ -64,11 +64,11 @@ def packing(selecting: Selecting) -> Iterator[None]:
 
 def _pad(data: Selection, lengths: Lengths, batch_first: bool, number: float, total: int) -> tuple[Tensor, Tensor]:
     steps = _by_step(data, lengths)
-    found = torch.where(beside(lengths.going, steps), steps, number)
+    padded = torch.where(beside(lengths.going, steps), steps, number)
     if total > len(steps):
-        more = found.new_full((total - len(steps), *found.shape[1:]), number)
-        found = torch.cat([found, more])
-    return found.transpose(0, 1) if batch_first else found, lengths.going.sum(0)
+        more = padded.new_full((total - len(steps), *padded.shape[1:]), number)
+        padded = torch.cat([padded, more])
+    return padded.transpose(0, 1) if batch_first else padded, lengths.going.sum(0)
 
 
 def _by_step(data: Selection, lengths: Lengths) -> Tensor:
@@ -78,25 +78,25 @@ def _by_step(data: Selection, lengths: Lengths) -> Tensor:
 # -- Recurrent layers -------------------------------------------------------------------------------------------------
 
 
-def _lstm(given: Tensor, own: Tensor, hidden: Hidden) -> Hidden:
-    keep_in, forget, new, keep_out = (given + own).chunk(4, 1)
+def _lstm(projected: Tensor, own: Tensor, hidden: Hidden) -> Hidden:
+    keep_in, forget, new, keep_out = (projected + own).chunk(4, 1)
     cell = forget.sigmoid() * hidden[1] + keep_in.sigmoid() * new.tanh()
     return keep_out.sigmoid() * cell.tanh(), cell
 
 
-def _gru(given: Tensor, own: Tensor, hidden: Hidden) -> Hidden:
-    (reset, update, new), (own_reset, own_update, own_new) = given.chunk(3, 1), own.chunk(3, 1)
+def _gru(projected: Tensor, own: Tensor, hidden: Hidden) -> Hidden:
+    (reset, update, new), (own_reset, own_update, own_new) = projected.chunk(3, 1), own.chunk(3, 1)
     update = (update + own_update).sigmoid()
     new = (new + (reset + own_reset).sigmoid() * own_new).tanh()
     return ((hidden[0] - new) * update + new,)
 
 
-def _tanh(given: Tensor, own: Tensor, _: Hidden) -> Hidden:
-    return ((given + own).tanh(),)
+def _tanh(projected: Tensor, own: Tensor, _: Hidden) -> Hidden:
+    return ((projected + own).tanh(),)
 
 
-def _relu(given: Tensor, own: Tensor, _: Hidden) -> Hidden:
-    return ((given + own).relu(),)
+def _relu(projected: Tensor, own: Tensor, _: Hidden) -> Hidden:
+    return ((projected + own).relu(),)
 
 
 Cell = Callable[[Tensor, Tensor, Hidden], Hidden]
@@ -104,30 +104,32 @@ CELLS: dict[str, Cell] = {"lstm": _lstm, "gru": _gru, "rnn_tanh": _tanh, "rnn_re
 """Recurrent cells by PyTorch's name. Each takes the input's and the last output's gate terms, and the state."""
 
 
-def _recurrent(usual: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
+def _recurrent(original: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
     """A recurrent layer that takes packed sequences, too."""
 
-    def run(data: Any, lengths: Any, *given: Any) -> Any:
+    def run(data: Any, lengths: Any, *args: Any) -> Any:
         if not isinstance(lengths, Lengths):
-            return usual(data, lengths, *given)
-        start, weights, has_bias, layers, dropout, training, both_ways = given
+            return original(data, lengths, *args)
+        start, weights, has_bias, layers, dropout, training, both_ways = args
         if dropout and training and layers > 1:
             raise Refused(
                 "dropout between recurrent layers is not supported for packed sequences; stack single-layer modules "
                 "with nn.Dropout between them"
             )
         whole, ways = start if isinstance(start, tuple) else (start,), 1 + both_ways
-        each = len(weights) // (layers * ways)
-        if each != (4 if has_bias else 2):
+        weights_per_cell = len(weights) // (layers * ways)
+        if weights_per_cell != (4 if has_bias else 2):
             raise Refused("an LSTM with proj_size is not supported for packed sequences; use a linear layer after it")
         steps, last = _by_step(data, lengths), list[Hidden]()
         for layer in range(layers):
             outputs = []
             for way in range(ways):
                 place = layer * ways + way
-                own = weights[place * each : (place + 1) * each]
-                found, hidden = _walk(cell, steps, lengths.going, own, tuple(one[place] for one in whole), way == 1)
-                outputs.append(found)
+                own = weights[place * weights_per_cell : (place + 1) * weights_per_cell]
+                layer_output, hidden = _walk(
+                    cell, steps, lengths.going, own, tuple(state[place] for state in whole), way == 1
+                )
+                outputs.append(layer_output)
                 last.append(hidden)
             steps = torch.cat(outputs, 2)
         return data.like(steps.flatten(0, 1)), *(torch.stack(parts) for parts in zip(*last, strict=True))
@@ -140,10 +142,10 @@ def _walk(
 ) -> tuple[Tensor, Hidden]:
     """Run one direction, and return all outputs and the final hidden state."""
     inner, own, *biases = weights
-    given = functional.linear(steps, inner, biases[0] if biases else None)
+    projected = functional.linear(steps, inner, biases[0] if biases else None)
     outputs = list[Tensor]()
     for step in reversed(range(len(steps))) if backwards else range(len(steps)):
-        new = cell(given[step], functional.linear(hidden[0], own, biases[1] if biases else None), hidden)
+        new = cell(projected[step], functional.linear(hidden[0], own, biases[1] if biases else None), hidden)
         is_on = going[step].unsqueeze(1)
         hidden = tuple(torch.where(is_on, after, before) for after, before in zip(new, hidden, strict=True))
         outputs.append(hidden[0])

@@ -55,8 +55,12 @@ class Place:
             return {}
         if self.is_list:
             return dict(enumerate(self.holder))
-        held = vars(self.holder) if isinstance(self.holder, type) else self.holder
-        return {key: held[key] for key in sorted(self.only) or held if key in held and key not in self.without}
+        variables = vars(self.holder) if isinstance(self.holder, type) else self.holder
+        return {
+            key: variables[key]
+            for key in sorted(self.only) or variables
+            if key in variables and key not in self.without
+        }
 
     def write(self, key: Any, value: Any) -> None:
         if isinstance(self.holder, CellType | type):
@@ -87,16 +91,16 @@ class PythonState:
         self.chances: list[Any] = [random, np.random]
         waiting, seen = deque(("", root) for root in roots), dict[int, Any]()
         while waiting:
-            name, one = waiting.popleft()
-            if id(one) in seen:
+            name, value = waiting.popleft()
+            if id(value) in seen:
                 continue
-            seen[id(one)] = one
-            if isinstance(one, Chance) and not isinstance(one, random.SystemRandom):
-                self.chances.append(one)
-            waiting.extend((name, part) for part in _parts_of(one))
-            for place in _places_of(name, one):
+            seen[id(value)] = value
+            if isinstance(value, Chance) and not isinstance(value, random.SystemRandom):
+                self.chances.append(value)
+            waiting.extend((name, part) for part in _parts_of(value))
+            for place in _places_of(name, value):
                 self.places.append(place)
-                self.schedulers += [place] if isinstance(one, LRScheduler) else []
+                self.schedulers += [place] if isinstance(value, LRScheduler) else []
                 waiting.extend((place.name(key), value) for key, value in place.read().items())
 
     def read(self) -> dict[Place, dict[Any, Any]]:
@@ -104,7 +108,7 @@ class PythonState:
 
     def read_chances(self) -> list[Any]:
         """Return the state of every random number generator."""
-        return [_get_chance(one) for one in self.chances]
+        return [_get_chance(generator) for generator in self.chances]
 
     @contextmanager
     def putting_back(self) -> Iterator[None]:
@@ -115,49 +119,49 @@ class PythonState:
         finally:
             for place, before in variables.items():
                 place.restore(before)
-            for one, state in zip(self.chances, chances, strict=True):
-                _set_chance(one, state)
+            for generator, state in zip(self.chances, chances, strict=True):
+                _set_chance(generator, state)
 
 
-def _parts_of(one: Any) -> Iterable[Any]:
+def _parts_of(value: Any) -> Iterable[Any]:
     """What an object leads to, other than by a variable."""
-    if isinstance(one, tuple):
-        return one[:LONGEST]
-    if isinstance(one, MethodType):
-        return one.__self__, one.__func__
-    if isinstance(one, staticmethod | classmethod):
-        return (one.__func__,)
-    if isinstance(one, property):
-        return (one.fget,)
-    if isinstance(one, functools.partial):
-        return one.func, one.args, one.keywords
-    if isinstance(one, FunctionType):
-        return one.__defaults__ if _is_users(one.__module__) else None, getattr(one, "__wrapped__", None)
-    if isinstance(one, nn.Parameter):
-        return one._backward_hooks, one._post_accumulate_grad_hooks
-    if isinstance(one, nn.Module):
-        return type(one), *one._modules.values(), *one._parameters.values()
-    return one.__bases__ if isinstance(one, type) else (type(one),)
+    if isinstance(value, tuple):
+        return value[:LONGEST]
+    if isinstance(value, MethodType):
+        return value.__self__, value.__func__
+    if isinstance(value, staticmethod | classmethod):
+        return (value.__func__,)
+    if isinstance(value, property):
+        return (value.fget,)
+    if isinstance(value, functools.partial):
+        return value.func, value.args, value.keywords
+    if isinstance(value, FunctionType):
+        return value.__defaults__ if _is_users(value.__module__) else None, getattr(value, "__wrapped__", None)
+    if isinstance(value, nn.Parameter):
+        return value._backward_hooks, value._post_accumulate_grad_hooks
+    if isinstance(value, nn.Module):
+        return type(value), *value._modules.values(), *value._parameters.values()
+    return value.__bases__ if isinstance(value, type) else (type(value),)
 
 
-def _places_of(name: str, one: Any) -> Iterator[Place]:
-    if isinstance(one, dict | list | deque):
-        if len(one) <= LONGEST and type(one).__module__ in ("builtins", "collections"):
+def _places_of(name: str, value: Any) -> Iterator[Place]:
+    if isinstance(value, dict | list | deque):
+        if len(value) <= LONGEST and type(value).__module__ in ("builtins", "collections"):
             own, of, owner = name.partition(" of ")
-            yield Place(one, f"{own}[{{}}]{of}{owner}")
-    elif isinstance(one, FunctionType):
-        if _is_users(one.__module__):
-            yield from _places_of_function(one)
-    elif isinstance(one, type):
-        if _is_users(one.__module__):
-            yield Place(one, one.__name__ + ".{}")
-    elif isinstance(one, nn.Module):
-        yield Place(vars(one), "{} of " + type(one).__name__, without=OF_TORCH)
-        yield Place(one._buffers, "{} of " + type(one).__name__)
-    elif isinstance(one, LRScheduler | SimpleNamespace | Namespace) or (
-        _is_users(type(one).__module__) and hasattr(one, "__dict__") and not isinstance(one, Tensor | ModuleType)
+            yield Place(value, f"{own}[{{}}]{of}{owner}")
+    elif isinstance(value, FunctionType):
+        if _is_users(value.__module__):
+            yield from _places_of_function(value)
+    elif isinstance(value, type):
+        if _is_users(value.__module__):
+            yield Place(value, value.__name__ + ".{}")
+    elif isinstance(value, nn.Module):
+        yield Place(vars(value), "{} of " + type(value).__name__, without=OF_TORCH)
+        yield Place(value._buffers, "{} of " + type(value).__name__)
+    elif isinstance(value, LRScheduler | SimpleNamespace | Namespace) or (
+        _is_users(type(value).__module__) and hasattr(value, "__dict__") and not isinstance(value, Tensor | ModuleType)
     ):
-        yield Place(vars(one), "{} of " + type(one).__name__)
+        yield Place(vars(value), "{} of " + type(value).__name__)
 
 
 def _places_of_function(function: FunctionType) -> Iterator[Place]:
@@ -188,23 +192,23 @@ def _is_users(module: str | None) -> bool:
     return package == "__main__" or "-packages/" not in str(getattr(sys.modules.get(package), "__file__", ""))
 
 
-def _get_chance(one: Any) -> Any:
-    if isinstance(one, np.random.Generator):
-        return one.bit_generator.state
-    return one.getstate() if hasattr(one, "getstate") else one.get_state()
+def _get_chance(generator: Any) -> Any:
+    if isinstance(generator, np.random.Generator):
+        return generator.bit_generator.state
+    return generator.getstate() if hasattr(generator, "getstate") else generator.get_state()
 
 
-def _set_chance(one: Any, state: Any) -> None:
-    if isinstance(one, np.random.Generator):
-        one.bit_generator.state = state
+def _set_chance(generator: Any, state: Any) -> None:
+    if isinstance(generator, np.random.Generator):
+        generator.bit_generator.state = state
     else:
-        (one.setstate if hasattr(one, "setstate") else one.set_state)(state)
+        (generator.setstate if hasattr(generator, "setstate") else generator.set_state)(state)
 
 
-def seed_chance(one: Any, seed: int) -> Any:
+def seed_chance(generator: Any, seed: int) -> Any:
     """Reseed a random number generator."""
-    if isinstance(one, np.random.Generator):
-        _set_chance(one, type(one.bit_generator)(seed).state)
+    if isinstance(generator, np.random.Generator):
+        _set_chance(generator, type(generator.bit_generator)(seed).state)
     else:
-        one.seed(seed)
-    return one
+        generator.seed(seed)
+    return generator

@@ -25,7 +25,7 @@ class Float32Quantiles(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        if func in IGNORES_NAN and not any(isinstance(one, Selection) for one in (*args, *kwargs.values())):
+        if func in IGNORES_NAN and not any(isinstance(argument, Selection) for argument in (*args, *kwargs.values())):
             return quantile(IGNORES_NAN[func], *args, **kwargs)
         return func(*args, **kwargs)
 

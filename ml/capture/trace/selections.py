@@ -84,9 +84,9 @@ class Selection(Tensor):
 
     @staticmethod
     def of(rows: Tensor, mask: Tensor, key: Any, is_asked: bool = False) -> Selection:
-        one: Selection = torch.Tensor._make_wrapper_subclass(Selection, rows.shape, dtype=rows.dtype)
-        one.rows, one.mask, one.key, one.is_asked = rows, mask, key, is_asked
-        return one
+        selection: Selection = torch.Tensor._make_wrapper_subclass(Selection, rows.shape, dtype=rows.dtype)
+        selection.rows, selection.mask, selection.key, selection.is_asked = rows, mask, key, is_asked
+        return selection
 
     @classmethod
     def __torch_dispatch__(  # type: ignore[override]
@@ -97,7 +97,7 @@ class Selection(Tensor):
     def like(self, rows: Any) -> Any:
         """Wrap other rows, or several results, with the same mask."""
         if isinstance(rows, tuple | list):
-            return type(rows)([self.like(one) for one in rows])
+            return type(rows)([self.like(part) for part in rows])
         return Selection.of(rows, self.mask, self.key, self.is_asked)
 
     def counting(self) -> Tensor:
@@ -140,42 +140,42 @@ def first_for_others(rows: Tensor, mask: Tensor) -> Tensor:
 # -- Functions of selections ------------------------------------------------------------------------------------------
 
 
-def _plain(one: Any) -> Any:
+def _plain(value: Any) -> Any:
     """Selections as all their rows."""
-    if isinstance(one, tuple | list):
-        return type(one)(map(_plain, one))
-    return one.rows if isinstance(one, Selection) else one
+    if isinstance(value, tuple | list):
+        return type(value)(map(_plain, value))
+    return value.rows if isinstance(value, Selection) else value
 
 
-def apply_to_rows(one: Selection, func: Callable[..., Any], name: str, args: Given, named: Named) -> Any:
+def apply_to_rows(selection: Selection, func: Callable[..., Any], name: str, args: Given, named: Named) -> Any:
     """Apply a function to the rows that one mask selects. Raises `Refused`."""
     if name == "get":
-        return _attribute(one, func)
+        return _attribute(selection, func)
     if name in ("size", "numel", "len", "dim"):
-        return _size(one, name, *args[1:], **named)
+        return _size(selection, name, *args[1:], **named)
     if name in ("index_add", "index_select"):
-        return _by_place(one, func, name, args)
+        return _by_place(selection, func, name, args)
     if name in ("cross_entropy", "nll_loss"):
-        return _classify(one, func, args, named)
+        return _classify(selection, func, args, named)
     if name in ("view", "reshape", "expand"):
-        return one.like(_in_shape(one, name, args[1:] or tuple(named.values())))
+        return selection.like(_in_shape(selection, name, args[1:] or tuple(named.values())))
     if name in ("dropout", "dropout1d", "dropout2d", "alpha_dropout"):
         if named.get("training", True) and named.get("p", 0.5) > 0:
             raise Refused(
                 "dropout of a masked selection is not supported; apply it to all rows, before or after the mask"
             )
-        return one
+        return selection
     plain, others = _plain(args), {key: _plain(value) for key, value in named.items()}
     if name in LOSSES:
-        found = one.like(func(*plain, **others | {"reduction": "none"}))
-        return _reduce(found, others.get("reduction", "mean"))
-    if name in ("sum", "mean") and _meets_rows(one, name, args, named):
-        return _reduce_rows(one, name, args, named)
-    if not _goes_by_row(one, name, args, named):
+        row_losses = selection.like(func(*plain, **others | {"reduction": "none"}))
+        return _reduce(row_losses, others.get("reduction", "mean"))
+    if name in ("sum", "mean") and _meets_rows(selection, name, args, named):
+        return _reduce_rows(selection, name, args, named)
+    if not _goes_by_row(selection, name, args, named):
         raise refuse(name or str(func))
     result = func(*plain, **others)
     if name not in IN_PLACE and f"{name}_" != getattr(func, "__name__", ""):
-        return one.like(result)
+        return selection.like(result)
     if not isinstance(args[0], Selection):
         raise refuse("updating another tensor in place with the rows")
     args[0].rows = result
@@ -185,9 +185,9 @@ def apply_to_rows(one: Selection, func: Callable[..., Any], name: str, args: Giv
 IN_PLACE = frozenset(("iadd", "isub", "imul", "itruediv"))
 
 
-def _goes_by_row(one: Selection, name: str, args: Given, named: Named) -> bool:
+def _goes_by_row(selection: Selection, name: str, args: Given, named: Named) -> bool:
     """Return whether a function treats each row by itself."""
-    rank = one.rows.dim()
+    rank = selection.rows.dim()
     if name in ONE_BY_ONE or name in IN_PLACE:
         return all(_goes_beside(other, rank) for other in args if isinstance(other, Tensor))
     if name == "matmul" and not (isinstance(args[0], Selection) and args[1].dim() <= 2):
@@ -200,7 +200,7 @@ def _goes_by_row(one: Selection, name: str, args: Given, named: Named) -> bool:
         return len(args[1]) < rank
     if name in ("cat", "stack") and not _are_selected(args[0]):
         return False
-    return name in ALONG and not _meets_rows(one, name, args, named)
+    return name in ALONG and not _meets_rows(selection, name, args, named)
 
 
 def _goes_beside(other: Tensor, rank: int) -> bool:
@@ -210,94 +210,94 @@ def _goes_beside(other: Tensor, rank: int) -> bool:
     return other.dim() < rank or (other.dim() == rank and other.shape[0] == 1)
 
 
-def _are_selected(given: Iterable[Any]) -> bool:
-    return all(isinstance(one, Selection) for one in given)
+def _are_selected(arguments: Iterable[Any]) -> bool:
+    return all(isinstance(argument, Selection) for argument in arguments)
 
 
-def _meets_rows(one: Selection, name: str, args: Given, named: Named) -> bool:
+def _meets_rows(selection: Selection, name: str, args: Given, named: Named) -> bool:
     """Return whether a function along dimensions goes along that of the rows."""
     at, without = ALONG[name]
-    given = named.get("dim", named.get("axis", named.get("start_dim", args[at] if len(args) > at else without)))
-    rank = one.rows.dim() + (name in ("unsqueeze", "stack"))
-    dims = given if isinstance(given, tuple | list) else (given,)
+    requested = named.get("dim", named.get("axis", named.get("start_dim", args[at] if len(args) > at else without)))
+    rank = selection.rows.dim() + (name in ("unsqueeze", "stack"))
+    dims = requested if isinstance(requested, tuple | list) else (requested,)
     return any(dim is None or dim % rank == 0 for dim in dims)
 
 
-def _attribute(one: Selection, func: Callable[..., Any]) -> Any:
+def _attribute(selection: Selection, func: Callable[..., Any]) -> Any:
     if func == Tensor.shape.__get__:  # type: ignore[attr-defined]
-        return (Unread(one.count), *one.rows.shape[1:])
-    found = func(one.rows)
-    if isinstance(found, Tensor):
+        return (Unread(selection.count), *selection.rows.shape[1:])
+    value = func(selection.rows)
+    if isinstance(value, Tensor):
         raise refuse("a tensor attribute")
-    return found
+    return value
 
 
-def _size(one: Selection, name: str, dim: int | None = None) -> Any:
+def _size(selection: Selection, name: str, dim: int | None = None) -> Any:
     """Return a selection's size, whose row count is known only at run time."""
-    shape = (Unread(one.count), *one.rows.shape[1:])
+    shape = (Unread(selection.count), *selection.rows.shape[1:])
     if name == "dim":
         return len(shape)
     if name == "len":
         raise refuse("len()")
     if name == "numel":
-        return Unread(one.count * math.prod(one.rows.shape[1:]))
+        return Unread(selection.count * math.prod(selection.rows.shape[1:]))
     return shape if dim is None else shape[dim]
 
 
-def _by_place(one: Selection, func: Callable[..., Any], name: str, args: Given) -> Any:
+def _by_place(selection: Selection, func: Callable[..., Any], name: str, args: Given) -> Any:
     """x.index_select(0, places) and x.index_add(0, places, rows)."""
-    source, dim, places, *given = args
+    source, dim, places, *others = args
     if isinstance(source, Selection) or dim % source.dim() != 0 or not isinstance(places, Selection):
         raise refuse(name)
     if name == "index_select":
-        return one.like(func(source, dim, places.rows))
-    rows = given[0].counting() if isinstance(given[0], Selection) else given[0]
+        return selection.like(func(source, dim, places.rows))
+    rows = others[0].counting() if isinstance(others[0], Selection) else others[0]
     return func(source, dim, places.rows, rows)
 
 
-def _in_shape(one: Selection, name: str, sizes: Given) -> Any:
+def _in_shape(selection: Selection, name: str, sizes: Given) -> Any:
     """Reshape a selection, keeping its number of rows."""
     first, *rest = sizes[0] if isinstance(sizes[0], tuple | list) else sizes
-    is_same = name == "expand" or math.prod(rest) == math.prod(one.rows.shape[1:])
+    is_same = name == "expand" or math.prod(rest) == math.prod(selection.rows.shape[1:])
     if not (isinstance(first, Unread) or (first == -1 and is_same)):
         raise refuse("changing the number of rows")
-    return getattr(one.rows, name)(one.rows.shape[0], *rest)
+    return getattr(selection.rows, name)(selection.rows.shape[0], *rest)
 
 
-def _classify(one: Selection, func: Callable[..., Any], args: Given, named: Named) -> Any:
+def _classify(selection: Selection, func: Callable[..., Any], args: Given, named: Named) -> Any:
     """Cross-entropy, in which classes of rows that do not count are ignored."""
     logits, target, *others = args
     if not (isinstance(target, Selection) and isinstance(logits, Selection)) or others:
         raise refuse("this form of cross-entropy")
     if target.rows.is_floating_point():
-        each = one.like(func(logits.rows, target.rows, **{**named, "reduction": "none"}))
-        return _reduce(each, named.get("reduction", "mean"))
+        row_losses = selection.like(func(logits.rows, target.rows, **{**named, "reduction": "none"}))
+        return _reduce(row_losses, named.get("reduction", "mean"))
     ignored = named.get("ignore_index", -100)
-    classes = torch.where(beside(one.mask, target.rows), target.rows, ignored)
-    if one.is_asked and named.get("reduction", "mean") == "mean":
+    classes = torch.where(beside(selection.mask, target.rows), target.rows, ignored)
+    if selection.is_asked and named.get("reduction", "mean") == "mean":
         shares = torch.ones(logits.rows.shape[1]) if named.get("weight") is None else named["weight"]
         total = torch.where(classes != ignored, shares[classes.clamp(min=0)], 0).sum()
         return func(logits.rows, classes, **{**named, "reduction": "sum"}) / torch.where(total > 0, total, 1)
     result = func(logits.rows, classes, **named)
-    return one.like(result) if named.get("reduction") == "none" else result
+    return selection.like(result) if named.get("reduction") == "none" else result
 
 
-def _reduce(one: Selection, reduction: str) -> Any:
+def _reduce(selection: Selection, reduction: str) -> Any:
     """Apply a loss reduction to per-element losses."""
     if reduction == "none":
-        return one
-    summed = one.counting().sum()
+        return selection
+    summed = selection.counting().sum()
     if reduction == "sum":
         return summed
-    return summed / (one.divisor * (1 if reduction == "batchmean" else math.prod(one.rows.shape[1:])))
+    return summed / (selection.divisor * (1 if reduction == "batchmean" else math.prod(selection.rows.shape[1:])))
 
 
-def _reduce_rows(one: Selection, name: str, args: Given, named: Named) -> Any:
+def _reduce_rows(selection: Selection, name: str, args: Given, named: Named) -> Any:
     """A sum or a mean of all elements, or of all rows."""
-    given = named.get("dim", args[1] if len(args) > 1 else None)
-    if given is None:
-        return _reduce(one, name)
-    if given not in (0, (0,), [0]):
+    dims = named.get("dim", args[1] if len(args) > 1 else None)
+    if dims is None:
+        return _reduce(selection, name)
+    if dims not in (0, (0,), [0]):
         raise refuse(name)
-    summed = one.counting().sum(0, keepdim=named.get("keepdim", False))
-    return summed / one.divisor if name == "mean" else summed
+    summed = selection.counting().sum(0, keepdim=named.get("keepdim", False))
+    return summed / selection.divisor if name == "mean" else summed

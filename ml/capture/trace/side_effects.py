@@ -57,14 +57,14 @@ def _calculating(name: str) -> Callable[..., Any]:
     return calculate
 
 
-def as_traced(one: Any, outside: Mapping[int, Tensor] | None = None) -> Any:
-    if isinstance(one, Unread):
-        return one.tensor
-    if outside and isinstance(one, Tensor):
-        return outside.get(id(one), one)
-    if outside and isinstance(one, tuple | list) and type(one) in (tuple, list):
-        return type(one)(as_traced(part, outside) for part in one)
-    return one
+def as_traced(value: Any, outside: Mapping[int, Tensor] | None = None) -> Any:
+    if isinstance(value, Unread):
+        return value.tensor
+    if outside and isinstance(value, Tensor):
+        return outside.get(id(value), value)
+    if outside and isinstance(value, tuple | list) and type(value) in (tuple, list):
+        return type(value)(as_traced(part, outside) for part in value)
+    return value
 
 
 for _name in (
@@ -136,7 +136,10 @@ class AsTraced(TorchFunctionMode):
             return Unread(args[0].detach())
         name = getattr(func, "__name__", "")
         if name.startswith("_foreach_"):
-            each, count = getattr(Tensor, name.removeprefix("_foreach_")), len(args[0])
-            rows = zip(*(one if isinstance(one, tuple | list) else [one] * count for one in args), strict=True)
-            return [each(*row, **(kwargs or {})) for row in rows]
-        return func(*(as_traced(one, self.outside) for one in args), **(kwargs or {}))
+            single_op, count = getattr(Tensor, name.removeprefix("_foreach_")), len(args[0])
+            rows = zip(
+                *(argument if isinstance(argument, tuple | list) else [argument] * count for argument in args),
+                strict=True,
+            )
+            return [single_op(*row, **(kwargs or {})) for row in rows]
+        return func(*(as_traced(argument, self.outside) for argument in args), **(kwargs or {}))

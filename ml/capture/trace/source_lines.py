@@ -56,7 +56,7 @@ def keeping_whole_stacks() -> Iterator[None]:
     """Make traced nodes keep their whole stack. PyTorch keeps only the frames of functions called forward."""
 
     def after_the_capture(tracer: TracerBase, summary: StackSummary) -> StackSummary:
-        last = max((place for place, one in enumerate(summary) if one.filename.endswith(CAPTURE)), default=-1)
+        last = max((place for place, frame in enumerate(summary) if frame.filename.endswith(CAPTURE)), default=-1)
         return StackSummary.from_list(summary[last + 1 :])
 
     with mock.patch.object(TracerBase, "_filter_traceback_frames", after_the_capture):

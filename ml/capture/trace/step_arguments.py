@@ -76,21 +76,23 @@ def find_parts(
     types: Mapping[str, torch.dtype] | None = None,
 ) -> Parts:
     """Bind the result of ``build`` and the fields ``data`` to ``step``. Raises `ObjectiveError`."""
-    given = tuple(map(unwrap, built)) if isinstance(built, tuple | list) else (unwrap(built),)
-    places, names = bind_step(step, len(given), data)
-    models = {name: found for name, part in zip(places, given, strict=False) if (found := _as_model(part)) is not None}
-    optimizers = tuple(find_all(given, torch.optim.Optimizer))
+    objects = tuple(map(unwrap, built)) if isinstance(built, tuple | list) else (unwrap(built),)
+    places, names = bind_step(step, len(objects), data)
+    models = {
+        name: model for name, part in zip(places, objects, strict=False) if (model := _as_model(part)) is not None
+    }
+    optimizers = tuple(find_all(objects, torch.optim.Optimizer))
     if not models:
         raise ObjectiveError("build() returned no model; it must return the models that step() trains")
     whole = next(iter(models.values())) if len(models) == 1 else nn.ModuleDict(models)
     widen(whole)
     return Parts(
-        given,
+        objects,
         tuple(places),
         whole,
         tuple(models.values()),
         optimizers,
-        tuple(find_all(given, LRScheduler)),
+        tuple(find_all(objects, LRScheduler)),
         names,
         tuple(data),
         types or {},
@@ -101,9 +103,9 @@ def find_parts(
 def bind_step(step: Step, built: int, data: Sequence[str]) -> tuple[list[str], dict[str, str]]:
     """Return the parameters of ``step``, and the field that each gets after the ``built`` first. Raises
     `ObjectiveError`."""
-    taken = [one for one in inspect.signature(step).parameters.values() if one.kind in KINDS]
-    places = [one.name for one in taken]
-    needed = [one.name for one in taken[built:] if one.default is inspect.Parameter.empty]
+    taken = [parameter for parameter in inspect.signature(step).parameters.values() if parameter.kind in KINDS]
+    places = [parameter.name for parameter in taken]
+    needed = [parameter.name for parameter in taken[built:] if parameter.default is inspect.Parameter.empty]
     open_fields = [name for name in data if name not in places]
     if len(places) < built or len([name for name in needed if name not in (*data, ALL_FIELDS)]) > len(open_fields):
         raise ObjectiveError(
@@ -117,9 +119,9 @@ def bind_step(step: Step, built: int, data: Sequence[str]) -> tuple[list[str], d
 def _as_model(part: Any) -> nn.Module | None:
     """A part as one module, if it holds weights or buffers; so are lists and dictionaries of modules."""
     if isinstance(part, tuple | list):
-        part = nn.ModuleList(one for one in part if isinstance(one, nn.Module))
+        part = nn.ModuleList(item for item in part if isinstance(item, nn.Module))
     elif isinstance(part, dict):
-        part = nn.ModuleDict({name: one for name, one in part.items() if isinstance(one, nn.Module)})
+        part = nn.ModuleDict({name: item for name, item in part.items() if isinstance(item, nn.Module)})
     if not isinstance(part, nn.Module):
         return None
     return part if any(True for _ in (*part.parameters(), *part.buffers())) else None
@@ -131,5 +133,5 @@ def find_all(part: Any, kind: type[Any]) -> Iterator[Any]:
         inner = getattr(part, "optimizer", None)  # wrappers, as of accelerate, are optimizers that hold one
         yield inner if kind is torch.optim.Optimizer and isinstance(inner, kind) else part
     elif isinstance(part, tuple | list | dict):
-        for one in part.values() if isinstance(part, dict) else part:
-            yield from find_all(one, kind)
+        for item in part.values() if isinstance(part, dict) else part:
+            yield from find_all(item, kind)

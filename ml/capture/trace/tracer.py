@@ -127,10 +127,10 @@ def _trace_quickly(
     def functional(*arguments: Tensor) -> list[Any]:
         nonlocal written
         with FunctionalTensorMode():
-            wrapped = [to_fun(one) for one in arguments]
+            wrapped = [to_fun(argument) for argument in arguments]
             results = flat(*wrapped)
-            written = any(has_data_mutation(one) for one, flag in zip(wrapped, flags, strict=False) if flag)
-            return [from_fun(one) for one in results]
+            written = any(has_data_mutation(tensor) for tensor, flag in zip(wrapped, flags, strict=False) if flag)
+            return [from_fun(tensor) for tensor in results]
 
     graph = _trace(model, functional, examples, is_quick=True)
     if written:
@@ -145,7 +145,7 @@ def _arguments(
     names = sorted(tensors)
     flags = [name in trained for name in names]
     examples = [_example(tensors[name]).requires_grad_(flag) for name, flag in zip(names, flags, strict=True)]
-    return names, flags, examples + [torch.zeros(one.shape, dtype=TORCH_DTYPES[one.dtype]) for one in batch]
+    return names, flags, examples + [torch.zeros(spec.shape, dtype=TORCH_DTYPES[spec.dtype]) for spec in batch]
 
 
 def _flatten(function: Callable[..., list[Tensor]], tensors: Mapping[str, Tensor]) -> Callable[..., list[Tensor]]:
@@ -292,21 +292,20 @@ def _refuse_writes(
         if not isinstance(node.target, torch._ops.OpOverload):
             continue
         for place, argument in enumerate(node.target._schema.arguments):
-            given = node.args[place] if place < len(node.args) else None
-            if argument.alias_info is None or not isinstance(given, torch.fx.Node) or given not in owner:
+            operand = node.args[place] if place < len(node.args) else None
+            if argument.alias_info is None or not isinstance(operand, torch.fx.Node) or operand not in owner:
                 continue
-            if argument.alias_info.is_write and owner[given] in trained:
-                why = (
-                    f"it modifies the parameter {owner[given]} in place, which only the optimizer may do; use a buffer"
-                )
+            if argument.alias_info.is_write and owner[operand] in trained:
+                parameter = owner[operand]
+                why = f"it modifies the parameter {parameter} in place, which only the optimizer may do; use a buffer"
                 raise WrittenParameter(str(node.target), locate(node.stack_trace or "", model), why)
-            owner[node] = owner[given]
+            owner[node] = owner[operand]
 
 
 def _memory(node: torch.fx.Node) -> tuple[bool, bool]:
     """Return whether the first argument is contiguous in PyTorch's memory, and whether its offset is 0."""
-    given = node.args[0] if node.args else None
-    source = given.meta.get("val") if isinstance(given, torch.fx.Node) else None
+    argument = node.args[0] if node.args else None
+    source = argument.meta.get("val") if isinstance(argument, torch.fx.Node) else None
     return (source.is_contiguous(), source.storage_offset() == 0) if isinstance(source, Tensor) else (False, False)
 
 
@@ -350,8 +349,8 @@ class Walk:
             raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), *WHY.get(name, ()))
         shape, dtype = (tuple(result.shape), result.dtype) if isinstance(result, Tensor) else ((), None)
         several = result if isinstance(result, tuple | list) else ()
-        shapes = tuple(tuple(one.shape) for one in several if isinstance(one, Tensor))
-        if name not in SAYS_WHY and any(not isinstance(size, int) for one in (shape, *shapes) for size in one):
+        shapes = tuple(tuple(output.shape) for output in several if isinstance(output, Tensor))
+        if name not in SAYS_WHY and any(not isinstance(size, int) for sizes in (shape, *shapes) for size in sizes):
             raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), DEPENDS_ON_DATA)
         application = Application(name, tuple(args), dict(kwargs), shape, dtype, shapes, *_memory(node))
         try:
@@ -367,9 +366,9 @@ class Walk:
                 why = f"it returns {result.dtype}; only float32, integers of up to 32 bits and bool are supported"
                 raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), why)
             lowered = spread(self.builder, lowered, shape)
-            found = self.builder.dtype(lowered), self.builder.shape(lowered)
-            assert found == (OF_DTYPE[result.dtype], shape), (
-                f"{name} returns shape {shape}, but its lowering rule returns {found}"
+            actual = self.builder.dtype(lowered), self.builder.shape(lowered)
+            assert actual == (OF_DTYPE[result.dtype], shape), (
+                f"{name} returns shape {shape}, but its lowering rule returns {actual}"
             )
         return lowered
 

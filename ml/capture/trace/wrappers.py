@@ -49,7 +49,7 @@ class Seen:
         """Record that the user's code asked for a half-precision dtype, and got float32."""
         self.is_widened = True
         if self.is_building:
-            self.halves = [*(one for one in self.halves if one != dtype), dtype]
+            self.halves = [*(half for half in self.halves if half != dtype), dtype]
 
     def is_loaded(self, tensor: Any) -> bool:
         """Return whether a tensor is in a half-precision dtype that the model is being built in."""
@@ -75,7 +75,7 @@ class _Wider(TorchFunctionMode):
             return func(*args, **kwargs)
         if func in NARROWING:
             func, args = Tensor.to, (args[0], NARROWING[func])
-        dtypes = [one for one in (*args, *kwargs.values()) if isinstance(one, torch.dtype)]
+        dtypes = [argument for argument in (*args, *kwargs.values()) if isinstance(argument, torch.dtype)]
         for dtype in NARROW.intersection(dtypes):
             self.seen.ask(dtype)
         if func is Tensor.to and dtypes and self.seen.is_loaded(args[0]):
@@ -83,8 +83,8 @@ class _Wider(TorchFunctionMode):
         elif func == SET_DATA and isinstance(args[1], LazyWeight):
             args = args[0], args[1].as_plain()
         if NARROW.intersection(dtypes):
-            args = tuple(_widen(one) for one in args)
-            kwargs = {name: _widen(one) for name, one in kwargs.items()}
+            args = tuple(_widen(argument) for argument in args)
+            kwargs = {name: _widen(argument) for name, argument in kwargs.items()}
             result = func(*args, **kwargs)
             return result.clone() if func is Tensor.to and result is args[0] else result  # as a cast would give
         return func(*args, **kwargs)
@@ -96,8 +96,8 @@ def _reads_bytes(func: Any, args: Any) -> bool:
     return is_view or func is torch.frombuffer or (func is torch.empty and args == ((0,),))
 
 
-def _widen(one: Any) -> Any:
-    return torch.float32 if isinstance(one, torch.dtype) and one in NARROW else one
+def _widen(value: Any) -> Any:
+    return torch.float32 if isinstance(value, torch.dtype) and value in NARROW else value
 
 
 _ACTIVE: list[Seen] = []
@@ -113,10 +113,10 @@ def seeing_through() -> Iterator[Seen]:
     seen = Seen()
     enter = autocast.__enter__
 
-    def enter_disabled(one: autocast) -> Any:
-        if one._enabled:
-            seen.is_widened, one._enabled = True, False
-        return enter(one)  # type: ignore[no-untyped-call]
+    def enter_disabled(context: autocast) -> Any:
+        if context._enabled:
+            seen.is_widened, context._enabled = True, False
+        return enter(context)  # type: ignore[no-untyped-call]
 
     set_default = torch.set_default_dtype
 
@@ -133,12 +133,12 @@ def seeing_through() -> Iterator[Seen]:
         (nn.parallel, "DistributedDataParallel", _OneProcess),
         (torch, "set_default_dtype", set_wider_default),
         (autocast, "__enter__", enter_disabled),
-        (checkpoint.CheckpointFunction, "apply", lambda function, _, *given: function(*given)),
+        (checkpoint.CheckpointFunction, "apply", lambda function, _, *args: function(*args)),
         (checkpoint, RECOMPUTATION, lambda *_, **__: iter((None,))),
         (GradScaler, "is_enabled", lambda _: False),
         (GradScaler, "scale", lambda _, outputs: outputs),
         (GradScaler, "unscale_", lambda *_: None),
-        (GradScaler, "step", lambda _, optimizer, *given, **named: optimizer.step(*given, **named)),
+        (GradScaler, "step", lambda _, optimizer, *args, **named: optimizer.step(*args, **named)),
         (GradScaler, "update", lambda *_, **__: None),
     ]
     with ExitStack() as stack:

@@ -40,7 +40,7 @@ def fit_data(begin: Callable[[Dataset], Training], train: Dataset, test: Dataset
     training = begin(train)
     size = min(size, max(2, count_trial_rows(training.model, train, size)))
     if unread := find_unread(training, train.take(slice(size))):
-        train, test = (one.select(train.fields.keys() - unread) for one in (train, test))
+        train, test = (split.select(train.fields.keys() - unread) for split in (train, test))
         training = begin(train)
     fits, first = list(_find_fits(training, train)), train.take(slice(size))
     for count in range(len(fits) + 1 if fits else 0):
@@ -61,18 +61,18 @@ def _find_fits(training: Training, data: Dataset) -> Iterator[Fit]:
     objective, loss = training.objective, training.objective.loss
     if len(objective.inputs) != 1 or len(objective.targets) != 1:
         return
-    given, target = objective.inputs[0].field, objective.targets[0].field
-    if given in TARGETS and target not in TARGETS:
-        given, target = target, given
-        yield lambda one: replace(one, fields=dict(reversed(one.fields.items())))
-    if data.fields[given].dtype == np.int32:
-        yield lambda one: replace(one, types={**one.types, given: "float32"})
+    input_field, target = objective.inputs[0].field, objective.targets[0].field
+    if input_field in TARGETS and target not in TARGETS:
+        input_field, target = target, input_field
+        yield lambda dataset: replace(dataset, fields=dict(reversed(dataset.fields.items())))
+    if data.fields[input_field].dtype == np.int32:
+        yield lambda dataset: replace(dataset, types={**dataset.types, input_field: "float32"})
     labels = data.fields[target]
     if is_of_classes(loss) and labels.dtype == np.float32 and labels.ndim == 1 and (labels == np.floor(labels)).all():
         yield _changing(target, lambda array: narrow(target, array.astype(np.int64)))
     if is_of_classes(loss) and labels.dtype != np.float32 and labels.shape[1:] == (1,):
         yield _changing(target, lambda array: array[:, 0])
-    is_table = given == "features" and bool(data.note)
+    is_table = input_field == "features" and bool(data.note)
     if is_table and labels.ndim == 1 and (isinstance(loss, OF_FRACTIONS) or loss in FUNCTIONS):
         yield _changing(target, lambda array: narrow(target, array.astype(np.float64))[:, None])
 

@@ -142,11 +142,13 @@ class Reference:
         """How far another training of the same steps is from this one. ``what`` names it in progress reports."""
         distances: Distances = []
 
-        def observe(found: State) -> None:
+        def observe(actual: State) -> None:
             wanted = self.states[len(distances)]
-            distances.append({name: _distance(one, found[name]) for name, one in wanted.items() if name in found})
+            distances.append(
+                {name: _distance(tensor, actual[name]) for name, tensor in wanted.items() if name in actual}
+            )
             if also:
-                also(wanted, found)
+                also(wanted, actual)
             advance(len(distances))
 
         with stage(f"comparing {what} with PyTorch", len(self.states), "steps") as advance:
@@ -154,16 +156,16 @@ class Reference:
         return distances
 
 
-def _distance(one: Tensor, other: Tensor) -> float:
+def _distance(first: Tensor, other: Tensor) -> float:
     """Return the largest difference of an element; infinite where only one of them is a number."""
-    if one.dtype == other.dtype == torch.float32 and one.numel():
-        largest = _largest_element(one - other)
+    if first.dtype == other.dtype == torch.float32 and first.numel():
+        largest = _largest_element(first - other)
         if math.isfinite(largest):  # as nearly always, and soon found
             return largest
-    if torch.equal(one, other):
+    if torch.equal(first, other):
         return 0.0
-    apart = (one.double() - other.double()).abs()
-    apart[(one == other) | (one.isnan() & other.isnan())] = 0.0
+    apart = (first.double() - other.double()).abs()
+    apart[(first == other) | (first.isnan() & other.isnan())] = 0.0
     return float(apart.nan_to_num(nan=float("inf")).max())
 
 
@@ -178,12 +180,12 @@ def compare_training(
     training: Trainable,
     data: Dataset,
     halves: Halves | None = None,
-    given: AsGiven | None = None,
+    reference_step: AsGiven | None = None,
 ) -> int:
     """Compare the program with PyTorch, and return the number of matching steps. Raises `DifferentTraining`.
 
-    The program reads the weights ``halves`` in half precision, as it will on the network. PyTorch trains as ``given``,
-    unless that fails without Solvent's conversions.
+    The program reads the weights ``halves`` in half precision, as it will on the network. PyTorch trains as
+    ``reference_step``, unless that fails without Solvent's conversions.
     """
     course = _plan(captured, training, data)
     is_long = step_time(check_program(captured.train)) > LONG_STEP
@@ -204,21 +206,23 @@ def compare_training(
     with stage("comparing with PyTorch"):
         try:
             with suppress(PyTorchFails):
-                misread = given and compare(given.training, [given.read(rows) for rows in course.rows])
-                if given and misread is None:
+                misread = reference_step and compare(
+                    reference_step.training, [reference_step.read(rows) for rows in course.rows]
+                )
+                if reference_step and misread is None:
                     return len(steps)
             difference = compare(training, course.batches)
         except LeftByTheCapture:
             return 0
         except PyTorchFails as error:
             whole = {name: array for name, array in course.batches[0].items() if array.dtype == np.int32}
-            held = "".join(f"; {name} holds {array.min()} to {array.max()}" for name, array in whole.items())
-            raise DifferentTraining(f"{error}{held}") from error.__cause__
+            ranges = "".join(f"; {name} holds {array.min()} to {array.max()}" for name, array in whole.items())
+            raise DifferentTraining(f"{error}{ranges}") from error.__cause__
         if difference is not None:
             cause = find_cause(training, course.batches[0], course.draws[0])
             raise DifferentTraining(f"{OTHERWISE}: {difference}; {cause}")
-    if given and misread:
-        raise DifferentTraining(f"{OTHERWISE}: {misread}; {given.describe(data.fields)}")
+    if reference_step and misread:
+        raise DifferentTraining(f"{OTHERWISE}: {misread}; {reference_step.describe(data.fields)}")
     return len(steps)
 
 
@@ -242,36 +246,36 @@ def find_difference(sides: Sides, validate: Callable[[], None]) -> str | None:
     ours = reference.measure(
         partial(sides.program, reference.states[-1], reference.states[:-1] if sides.is_long else ()),
         "the program",
-        lambda wanted, found: near.append(sides.is_long and _is_near(starts[len(near)], wanted, found)),
+        lambda wanted, actual: near.append(sides.is_long and _is_near(starts[len(near)], wanted, actual)),
     )
-    drift = [dict.fromkeys(one, 0.0) for one in ours]
-    found, enough = None if all(near) else _first_difference(reference, ours, drift), 0.0
+    drift = [dict.fromkeys(distances, 0.0) for distances in ours]
+    difference, enough = None if all(near) else _first_difference(reference, ours, drift), 0.0
     for roundings in LOOKS:
-        if found is not None and roundings >= enough:  # fewer would explain nothing more
+        if difference is not None and roundings >= enough:  # fewer would explain nothing more
             with _running(sides.training):
                 nudged = reference.measure(partial(sides.pytorch, roundings), "a perturbed run")
             drift = [_largest(*both) for both in zip(drift, nudged, strict=True)]
-            found = _first_difference(reference, ours, drift)
-            enough = min(roundings * found.excess, LOOKS[-1]) if found else 0.0
-    return found.what if found else None
+            difference = _first_difference(reference, ours, drift)
+            enough = min(roundings * difference.excess, LOOKS[-1]) if difference else 0.0
+    return difference.what if difference else None
 
 
-def _is_near(start: State, wanted: State, found: State) -> bool:
+def _is_near(start: State, wanted: State, actual: State) -> bool:
     """Return whether every tensor is within `NEAR` of its change in PyTorch, by the Euclidean norm.
 
     Where rounding decides an element of Adam's first moment, the weight may have taken its step in either direction.
     """
 
-    def is_near(name: str, one: Tensor) -> bool:
+    def is_near(name: str, tensor: Tensor) -> bool:
         kind, _, own = name.partition(".")
-        change = one.float() - start[name].float() if kind == "model" else one.float()
-        apart = (one.float() - found[name].float()).abs()
-        if kind == "model" and one.numel() and (mean := f"mean.{own}") in wanted and mean in found:
-            is_rounding = (wanted[mean] - found[mean]).abs() > NEAR[kind] * wanted[mean].abs()
+        change = tensor.float() - start[name].float() if kind == "model" else tensor.float()
+        apart = (tensor.float() - actual[name].float()).abs()
+        if kind == "model" and tensor.numel() and (mean := f"mean.{own}") in wanted and mean in actual:
+            is_rounding = (wanted[mean] - actual[mean]).abs() > NEAR[kind] * wanted[mean].abs()
             apart = apart.masked_fill(is_rounding & (apart <= 2 * _largest_element(change)), 0)
         return bool(apart.norm() <= NEAR.get(kind, NEAR[""]) * change.norm())
 
-    return all(is_near(name, one) for name, one in wanted.items() if name in found)
+    return all(is_near(name, tensor) for name, tensor in wanted.items() if name in actual)
 
 
 class LeftByTheCapture(Exception):
@@ -286,7 +290,7 @@ def _record(sides: Sides, frozen: Collection[str]) -> Reference:
     reference = Reference()
 
     def observe(state: State) -> None:
-        changed = {name: one for name, one in state.items() if name not in frozen or find_stored(one) is None}
+        changed = {name: tensor for name, tensor in state.items() if name not in frozen or find_stored(tensor) is None}
         reference.states.append(_copy(changed))
         advance(len(reference.states))
 
@@ -317,8 +321,8 @@ def _copy(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     return copies
 
 
-def _largest(one: Mapping[str, float], other: Mapping[str, float]) -> dict[str, float]:
-    return {name: max(found, one.get(name, 0.0)) for name, found in other.items()}
+def _largest(first: Mapping[str, float], other: Mapping[str, float]) -> dict[str, float]:
+    return {name: max(distance, first.get(name, 0.0)) for name, distance in other.items()}
 
 
 class Difference(NamedTuple):
@@ -399,14 +403,14 @@ def run_program(
         if not ends:
             continue
         after = executor.state()
-        found = (widen_tensor(*one) for one in after.items() if one[0].partition(":")[0] in plain)
-        state = {name: torch.from_numpy(np.require(array, requirements="W")) for name, array in found}
+        widened = (widen_tensor(*item) for item in after.items() if item[0].partition(":")[0] in plain)
+        state = {name: torch.from_numpy(np.require(array, requirements="W")) for name, array in widened}
         observe({"loss": torch.from_numpy(metrics["loss"]), **state})
         if theirs := next(following, None):
             weights = {
-                name: one.numpy()
-                for name, one in theirs.items()
-                if name.startswith("model.") and one.dtype == torch.float32
+                name: tensor.numpy()
+                for name, tensor in theirs.items()
+                if name.startswith("model.") and tensor.dtype == torch.float32
             }
             executor.load({name: weights.get(name, after[name]) for name, _, _ in checked.start_state})
 
@@ -491,18 +495,18 @@ def comparing_once(
         known, steps, note = latest.read_text("utf-8").split(" ", 2)
         if known == digest.hexdigest():
             return Compared(int(steps), note)
-    found = compare()
+    compared = compare()
     with suppress(OSError):
-        write_atomically(latest, f"{digest.hexdigest()} {found.steps} {found.note}".encode())
-    return found
+        write_atomically(latest, f"{digest.hexdigest()} {compared.steps} {compared.note}".encode())
+    return compared
 
 
 def _loaded_files(file: str) -> set[bytes]:
     """Return the user's file and those of all modules, each with its size and the time of its last change."""
     paths = {file, *(path for module in [*sys.modules.values()] if (path := getattr(module, "__file__", None)))}
-    found = set()
+    stamps = set()
     for path in paths:
         with suppress(OSError):
             status = Path(path).stat()
-            found.add(f"{path} {status.st_size} {status.st_mtime_ns}".encode())
-    return found
+            stamps.add(f"{path} {status.st_size} {status.st_mtime_ns}".encode())
+    return stamps

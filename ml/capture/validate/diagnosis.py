@@ -57,17 +57,17 @@ def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int)
     """
     for first in range(min(asked, 2)):
         wanted = _try_emptied(training, batch, draws, first)
-        found = _try_emptied(training, batch, draws, first, Selecting())
-        if wanted is None or found is None:
+        cause = _try_emptied(training, batch, draws, first, Selecting())
+        if wanted is None or cause is None:
             continue
-        if wanted.untouched != found.untouched:
+        if wanted.untouched != cause.untouched:
             return (
                 "a condition such as `if mask.any()` decides whether a layer is updated at all; remove it, since "
                 "x[mask] alone gives the layer a gradient of 0"
             )
         if (
-            not math.isclose(wanted.loss, found.loss, rel_tol=CLOSE, abs_tol=CLOSE)
-            or found.is_broken > wanted.is_broken
+            not math.isclose(wanted.loss, cause.loss, rel_tol=CLOSE, abs_tol=CLOSE)
+            or cause.is_broken > wanted.is_broken
         ):
             return (
                 "a condition such as `if mask.any()` affects more than the masked rows, but a training step must be a "
@@ -193,13 +193,13 @@ class Accidents(TorchFunctionMode):
                     raise ObjectiveError(describe_spreading(output, [target]))
         return result
 
-    def _field(self, one: Any) -> str:
+    def _field(self, value: Any) -> str:
         """Return the name of the field that a tensor holds, in any dtype; empty for other values."""
-        if id(one) in self.cast:
-            return self.cast[id(one)][0]
-        if type(one) is not Tensor or one.layout != torch.strided or not torch._C._has_storage(one):
+        if id(value) in self.cast:
+            return self.cast[id(value)][0]
+        if type(value) is not Tensor or value.layout != torch.strided or not torch._C._has_storage(value):
             return ""
-        return self.batch.get((one.data_ptr(), tuple(one.shape)), "")
+        return self.batch.get((value.data_ptr(), tuple(value.shape)), "")
 
     def _follow_bytes(self, name: str, scaled: Tensor, number: float | None, result: Tensor) -> None:
         field = self.scaled[id(scaled)][0]
@@ -252,7 +252,7 @@ def find_python_state(
     with trying(training):
         before, chances = state.read(), state.read_chances()
         with watching:
-            usual = training.fingerprint(batch, draws)
+            baseline = training.fingerprint(batch, draws)
         if draws and torch.initial_seed() != UNUSUAL_SEED:
             return SEEDED
         once = twice = state.read()
@@ -260,17 +260,17 @@ def find_python_state(
             training.fingerprint(batch, draws)  # what is set once, as the length of a cache, counts nothing
             twice = state.read()
         states = zip(state.chances, chances, state.read_chances(), strict=True)
-        drawn = [one for one, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
+        drawn = [generator for generator, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
     with state.putting_back():
         changes = [*_draw_otherwise(drawn), *_count_on(once, twice), *_schedule_on(state)]
     for change, cause in changes:
         with trying(training):
             change()
             try:
-                found = training.fingerprint(batch, draws)
+                fingerprint = training.fingerprint(batch, draws)
             except LookupError:  # a table that a counter picks from
                 return cause
-        if found != usual and (found == found or usual == usual):
+        if fingerprint != baseline and (fingerprint == fingerprint or baseline == baseline):
             return cause
     return None
 
@@ -294,10 +294,10 @@ def find_carried(training: Trainable, batch: Batch, draws: Draws) -> str | None:
 
 
 def _draw_otherwise(drawn: list[Any]) -> Iterator[Change]:
-    for one in drawn:
-        firsts = sorted((seed_chance(one, seed).random(), seed) for seed in range(SEARCHED_SEEDS))
+    for generator in drawn:
+        firsts = sorted((seed_chance(generator, seed).random(), seed) for seed in range(SEARCHED_SEEDS))
         for seed in (firsts[0][1], firsts[-1][1], *range(OTHER_SEEDS)):
-            yield partial(seed_chance, one, seed), BY_CHANCE
+            yield partial(seed_chance, generator, seed), BY_CHANCE
 
 
 def _count_on(before: Variables, after: Variables) -> Iterator[Change]:

@@ -29,7 +29,7 @@ def find_unlabelled(
         for batch in batches
         for row in range(0, len(batch[names[0]]), ROWS_AT_ONCE)
     )
-    masks = ([(one.reshape(len(one), -1) == ignored).all(axis=1) for one in part] for part in parts)
+    masks = ([(labels.reshape(len(labels), -1) == ignored).all(axis=1) for labels in part] for part in parts)
     is_masked = np.concatenate([np.logical_and.reduce(mask) for mask in masks])
     rows, what = np.flatnonzero(is_masked), f"{' and '.join(names)} is {ignored}"
     advice = "If truncation cut off the answers, allow longer samples."

@@ -24,9 +24,9 @@ from solvent.ml.training.datasets.data import Dataset
 def validate_built(built: Any) -> None:
     """Raise `TaskFileError` if a model among these objects cannot be traced, or an optimizer has state."""
     models = list(find_all(built, torch.nn.Module))
-    if any(torch.nn.parameter.is_lazy(one) for model in models for one in model.parameters()):
+    if any(torch.nn.parameter.is_lazy(parameter) for model in models for parameter in model.parameters()):
         raise TaskFileError("the model has uninitialised lazy layers: call it once on a batch first")
-    if any(isinstance(one, torch.jit.ScriptModule) and _has_weights(one) for one in models):
+    if any(isinstance(module, torch.jit.ScriptModule) and _has_weights(module) for module in models):
         raise TaskFileError(
             "TorchScript models cannot be traced: build the model from its Python classes, and copy the weights with "
             "model.load_state_dict(scripted.state_dict())"
@@ -54,15 +54,15 @@ def find_surprises(training: Trainable, data: Dataset, recording: Recording | No
         yield (
             f"Dropout or batch norm stays in eval(): {still[0]}{others}. Call model.train() first to train all layers."
         )
-    rates = training.rates or [group["lr"] for one in training.optimizers for group in one.param_groups]
+    rates = training.rates or [group["lr"] for optimizer in training.optimizers for group in optimizer.param_groups]
     if rates and not any(map(np.any, rates)):
         yield f"{NOTHING_LEARNED}, because the learning rate is 0 at every step."
     if not isinstance(training, Training):
         yield from find_unlabelled(samples, [])
         return
     group, objective = training.optimizer.param_groups[0], training.objective
-    labels = [one.field for one in objective.targets] or [
-        one.field for one in objective.inputs if one.parameter in LABELS
+    labels = [argument.field for argument in objective.targets] or [
+        argument.field for argument in objective.inputs if argument.parameter in LABELS
     ]
     yield from find_unlabelled(samples, labels, getattr(objective.loss, "ignore_index", IGNORED))
     if training.rates is None and "initial_lr" in group:
@@ -70,11 +70,11 @@ def find_surprises(training: Trainable, data: Dataset, recording: Recording | No
             "The optimizer has a scheduler that was not passed to Solvent, so the learning rate stays "
             f"{float(group['lr']):g}."
         )
-    given, targets = ([one.field for one in some] for some in (objective.inputs, objective.targets))
-    if targets and given[0] in TARGETS:
-        yield f"Fields are matched by order: {given[0]} is the model's input and {targets[0]} is the target."
-    unscaled = {*data.types, *(given[:1] if objective.prepare else ())}
-    scaled = [name for name in given if data.fields[name].dtype == np.uint8 and name not in unscaled]
+    inputs, targets = ([argument.field for argument in some] for some in (objective.inputs, objective.targets))
+    if targets and inputs[0] in TARGETS:
+        yield f"Fields are matched by order: {inputs[0]} is the model's input and {targets[0]} is the target."
+    unscaled = {*data.types, *(inputs[:1] if objective.prepare else ())}
+    scaled = [name for name in inputs if data.fields[name].dtype == np.uint8 and name not in unscaled]
     whole = [name for name in targets if data.fields[name].dtype == np.uint8]
     if scaled and (whole or any(data.fields[name][:1000].max() < 128 for name in scaled)):  # unlike plain images
         yield f"uint8 inputs ({', '.join(scaled)}) are divided by 255; int32, floats and targets are not scaled."

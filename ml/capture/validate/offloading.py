@@ -50,7 +50,7 @@ class Offloader:
 
     def __init__(self, weights: Iterable[Tensor], is_large: bool) -> None:
         self._is_large = is_large  # hooks rule out `torch.func`, so small models go without
-        self._weights = {one.untyped_storage()._cdata for one in weights if one.layout == torch.strided}
+        self._weights = {weight.untyped_storage()._cdata for weight in weights if weight.layout == torch.strided}
         self._file = tempfile.TemporaryFile(prefix="solvent-")  # noqa: SIM115 - __exit__ closes it
         self._kept = self._end = 0
 

@@ -36,23 +36,34 @@ class PlainCall:
     def __call__(self, fields: Mapping[str, np.ndarray]) -> Tensor:
         """Return the loss of a batch. Raises `NoPlainCall`, or whatever the user's code raises."""
         batch = {name: _as_tensor(array) for name, array in fields.items()}
-        named = [one.name for one in _list_parameters(self.model.forward)]
+        named = [parameter.name for parameter in _list_parameters(self.model.forward)]
         if self.loss is None:
             labels = [name for name in batch if name in LABELS and name not in named]
             if "labels" in named and "labels" not in batch and len(labels) == 1:
-                batch = {"labels" if name in labels else name: one for name, one in batch.items()}
+                batch = {"labels" if name in labels else name: value for name, value in batch.items()}
             return _pick_loss(self._run(batch, by_name=any(name in named for name in batch)))
         function = self.loss.forward if isinstance(self.loss, nn.Module) else self.loss
         is_torchs = (getattr(function, "__module__", None) or "torch").startswith("torch")
-        wanted = [one for one in _list_parameters(function)[1:] if not is_torchs or one.default is one.empty]
+        wanted = [
+            parameter
+            for parameter in _list_parameters(function)[1:]
+            if not is_torchs or parameter.default is parameter.empty
+        ]
         if len(batch) == 2:
             if next(iter(batch)) in LABELS:
                 raise NoPlainCall
             places, keywords, by_name = [batch.popitem()[1]], {}, False
         else:
-            keywords, places = {one.name: batch.pop(one.name) for one in wanted if one.name in batch}, []
+            keywords, places = (
+                {parameter.name: batch.pop(parameter.name) for parameter in wanted if parameter.name in batch},
+                [],
+            )
             by_name = any(name in named for name in batch)
-            if missing := [one.name for one in wanted if one.default is one.empty and one.name not in keywords]:
+            if missing := [
+                parameter.name
+                for parameter in wanted
+                if parameter.default is parameter.empty and parameter.name not in keywords
+            ]:
                 targets = self._list_targets(batch, len(missing)) if by_name else list(batch)[-len(missing) :]
                 keywords |= {place: batch.pop(name) for place, name in zip(missing, targets, strict=True)}
         output = self._run(batch, by_name)
@@ -60,7 +71,10 @@ class PlainCall:
 
     def _list_targets(self, batch: Mapping[str, Tensor], count: int) -> list[str]:
         """Return the fields that the model leaves to the loss; if they are too many, those named like labels."""
-        optional = {one.name: one.default is not one.empty for one in _list_parameters(self.model.forward)}
+        optional = {
+            parameter.name: parameter.default is not parameter.empty
+            for parameter in _list_parameters(self.model.forward)
+        }
         left = [name for name in batch if name not in optional or (optional[name] and name in LABELS)]
         return left if len(left) == count else [name for name in left if name in LABELS]
 
@@ -69,16 +83,17 @@ class PlainCall:
         parameters = inspect.signature(self.model.forward).parameters
         if list(parameters) == ["batch"] and len(batch) > 1:
             return self.model(self._prepared(batch))
-        if not by_name and all(one.kind == one.VAR_KEYWORD for one in parameters.values()):
+        if not by_name and all(parameter.kind == parameter.VAR_KEYWORD for parameter in parameters.values()):
             by_name = True
         if not by_name and (
-            self.loss is not None or not any(one.kind == one.VAR_KEYWORD for one in parameters.values())
+            self.loss is not None
+            or not any(parameter.kind == parameter.VAR_KEYWORD for parameter in parameters.values())
         ):
             return self.model(*self._prepared(batch).values())
         try:
             return self.model(**self._prepared(batch, by_name=True))
         except TypeError as error:
-            kept = {name: one for name, one in batch.items() if f"keyword argument '{name}'" not in str(error)}
+            kept = {name: value for name, value in batch.items() if f"keyword argument '{name}'" not in str(error)}
             if len(kept) in (0, len(batch)):
                 raise
         return self._run(kept, by_name=True)
@@ -100,16 +115,18 @@ def _as_tensor(array: np.ndarray) -> Tensor:
 
 def _list_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
     parameters = inspect.signature(function).parameters.values()
-    return [one for one in parameters if one.kind not in (one.VAR_KEYWORD, one.VAR_POSITIONAL)]
+    return [
+        parameter for parameter in parameters if parameter.kind not in (parameter.VAR_KEYWORD, parameter.VAR_POSITIONAL)
+    ]
 
 
 def _pick_loss(output: Any) -> Tensor:
     """Return what a loop would call ``backward`` on: ``loss``, or the first scalar with a gradient."""
     loss = output.get("loss") if isinstance(output, Mapping) else getattr(output, "loss", None)
     parts = output.values() if isinstance(output, Mapping) else output if isinstance(output, Sequence) else [output]
-    for one in parts if loss is None else [loss]:
-        if isinstance(one, Tensor) and one.requires_grad and not one.ndim:
-            return one
+    for candidate in parts if loss is None else [loss]:
+        if isinstance(candidate, Tensor) and candidate.requires_grad and not candidate.ndim:
+            return candidate
     raise NoPlainCall
 
 
@@ -122,9 +139,9 @@ def read_rows(source: Any, rows: Sequence[int], like: Mapping[str, np.ndarray]) 
         source = source.dataset
     if isinstance(source, dict | tuple):
         columns = list(source.values() if isinstance(source, dict) else source)
-        if not all(isinstance(one, Tensor | np.ndarray) and len(one) == count for one in columns):
+        if not all(isinstance(column, Tensor | np.ndarray) and len(column) == count for column in columns):
             return None
-        parts: Any = [one[list(rows)] for one in columns]
+        parts: Any = [column[list(rows)] for column in columns]
         batch = dict(zip(source, parts, strict=True)) if isinstance(source, dict) else parts
     elif isinstance(source, TorchDataset | list) and len(source) == count:  # type: ignore[arg-type]
         try:
@@ -134,7 +151,7 @@ def read_rows(source: Any, rows: Sequence[int], like: Mapping[str, np.ndarray]) 
     else:
         return None
     fields = name_fields(batch, list(like))
-    is_alike = fields and all(fields[name].shape == (len(rows), *one.shape[1:]) for name, one in like.items())
+    is_alike = fields and all(fields[name].shape == (len(rows), *array.shape[1:]) for name, array in like.items())
     return fields if is_alike else None
 
 
@@ -144,12 +161,12 @@ def name_fields(batch: Any, names: Sequence[str]) -> Fields | None:
         batch = dict(zip(names, batch, strict=True))
     if not isinstance(batch, Mapping):
         return None
-    fields = {name: _as_array(one) for name, one in batch.items() if isinstance(one, Tensor | np.ndarray)}
+    fields = {name: _as_array(value) for name, value in batch.items() if isinstance(value, Tensor | np.ndarray)}
     return fields if fields.keys() >= {*names} else None
 
 
-def _as_array(one: Tensor | np.ndarray) -> np.ndarray:
-    if isinstance(one, np.ndarray):
-        return one
-    one = one.detach().cpu().to_dense()
-    return (one.float() if one.is_floating_point() else one).numpy()
+def _as_array(value: Tensor | np.ndarray) -> np.ndarray:
+    if isinstance(value, np.ndarray):
+        return value
+    value = value.detach().cpu().to_dense()
+    return (value.float() if value.is_floating_point() else value).numpy()

@@ -69,7 +69,7 @@ def take_trial(training: Trainable, batch: Dataset) -> dict[str, np.ndarray]:
     """Return the least of a batch that model and loss take: two rows, of a few tokens if they are texts."""
     few = batch.take(slice(2))
     shorter = [cut_rows(few, FEWEST_TOKENS)] if find_length(few) > FEWEST_TOKENS else []
-    return next((one for one in (*shorter, few) if is_taken(training, one)), batch).fields
+    return next((candidate for candidate in (*shorter, few) if is_taken(training, candidate)), batch).fields
 
 
 def is_taken(training: Trainable, batch: Dataset) -> bool:
@@ -153,4 +153,4 @@ def _negative_places(array: np.ndarray) -> Iterator[Place]:
 
 
 def _place(array: np.ndarray, flat: int) -> Place:
-    return tuple(int(one) for one in np.unravel_index(flat, array.shape))
+    return tuple(int(coordinate) for coordinate in np.unravel_index(flat, array.shape))

@@ -29,7 +29,7 @@ def find_length(data: Dataset) -> int:
 
 def count_trial_rows(model: nn.Module, data: Dataset, batch_size: int) -> int:
     """Return the batch size of forward passes that only try whether a model accepts some samples."""
-    if sum(one.numel() for one in model.parameters()) < LARGE_MODEL:
+    if sum(parameter.numel() for parameter in model.parameters()) < LARGE_MODEL:
         return batch_size
     return min(batch_size, max(1, TRIAL_TOKENS // length) if (length := find_length(data)) else 2)
 
@@ -37,7 +37,7 @@ def count_trial_rows(model: nn.Module, data: Dataset, batch_size: int) -> int:
 def measure_activations(train: CheckedProgram) -> int:
     """Return the bytes of the values between the batch and the loss, most of which PyTorch keeps for backward."""
     reached = {value for value, source in enumerate(train.program.inputs) if source.kind == "batch"}
-    last = max((train.producer(one.value)[0] for one in train.program.metrics), default=-1)
+    last = max((train.producer(metric.value)[0] for metric in train.program.metrics), default=-1)
     ends, total = (*train.node_starts, len(train.values))[1:], 0
     for node, start, end in zip(train.program.nodes[: last + 1], train.node_starts, ends, strict=False):
         if not reached.isdisjoint(node.inputs):

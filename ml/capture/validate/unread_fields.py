@@ -28,8 +28,8 @@ class _Reads(TorchFunctionMode):
         self.unread: dict[str, Tensor] = {}
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        given = set(map(id, tree_leaves((args, kwargs))))
-        self.unread = {name: one for name, one in self.unread.items() if id(one) not in given}
+        operand_ids = set(map(id, tree_leaves((args, kwargs))))
+        self.unread = {name: tensor for name, tensor in self.unread.items() if id(tensor) not in operand_ids}
         if not self.unread:
             raise _AllRead
         return func(*args, **(kwargs or {}))

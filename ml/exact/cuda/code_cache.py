@@ -39,5 +39,5 @@ def _store(path: Path, data: bytes) -> None:
         file.write(data)
     Path(file.name).replace(path)
     if len(files := list(path.parent.iterdir())) > MAX_FILES:
-        for old in sorted(files, key=lambda one: one.stat().st_mtime)[: MAX_FILES // 2]:
+        for old in sorted(files, key=lambda file: file.stat().st_mtime)[: MAX_FILES // 2]:
             old.unlink()

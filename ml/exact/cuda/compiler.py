@@ -95,10 +95,10 @@ def headers() -> dict[str, str]:
 
 def _included(text: str) -> dict[str, str]:
     """Return the headers that a source includes, directly or not."""
-    found: dict[str, str] = {}
+    included: dict[str, str] = {}
     for name in re.findall(r'#include ["<](.+)[">]', text):
-        found |= {name: headers()[name], **_included(headers()[name])} if name in headers() else {}
-    return found
+        included |= {name: headers()[name], **_included(headers()[name])} if name in headers() else {}
+    return included
 
 
 @cache
@@ -118,8 +118,8 @@ def _library() -> tuple[Any, Any]:
 
 def find_in_wheels(*patterns: str) -> list[Path]:
     """List the files of NVIDIA's wheels that match patterns such as ``cu13/bin/nvdisasm``, in their order."""
-    found = importlib.util.find_spec("nvidia")
-    folders = list(found.submodule_search_locations or ()) if found else []
+    package = importlib.util.find_spec("nvidia")
+    folders = list(package.submodule_search_locations or ()) if package else []
     return [path for pattern in patterns for folder in folders for path in sorted(Path(folder).glob(pattern))]
 
 
@@ -154,9 +154,9 @@ def architectures() -> list[int]:
     ffi, lib = _library()
     count = ffi.new("int *")
     _check(ffi, lib, lib.nvrtcGetNumSupportedArchs(count))
-    found = ffi.new("int[]", count[0])
-    _check(ffi, lib, lib.nvrtcGetSupportedArchs(found))
-    return sorted(map(int, found))
+    supported = ffi.new("int[]", count[0])
+    _check(ffi, lib, lib.nvrtcGetSupportedArchs(supported))
+    return sorted(map(int, supported))
 
 
 def choose_target(capability: int) -> tuple[int, bool]:
@@ -194,9 +194,9 @@ def compile_kernels(architecture: int, binary: bool, text: str = "") -> bytes:
 
 def _compile(text: str, options: tuple[str, ...], binary: bool) -> bytes:
     ffi, lib = _library()
-    given = _included(text)
-    texts = [ffi.new("char[]", header.encode()) for header in given.values()]
-    names = [ffi.new("char[]", name.encode()) for name in given]
+    included = _included(text)
+    texts = [ffi.new("char[]", header.encode()) for header in included.values()]
+    names = [ffi.new("char[]", name.encode()) for name in included]
     program = ffi.new("nvrtcProgram *")
     main = ffi.new("char[]", text.encode())
     arrays = ffi.new("const char *[]", texts), ffi.new("const char *[]", names)

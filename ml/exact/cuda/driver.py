@@ -268,9 +268,9 @@ class CudaDevice(Driver):
         self._discard("cuModuleUnload", module)
 
     def find_function(self, module: Any, kernel: str) -> Any:
-        found = self._ffi.new("CUfunction *")
-        self._call("cuModuleGetFunction", found, module, kernel.encode(), what=kernel)
-        return found[0]
+        function = self._ffi.new("CUfunction *")
+        self._call("cuModuleGetFunction", function, module, kernel.encode(), what=kernel)
+        return function[0]
 
     def launch(self, call: Call) -> None:
         grid, null = (call.blocks, 1, 1, call.threads, 1, 1), self._ffi.NULL

@@ -81,8 +81,12 @@ _ROWS = {
 }
 
 _THREADS: dict[str, Callable[[Instruction], int]] = {
-    **dict.fromkeys(("pad", "max_pool", "max_pool_backward", "fill", "sgd"), lambda one: prod(one.sizes)),
-    **dict.fromkeys(("take_rows", "nll_backward"), lambda one: one.sizes[0] * one.sizes[1]),
-    **dict.fromkeys(("uniform", "dither"), lambda one: ceil_div(sum(one.offsets) % 4 + one.sizes[0], 4)),
-    "concat": lambda one: one.sizes[0] * sum(stride[0] for stride in one.strides),
+    **dict.fromkeys(
+        ("pad", "max_pool", "max_pool_backward", "fill", "sgd"), lambda instruction: prod(instruction.sizes)
+    ),
+    **dict.fromkeys(("take_rows", "nll_backward"), lambda instruction: instruction.sizes[0] * instruction.sizes[1]),
+    **dict.fromkeys(
+        ("uniform", "dither"), lambda instruction: ceil_div(sum(instruction.offsets) % 4 + instruction.sizes[0], 4)
+    ),
+    "concat": lambda instruction: instruction.sizes[0] * sum(stride[0] for stride in instruction.strides),
 }

@@ -62,13 +62,13 @@ class CudaBackend:
 
     def allocate(self, size: int) -> Allocation:
         """Return zeroed memory, from the reservation if it fits."""
-        found: Allocation | None = None
-        if (reservation := self._reservation) and not (found := reservation.take(size)):
+        allocation: Allocation | None = None
+        if (reservation := self._reservation) and not (allocation := reservation.take(size)):
             gc.collect()  # a machine that is garbage may still hold its part
-            found = reservation.take(size)
-        found = found or allocate(self.device, size)
-        self.device.clear(found.address, size)
-        return found
+            allocation = reservation.take(size)
+        allocation = allocation or allocate(self.device, size)
+        self.device.clear(allocation.address, size)
+        return allocation
 
     def load(self, text: str) -> Any:
         """Return the module of a source that serves all shapes. It stays loaded."""
@@ -82,8 +82,8 @@ class Layout:
 
     def __init__(self, placement: Placement) -> None:
         self.instructions = [*placement.schedule, *placement.once]
-        self.launches = [launches(one, placement.offset) for one in self.instructions]
-        self.codes = [code_words(one) for one in self.instructions]
+        self.launches = [launches(instruction, placement.offset) for instruction in self.instructions]
+        self.codes = [code_words(instruction) for instruction in self.instructions]
         self.workspace = round_up(placement.size)
         partial = max((launch.workspace for some in self.launches for launch in some), default=0)
         first = self.workspace + round_up(partial)
@@ -114,8 +114,8 @@ class CudaMachine:
             self.device.upload(base + layout.code_starts[0], np.concatenate(layout.codes).data.cast("B"))
         self._functions = self._load(backend, layout.list_kernels())
         calls = [
-            self._prepare(one, some, base + code)
-            for one, some, code in zip(layout.instructions, layout.launches, layout.code_starts, strict=True)
+            self._prepare(instruction, some, base + code)
+            for instruction, some, code in zip(layout.instructions, layout.launches, layout.code_starts, strict=True)
         ]
         self._schedule = calls[: len(placement.schedule)]
         self._graphs: dict[int, Any] = {}
@@ -123,19 +123,19 @@ class CudaMachine:
 
     def write(self, value: int, array: Array) -> None:
         kind = self.types[value]
-        given = np.ascontiguousarray(np.broadcast_to(array, kind.shape), DTYPES[kind.dtype])
-        self.device.upload(self.addresses[value], given.reshape(-1).data.cast("B"))
+        contiguous = np.ascontiguousarray(np.broadcast_to(array, kind.shape), DTYPES[kind.dtype])
+        self.device.upload(self.addresses[value], contiguous.reshape(-1).data.cast("B"))
 
     def read(self, value: int, room: Array | None = None) -> Array:
         kind = self.types[value]
-        found = np.empty(kind.shape, DTYPES[kind.dtype]) if room is None else room
-        self.device.download(self.addresses[value], found.reshape(-1).data.cast("B"))
-        return found
+        array = np.empty(kind.shape, DTYPES[kind.dtype]) if room is None else room
+        self.device.download(self.addresses[value], array.reshape(-1).data.cast("B"))
+        return array
 
     def read_bytes(self, value: int, start: int, stop: int) -> Array:
-        found = np.empty(stop - start, np.uint8)
-        self.device.download(self.addresses[value] + start, found.data)
-        return found
+        content = np.empty(stop - start, np.uint8)
+        self.device.download(self.addresses[value] + start, content.data)
+        return content
 
     def write_bytes(self, value: int, start: int, data: bytes) -> None:
         self.device.upload(self.addresses[value] + start, memoryview(bytearray(data)))
@@ -171,8 +171,8 @@ class CudaMachine:
         shared = ffi.cast("uint32_t *", self._step), ffi.cast("float *", self._workspace)
         passes = [ffi.new("struct pass *", (*shared, *launch.split)) for launch in some]
         return [
-            Call(self._functions[launch.kernel], launch.blocks, launch.threads, (record, one))
-            for launch, one in zip(some, passes, strict=True)
+            Call(self._functions[launch.kernel], launch.blocks, launch.threads, (record, argument))
+            for launch, argument in zip(some, passes, strict=True)
         ]
 
     def _launch(self, instructions: Sequence[Sequence[Call]]) -> None:

@@ -49,16 +49,16 @@ class _Map(NamedTuple):
     narrow: int
 
 
-def plan_map(one: Instruction, starts: Sequence[int]) -> Launch:
+def plan_map(instruction: Instruction, starts: Sequence[int]) -> Launch:
     """Return the launch of an instruction whose inputs and outputs begin at these bytes."""
-    offset = sum(one.offsets)
-    is_copy = one.op == "move_byte" and one.strides == ((1,),) and not offset
-    if is_copy and not any(number % 4 for number in (*one.sizes, *starts)):
-        one = replace(one, op="move_word", sizes=(one.sizes[0] // 4,))
+    offset = sum(instruction.offsets)
+    is_copy = instruction.op == "move_byte" and instruction.strides == ((1,),) and not offset
+    if is_copy and not any(number % 4 for number in (*instruction.sizes, *starts)):
+        instruction = replace(instruction, op="move_word", sizes=(instruction.sizes[0] // 4,))
     aligned = tuple(start % 16 == 0 for start in (starts[0] + 4 * offset, *starts[1:]))
-    strides = one.strides or ((1,),) * len(one.inputs)
-    kernel = _generate(_Map(one.op, one.sizes, strides, one.code, aligned, plan.NARROW))
-    return Launch(kernel, ceil_div(prod(one.sizes), 4 * THREADS))
+    strides = instruction.strides or ((1,),) * len(instruction.inputs)
+    kernel = _generate(_Map(instruction.op, instruction.sizes, strides, instruction.code, aligned, plan.NARROW))
+    return Launch(kernel, ceil_div(prod(instruction.sizes), 4 * THREADS))
 
 
 def join_sources(kernels: Sequence[Kernel]) -> str:
@@ -67,22 +67,22 @@ def join_sources(kernels: Sequence[Kernel]) -> str:
 
 
 @lru_cache(maxsize=4096)
-def _generate(one: _Map) -> Kernel:
-    body = "".join(f"    {line}\n" for line in _Writer(one).write())
-    name = f"solvent_{one.op}_{sha256(body.encode()).hexdigest()[:16]}"
+def _generate(map_: _Map) -> Kernel:
+    body = "".join(f"    {line}\n" for line in _Writer(map_).write())
+    name = f"solvent_{map_.op}_{sha256(body.encode()).hexdigest()[:16]}"
     return Kernel(name, f"KERNEL {name}(record in, pass on) {{\n{body}}}", is_map=True)
 
 
 class _Writer:
     """Writes the statements of one kernel. ``slot[n][e]`` holds the bits of value n for the thread's element e."""
 
-    def __init__(self, one: _Map) -> None:
-        self.one, self.count, self.inputs = one, prod(one.sizes), len(one.strides)
-        self.source = "uint8_t" if one.op.startswith("u8_") or one.op == "move_byte" else "uint32_t"
-        self.target = "uint8_t" if one.op == "move_byte" else "uint32_t"
-        self.in_vectors = self.count % 4 == 0 and self.target == "uint32_t" and all(one.aligned[self.inputs :])
-        reach = max(sum(abs(step) * size for step, size in zip(row, one.sizes, strict=True)) for row in one.strides)
-        self.bits = 32 if max(self.count, reach) < one.narrow else 64
+    def __init__(self, map_: _Map) -> None:
+        self.one, self.count, self.inputs = map_, prod(map_.sizes), len(map_.strides)
+        self.source = "uint8_t" if map_.op.startswith("u8_") or map_.op == "move_byte" else "uint32_t"
+        self.target = "uint8_t" if map_.op == "move_byte" else "uint32_t"
+        self.in_vectors = self.count % 4 == 0 and self.target == "uint32_t" and all(map_.aligned[self.inputs :])
+        reach = max(sum(abs(step) * size for step, size in zip(row, map_.sizes, strict=True)) for row in map_.strides)
+        self.bits = 32 if max(self.count, reach) < map_.narrow else 64
         self.at = "(first + e)" if self.in_vectors else f"(first + e * {THREADS})"
         self.each = "FOUR" if self.in_vectors else f"FOUR if ({self.at} < {self.count})"
 

@@ -43,7 +43,7 @@ class Reservation:
         """Return the first unused range of ``size`` bytes, or None."""
         with self._lock:
             start = self._whole.address
-            for part in sorted(self._parts, key=lambda one: one.address):
+            for part in sorted(self._parts, key=lambda allocation: allocation.address):
                 if start + size <= part.address:
                     break
                 start = part.address + round_up(part.size)

@@ -156,8 +156,8 @@ def largest(x: Array) -> Array:
     """Over the last axis; NaN wins, +0 above -0."""
     bits = x.view(u32)
     order = np.where(bits >> u32(31), ~bits, bits | u32(0x80000000)).max(axis=1)
-    found = np.where(order >> u32(31), order & u32(0x7FFFFFFF), ~order).view(f32)
-    return np.where((x != x).any(axis=1), f32(np.nan), found)
+    maxima = np.where(order >> u32(31), order & u32(0x7FFFFFFF), ~order).view(f32)
+    return np.where((x != x).any(axis=1), f32(np.nan), maxima)
 
 
 def row_sum(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
@@ -186,8 +186,8 @@ def block_sum(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
 
 def row_max(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     x = inputs.table(0, *instruction.sizes)
-    found = largest(x)
-    return found, (x == found[:, None]).argmax(axis=1).astype(i32)
+    maxima = largest(x)
+    return maxima, (x == maxima[:, None]).argmax(axis=1).astype(i32)
 
 
 # -- Rows --------------------------------------------------------------------------------------------------------------

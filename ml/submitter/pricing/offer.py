@@ -53,13 +53,13 @@ class Offer(NamedTuple):
 
 
 def make_offer(
-    client: Client, given: Bundle, request: Request = DEFAULT_REQUEST, census: Census | None = None
+    client: Client, compiled: Bundle, request: Request = DEFAULT_REQUEST, census: Census | None = None
 ) -> Offer:
-    """Price a request for the ``given`` bundle, and for the workers of a ``census``, by default today's.
+    """Price a request for the ``compiled`` bundle, and for the workers of a ``census``, by default today's.
 
     :raises SolventError: The bundle does not match the task that it starts from, or does not fit in a block.
     """
-    bundle = widen_if_needed(client, given, request)
+    bundle = widen_if_needed(client, compiled, request)
     bundle = choose_start(client, bundle, request.start)
     spec = spec_of(client, bundle, request)
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ())

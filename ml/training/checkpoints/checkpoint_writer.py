@@ -41,7 +41,7 @@ class Picture:
     """
 
     def __init__(self, whole: Layout, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
-        listing, absent = pack_listing(left_out), {one.name: one.root for one in left_out}
+        listing, absent = pack_listing(left_out), {entry.name: entry.root for entry in left_out}
         layout = {name: kind for name, kind in whole.items() if name not in absent} | layout_of(listing)
         self._layout, self._untouched, self._absent = whole, {*untouched, *listing}, absent
         sizes = {name: tensor_bytes(*kind) for name, kind in layout.items()}
@@ -66,8 +66,8 @@ class Picture:
             self._places[name] = start, end
         for name, array in listing.items():
             np.copyto(self.tensors.pop(name), array)
-        for one in left_out:  # read only, so that no runner copies it, and of no bytes
-            self.tensors[one.name] = np.broadcast_to(np.zeros((), DTYPES[one.dtype]), one.shape)
+        for entry in left_out:  # read only, so that no runner copies it, and of no bytes
+            self.tensors[entry.name] = np.broadcast_to(np.zeros((), DTYPES[entry.dtype]), entry.shape)
         self._leaves = bytearray(HASH_BYTES * chunk_count(len(content)))
         self._roots: dict[str, bytes] = {}
         self._has_state = False
@@ -100,15 +100,15 @@ class Picture:
         """Return the half-open range of file chunks that may differ from the previous state."""
         if not self._roots:
             return [(0, chunk_count(len(self.content)))]
-        found: list[tuple[int, int]] = []
+        spans: list[tuple[int, int]] = []
         for name, (start, end) in self._places.items():
             first, last = start // CHUNK_BYTES, -(-end // CHUNK_BYTES)
             if name in self._untouched or start == end:
                 continue
-            if found and first <= found[-1][1]:
-                first = found.pop()[0]
-            found.append((first, last))
-        return found
+            if spans and first <= spans[-1][1]:
+                first = spans.pop()[0]
+            spans.append((first, last))
+        return spans
 
     def _root_of(self, name: str) -> bytes:
         start, end = self._places[name]

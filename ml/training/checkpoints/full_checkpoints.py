@@ -35,14 +35,14 @@ class WholeFile:
     def __init__(self, lean: Path, find: Find) -> None:
         self._own, left_out = split_listing(parse_tensors(lean.read_bytes()))
         self._frozen, self._find = _in_order(left_out), find
-        own = dict(sorted(layout_of(self._own).items(), key=lambda one: FILE_ORDER.index(one[1][0])))
-        layout: Layout = {one.name: (one.dtype, one.shape) for one in self._frozen} | own
+        own = dict(sorted(layout_of(self._own).items(), key=lambda item: FILE_ORDER.index(item[1][0])))
+        layout: Layout = {entry.name: (entry.dtype, entry.shape) for entry in self._frozen} | own
         self._order, self._header = list(own), encode_header(layout)
         self.size = len(self._header) + sum(tensor_bytes(*kind) for kind in layout.values())
 
     def compute_root(self) -> bytes:
         """Compute the full file's blob root."""
-        key = (self._header, *(one.root for one in self._frozen))
+        key = (self._header, *(entry.root for entry in self._frozen))
         beginning = _BEGINNINGS.get(key) or _hash_chunks(b"", b"", self._beginning())
         _BEGINNINGS[key] = beginning
         for old in list(_BEGINNINGS)[:-REMEMBERED]:
@@ -56,26 +56,26 @@ class WholeFile:
 
     def _beginning(self) -> Iterator[bytes]:
         yield self._header
-        found: Tensors = self._find(self._frozen)
-        yield from (tensor_content(found[one.name]) for one in self._frozen)
+        frozen_tensors: Tensors = self._find(self._frozen)
+        yield from (tensor_content(frozen_tensors[entry.name]) for entry in self._frozen)
 
     def _end(self) -> Iterator[bytes]:
         return (tensor_content(self._own[name]) for name in self._order)
 
 
 def _in_order(left_out: Sequence[Elsewhere]) -> list[Elsewhere]:
-    return sorted(left_out, key=lambda one: (FILE_ORDER.index(one.dtype), one.name))
+    return sorted(left_out, key=lambda entry: (FILE_ORDER.index(entry.dtype), entry.name))
 
 
 def _hash_chunks(leaves: bytes, rest: bytes, pieces: Iterator[bytes]) -> tuple[bytes, bytes]:
     """Continue hashing from the ``leaves`` of whole chunks and the bytes after them, through more pieces."""
-    found = [leaves]
+    hashes = [leaves]
     for piece in pieces:
         content = rest + piece
         whole = len(content) - len(content) % CHUNK_BYTES
-        found.append(chunk_leaves(memoryview(content)[:whole]) if whole else b"")
+        hashes.append(chunk_leaves(memoryview(content)[:whole]) if whole else b"")
         rest = content[whole:]
-    return b"".join(found), rest
+    return b"".join(hashes), rest
 
 
 def list_whole(lean: Manifest, root: bytes, folder: Path, find: Find) -> Manifest:

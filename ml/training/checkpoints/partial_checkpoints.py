@@ -67,9 +67,9 @@ def pack_listing(left_out: Sequence[Elsewhere]) -> Tensors:
     return {LISTING: np.frombuffer(encode(Listing(tuple(left_out))), np.uint8)} if left_out else {}
 
 
-def is_worth_listing(one: Elsewhere) -> bool:
+def is_worth_listing(entry: Elsewhere) -> bool:
     """Return whether omitting a tensor makes the file smaller. Readers reject files above the limit of a full one."""
-    return len(encode(one)) < tensor_bytes(one.dtype, one.shape)
+    return len(encode(entry)) < tensor_bytes(entry.dtype, entry.shape)
 
 
 def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
@@ -81,13 +81,13 @@ def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
     except CodecError as error:
         raise ArtifactError(f"the file's list of omitted tensors is invalid: {error}") from None
     names = set(stored)
-    for one in listing.tensors:
-        if one.name in names:
-            raise ArtifactError(f"the file has tensor {one.name!r} twice")
-        names.add(one.name)
-        is_possible = one.dtype in DTYPES and len(one.shape) <= MAX_RANK
-        if not is_possible or element_count([size or 1 for size in one.shape]) > MAX_STEP_BYTES:
-            raise ArtifactError(f"the file lists tensor {one.name!r} with an invalid dtype or shape")
+    for entry in listing.tensors:
+        if entry.name in names:
+            raise ArtifactError(f"the file has tensor {entry.name!r} twice")
+        names.add(entry.name)
+        is_possible = entry.dtype in DTYPES and len(entry.shape) <= MAX_RANK
+        if not is_possible or element_count([size or 1 for size in entry.shape]) > MAX_STEP_BYTES:
+            raise ArtifactError(f"the file lists tensor {entry.name!r} with an invalid dtype or shape")
     return {name: array for name, array in stored.items() if name != LISTING}, listing.tensors
 
 
@@ -98,10 +98,10 @@ def read_hashed(data: bytes, root: bytes, find: Find, layout: Layout | None) -> 
     `ArtifactError`, and what ``find`` raises.
     """
     own, left_out = split_listing(parse_tensors(data))
-    kinds = layout_of(own) | {one.name: (one.dtype, one.shape) for one in left_out}
+    kinds = layout_of(own) | {entry.name: (entry.dtype, entry.shape) for entry in left_out}
     if layout is not None:
         require_kinds(kinds, layout)
-    roots = hash_tensors(own) | {one.name: one.root for one in left_out}
+    roots = hash_tensors(own) | {entry.name: entry.root for entry in left_out}
     require_root(state_tree((name, *kinds[name], roots[name]) for name in sorted(kinds)).root, root)
     return dict(sorted((own | find(left_out)).items())) if left_out else own, roots
 
@@ -111,17 +111,17 @@ def read_state(data: bytes, root: bytes, find: Find, layout: Layout) -> Tensors:
     return read_hashed(data, root, find, layout)[0]
 
 
-def cut_tensor(content: bytes | bytearray | mmap.mmap, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
+def cut_tensor(content: bytes | bytearray | mmap.mmap, entry: Elsewhere, is_checked: bool = False) -> np.ndarray:
     """Slice a read-only tensor from its blob's plain ``content``.
 
     Its root is checked unless ``is_checked``. Raises `ArtifactError`.
     """
-    size = tensor_bytes(one.dtype, one.shape)
-    part = memoryview(content)[one.offset : one.offset + size]
-    if len(part) != size or not (is_checked or _hash_in_pieces(part) == one.root):
-        raise ArtifactError(f"blob {one.blob.hex()} does not hold tensor {one.name!r} with root {one.root.hex()}")
-    flat = np.frombuffer(part, DTYPES[one.dtype], element_count(one.shape))
-    return note_root(np.require(flat, requirements="A").reshape(one.shape), one.root)
+    size = tensor_bytes(entry.dtype, entry.shape)
+    part = memoryview(content)[entry.offset : entry.offset + size]
+    if len(part) != size or not (is_checked or _hash_in_pieces(part) == entry.root):
+        raise ArtifactError(f"blob {entry.blob.hex()} does not hold tensor {entry.name!r} with root {entry.root.hex()}")
+    flat = np.frombuffer(part, DTYPES[entry.dtype], element_count(entry.shape))
+    return note_root(np.require(flat, requirements="A").reshape(entry.shape), entry.root)
 
 
 def _hash_in_pieces(content: memoryview) -> bytes:

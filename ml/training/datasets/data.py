@@ -171,13 +171,13 @@ def load_arrays(path: Path) -> tuple[Dataset, Dataset]:
     they are sorted by class.
     """
     try:
-        given = read_npz(path)
+        stored = read_npz(path)
     except (OSError, ValueError, EOFError, BadZipFile) as error:
         raise DataMalformed(f"{path} is not an .npz file of arrays: {error}") from None
-    held_out = {name for name in given if name.startswith("test_") or name.endswith("_test")}
-    fields = {name: PART.sub("", name) if held_out else name for name in given}
-    types = {fields[name]: kind for name, array in given.items() if (kind := type_in_torch(array.dtype))}
-    arrays = {name: narrow(name, array) for name, array in given.items()}
+    held_out = {name for name in stored if name.startswith("test_") or name.endswith("_test")}
+    fields = {name: PART.sub("", name) if held_out else name for name in stored}
+    types = {fields[name]: kind for name, array in stored.items() if (kind := type_in_torch(array.dtype))}
+    arrays = {name: narrow(name, array) for name, array in stored.items()}
     train = Dataset({fields[name]: array for name, array in arrays.items() if name not in held_out}, types)
     if held_out:
         return train, Dataset({fields[name]: array for name, array in arrays.items() if name in held_out})

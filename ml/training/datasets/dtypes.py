@@ -31,16 +31,16 @@ def type_in_torch(dtype: np.dtype[Any]) -> str:
     return "int64" if dtype in (np.int64, np.uint32, np.uint64) else ""
 
 
-def narrow(name: str, given: Any) -> Array:
+def narrow(name: str, values: Any) -> Array:
     """Convert an array to a contiguous one in a chain dtype, without a copy if it already is.
 
     Raises `DataMalformed` with the index and the value of an element that cannot be represented.
     """
-    if isinstance(given, np.ma.MaskedArray) and given.mask.any():
+    if isinstance(values, np.ma.MaskedArray) and values.mask.any():
         raise DataMalformed(
-            f"{name}{list(_first(np.ma.getmaskarray(given)))} is masked: fill in missing values, or drop those rows"
+            f"{name}{list(_first(np.ma.getmaskarray(values)))} is masked: fill in missing values, or drop those rows"
         )
-    array = np.asarray(given)
+    array = np.asarray(values)
     if array.dtype == object:
         array = _unpacked(name, array)
     if array.dtype in KEPT:
@@ -63,7 +63,7 @@ def describe(name: str, array: Array, place: tuple[int, ...]) -> str:
 
 def _first(flags: Array) -> tuple[int, ...]:
     """Return the index of the first true flag."""
-    return tuple(int(one) for one in np.unravel_index(int(flags.argmax()), flags.shape))
+    return tuple(int(coordinate) for coordinate in np.unravel_index(int(flags.argmax()), flags.shape))
 
 
 def _advice(array: Array) -> str:

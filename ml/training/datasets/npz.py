@@ -20,7 +20,7 @@ HEADER_BYTES = 30
 def read_npz(path: Path) -> dict[str, np.ndarray]:
     """Read all arrays by name, read-only. Raises `ValueError` or `OSError` if the file holds anything else."""
     with zipfile.ZipFile(path) as archive:
-        return {one.filename.removesuffix(".npy"): _read(path, archive, one) for one in archive.infolist()}
+        return {member.filename.removesuffix(".npy"): _read(path, archive, member) for member in archive.infolist()}
 
 
 def _read(path: Path, archive: zipfile.ZipFile, info: zipfile.ZipInfo) -> np.ndarray:

@@ -49,12 +49,12 @@ def narrow_program(checked: CheckedProgram, formats: Formats) -> Program:
         for value in outputs:
             number[value], count = count, count + 1
     state = [
-        Named(join_name(one.name, formats[one.name]), one.value)
-        if one.name in formats
-        else Named(one.name, read(one.value, len(program.nodes)))
-        for one in program.state
+        Named(join_name(entry.name, formats[entry.name]), entry.value)
+        if entry.name in formats
+        else Named(entry.name, read(entry.value, len(program.nodes)))
+        for entry in program.state
     ]
-    metrics = tuple([Named(one.name, read(one.value, len(program.nodes))) for one in program.metrics])
+    metrics = tuple([Named(entry.name, read(entry.value, len(program.nodes))) for entry in program.metrics])
     return Program(program.version, tuple(inputs), tuple(nodes), _in_order(state), metrics)
 
 
@@ -77,10 +77,10 @@ def narrow_init(checked: CheckedProgram, formats: Formats) -> Program:
         for name, value, _ in checked.state
     )
     metrics = [(name, value) for name, value, _ in checked.state if name in written]
-    metrics += [(one.name, one.value) for one in program.metrics]
+    metrics += [(entry.name, entry.value) for entry in program.metrics]
     return Program(
         program.version,
-        tuple(_as_half(one, formats.get(one.name, "") if one.kind == "state" else "") for one in inputs),
+        tuple(_as_half(spec, formats.get(spec.name, "") if spec.kind == "state" else "") for spec in inputs),
         tuple(replace(node, inputs=tuple(map(shift, node.inputs))) for node in program.nodes),
         _in_order(state),
         _in_order(Named(name, shift(value)) for name, value in metrics),
@@ -91,7 +91,7 @@ def widen_program(checked: CheckedProgram) -> Program:
     """Undo `narrow_program` or `narrow_init`."""
     program = checked.program
     plain = {name: split_name(name, *kind)[0] for name, _, kind in checked.start_state if split_name(name, *kind)[1]}
-    written = {one.name: one.value for one in program.metrics if one.name in plain.values()}
+    written = {entry.name: entry.value for entry in program.metrics if entry.name in plain.values()}
     inputs, nodes, number = list[Input](), list[Node](), dict[int, int]()
     for value, source in enumerate(program.inputs):
         name = plain.get(source.name) if source.kind == "state" else None
@@ -107,9 +107,11 @@ def widen_program(checked: CheckedProgram) -> Program:
         nodes.append(Node(op, node.attributes, tuple(number[value] for value in node.inputs)))
         for value in outputs:
             number[value], count = count, count + 1
-    names = [plain.get(one.name, one.name) for one in program.state]
-    state = (Named(name, number[written.get(name, one.value)]) for name, one in zip(names, program.state, strict=True))
-    metrics = tuple(Named(one.name, number[one.value]) for one in program.metrics if one.name not in written)
+    names = [plain.get(entry.name, entry.name) for entry in program.state]
+    state = (
+        Named(name, number[written.get(name, entry.value)]) for name, entry in zip(names, program.state, strict=True)
+    )
+    metrics = tuple(Named(entry.name, number[entry.value]) for entry in program.metrics if entry.name not in written)
     return Program(program.version, tuple(inputs), tuple(nodes), _in_order(state), metrics)
 
 
@@ -122,4 +124,4 @@ def _with_outputs(checked: CheckedProgram) -> Iterator[tuple[Node, range]]:
 
 
 def _in_order(entries: Iterable[Named]) -> tuple[Named, ...]:
-    return tuple(sorted(entries, key=lambda one: one.name))
+    return tuple(sorted(entries, key=lambda entry: entry.name))

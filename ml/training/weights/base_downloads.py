@@ -36,9 +36,9 @@ def download_tensors(
     if url.endswith(base_files.INDEX_ENDING):
         index = fetch_url(url, base_files.MOST_INDEX_BYTES, reach)
         urls = [urljoin(url, name) for name in base_files.parse_index(index)]
-    for one in urls:
+    for file_url in urls:
         if not search.is_complete:
-            size += stream_url(one, limit - size, reach, search.take)
+            size += stream_url(file_url, limit - size, reach, search.take)
     return size
 
 

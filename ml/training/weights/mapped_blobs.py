@@ -21,22 +21,22 @@ _LIVE = WeakValueDictionary[tuple[object, ...], np.ndarray]()
 """The tensors that some job uses now."""
 
 
-def map_blob(path: Path, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
+def map_blob(path: Path, entry: Elsewhere, is_checked: bool = False) -> np.ndarray:
     """Return the read-only tensor that fills a file. Raises `ArtifactError` or `OSError`.
 
     :param is_checked: whether the caller has just checked the file against the tensor's root.
     """
-    checked, key = checked_in(path), (*_version_of(path), *describe_check(one))
+    checked, key = checked_in(path), (*_version_of(path), *describe_check(entry))
     if (array := _LIVE.get(key)) is None:
-        array = _LIVE[key] = cut_tensor(_read(path), one, is_checked or describe_check(one) in checked)
-        checked.add(describe_check(one))
+        array = _LIVE[key] = cut_tensor(_read(path), entry, is_checked or describe_check(entry) in checked)
+        checked.add(describe_check(entry))
         page_out(array)
     return array
 
 
-def describe_check(one: Elsewhere) -> tuple[object, ...]:
+def describe_check(entry: Elsewhere) -> tuple[object, ...]:
     """Return what a check of a tensor in its blob shows."""
-    return one.root, one.dtype, one.shape, one.offset, one.key
+    return entry.root, entry.dtype, entry.shape, entry.offset, entry.key
 
 
 def checked_in(path: Path) -> set[tuple[object, ...]]:

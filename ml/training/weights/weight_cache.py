@@ -37,14 +37,14 @@ def share_tensors(path: Path, roots: Mapping[str, bytes]) -> None:
         for name, kind in layout_of(own).items()
         if own[name].nbytes >= LEAST_SHARED and name in roots
     ]
-    for one in large:
-        array, target = own.pop(one.name), cache_folder() / one.root.hex()
+    for entry in large:
+        array, target = own.pop(entry.name), cache_folder() / entry.root.hex()
         try:
             os.utime(target)  # it is pruned last
-            map_blob(target, one)
+            map_blob(target, entry)
         except (OSError, ArtifactError):
             write_pieces(target, [view_content(array)], PRIVATE)
-            map_blob(target, one, is_checked=True)
+            map_blob(target, entry, is_checked=True)
             page_out(array)
     if large:
         write_tensors(path, own | pack_listing([*listed, *large]))
@@ -54,7 +54,7 @@ def read_shared(path: Path) -> Tensors:
     """Memory-map a state file, and the cached tensors that it lists. Raises `ArtifactError` or `OSError`."""
     own, listed = split_listing(map_file(path))
     try:
-        shared = {one.name: map_blob(cache_folder() / one.root.hex(), one) for one in listed}
+        shared = {entry.name: map_blob(cache_folder() / entry.root.hex(), entry) for entry in listed}
     except FileNotFoundError:
         raise ArtifactError(
             f"the weights that {path} lists are no longer in {cache_folder()}: submit the task file again"

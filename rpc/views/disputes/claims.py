@@ -72,23 +72,23 @@ def _read_magnitude(case: _Case) -> Claim:
 
 def _read_report(case: _Case) -> Claim:
     """Read a verifier's report on a segment."""
-    registered, dispute, (found, position) = _registered(case), case.dispute, _opening(case)
+    registered, dispute, (executed, position) = _registered(case), case.dispute, _opening(case)
     key = reports.ReportKey(dispute.task, dispute.attempt, dispute.defender, dispute.segment)
     report, programs = reports.REPORTS.get(case.state, key), tasks.AUDIT_PROGRAMS.get(case.state, dispute.task)
     if report is None or programs is None:
         raise NotReplayable(f"the report that dispute {case.number} is about was pruned")
-    _, _, opened = _latest(case, (found.number, position), proofs.AuditOpened)
+    _, _, opened = _latest(case, (executed.number, position), proofs.AuditOpened)
     claims = reports.claims_of(case.spec, programs, registered.checkpoints, opened.beacon, key, report)
     return claims[dispute.part]
 
 
 def _read_witness(case: _Case) -> Claim:
     """Read a verifier's claim of a state inside a segment, or of the end of a segment that it passed."""
-    registered, (found, position) = _registered(case), _opening(case)
-    if find_cause(found.block.body, found.outcome.events, position).name == "contest_pass":
+    registered, (executed, position) = _registered(case), _opening(case)
+    if find_cause(executed.block.body, executed.outcome.events, position).name == "contest_pass":
         return _read_segment(case)
-    reveal, _ = read_call(found, position, jackpot.Reveal)
-    before = (found.number, position)
+    reveal, _ = read_call(executed, position, jackpot.Reveal)
+    before = (executed.number, position)
     _, _, verdict = _latest(case, before, proofs.VerdictGiven)
     exposed, position, _ = _latest(case, before, jackpot.WitnessExposed)
     roots = read_call(exposed, position, jackpot.Expose)[0].roots
@@ -103,11 +103,11 @@ def _read_profile(case: _Case) -> Claim:
     """Read a verifier's noise profile, which the chain keeps in full."""
     state, dispute = case.state, case.dispute
     key = profiles.ProfileKey(dispute.task, dispute.defender)
-    profile, found = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
+    profile, findings = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
     programs = tasks.AUDIT_PROGRAMS.get(state, dispute.task)
-    if profile is None or found is None or programs is None:
+    if profile is None or findings is None or programs is None:
         raise NotReplayable(f"the profile of task {dispute.task.hex()} was pruned")
-    return profiles.claims_of(case.spec, programs, profile.beacon, dispute.defender, found)[dispute.part]
+    return profiles.claims_of(case.spec, programs, profile.beacon, dispute.defender, findings)[dispute.part]
 
 
 READERS: dict[str, Callable[[_Case], Claim]] = {
@@ -130,10 +130,10 @@ def _registered(case: _Case) -> proofs.RegisterProof:
     return call
 
 
-def read_call(found: Found, position: int, kind: Any) -> tuple[Any, bytes]:
+def read_call(executed: Found, position: int, kind: Any) -> tuple[Any, bytes]:
     """Return the arguments of the call that caused an event, and the extrinsic's bytes."""
-    raw = found.block.body[found.outcome.events[position].extrinsic]
-    return decode(find_cause(found.block.body, found.outcome.events, position).arguments, kind), raw
+    raw = executed.block.body[executed.outcome.events[position].extrinsic]
+    return decode(find_cause(executed.block.body, executed.outcome.events, position).arguments, kind), raw
 
 
 def _opening(case: _Case) -> tuple[Found, int]:
@@ -151,8 +151,8 @@ def _latest(case: _Case, before: tuple[int, int], kind: Any) -> tuple[Found, int
         height, position = place_of(key)
         if (height, position) >= before:
             continue
-        found = blocks.at_height(case.ledger, height)
-        record = decode_event(found.outcome.events[position])
+        executed = blocks.at_height(case.ledger, height)
+        record = decode_event(executed.outcome.events[position])
         if isinstance(record, kind) and record.verifier == case.dispute.defender:
-            return found, position, record
+            return executed, position, record
     raise NotReplayable(f"no {kind.__name__} of the defender is in this node's index")

@@ -130,22 +130,22 @@ def detail(node: NodeView, indexes: Indexes, state: State, number: int, dispute:
 
 
 def _verdict(verdict: Verdict) -> VerdictJson:
-    found = verdict.evidence
+    evidence = verdict.evidence
     return {
         "winner": str(verdict.winner),
         "reason": str(verdict.reason),
         "evidence": {
-            "step": found.step,
-            "value": found.value,
-            "operator": found.operator,
-            "element": found.element,
-            "operation": found.operation,
-            "opcode": found.opcode,
-            "operand": found.operand,
-            "operands": list(found.operands),
-            "claimed": found.claimed,
-            "computed": found.computed,
-            "log": [render_record(operation) for operation in found.log],
+            "step": evidence.step,
+            "value": evidence.value,
+            "operator": evidence.operator,
+            "element": evidence.element,
+            "operation": evidence.operation,
+            "opcode": evidence.opcode,
+            "operand": evidence.operand,
+            "operands": list(evidence.operands),
+            "claimed": evidence.claimed,
+            "computed": evidence.computed,
+            "log": [render_record(operation) for operation in evidence.log],
         },
     }
 

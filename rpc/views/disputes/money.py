@@ -37,11 +37,11 @@ def read_money(
     """Return a dispute's (payments, slashes), from the events of the two blocks."""
     if played.ended is None:
         return [], []
-    found = blocks.at_height(node.ledger, played.ended[0])
+    executed = blocks.at_height(node.ledger, played.ended[0])
     if dispute.status == disputes.CHALLENGER_WON:
         place = _find_punishment(node, indexes, dispute, played.ended)
         return ([], []) if place is None else _read_punishment(dispute.task, *place)
-    moved = (_decode(event) for event in found.outcome.events if event.name == "HeldMoved")
+    moved = (_decode(event) for event in executed.outcome.events if event.name == "HeldMoved")
     reason = disputes.bond_reason(number)
     return [_sum(transfer.to, "bond", transfer.amount) for transfer in moved if transfer.reason == reason], []
 
@@ -53,9 +53,9 @@ def _find_punishment(
     prefix = b"t" + dispute.task
     for key, _ in indexes.rows(prefix, prefix + place_key(*ended), newest_first=False):
         height, position = place_of(key)
-        found = blocks.at_height(node.ledger, height)
-        if _loser(_decode(found.outcome.events[position])) == dispute.defender:
-            return found, position
+        executed = blocks.at_height(node.ledger, height)
+        if _loser(_decode(executed.outcome.events[position])) == dispute.defender:
+            return executed, position
     return None
 
 
@@ -75,9 +75,9 @@ def _loser(record: Record) -> bytes | None:
     return next((getattr(record, field) for field in fields), None)
 
 
-def _read_punishment(task: bytes, found: Found, position: int) -> tuple[list[SumJson], list[SumJson]]:
+def _read_punishment(task: bytes, executed: Found, position: int) -> tuple[list[SumJson], list[SumJson]]:
     """Return an event's payments and slashes: from the previous event of its kind to the payments right after it."""
-    records = [_decode(event) for event in found.outcome.events]
+    records = [_decode(event) for event in executed.outcome.events]
     before = list(takewhile(lambda record: _loser(record) is None, reversed(records[:position])))
     after = takewhile(lambda record: isinstance(record, Paid), records[position + 1 :])
     payments, slashes, to_treasury = list[SumJson](), list[SumJson](), 0

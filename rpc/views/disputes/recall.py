@@ -38,9 +38,9 @@ OPENED_BY = {
 
 def find_dispute(node: NodeView, state: State, number: int) -> Dispute | None:
     """Find a dispute in the chain's state or in its blocks; None if this node has it in neither."""
-    found = disputes.DISPUTES.get(state, number)
-    if found is not None or node.indexes is None or number >= disputes.OLDEST.get(state):
-        return found
+    dispute = disputes.DISPUTES.get(state, number)
+    if dispute is not None or node.indexes is None or number >= disputes.OLDEST.get(state):
+        return dispute
     try:
         return _recall_dispute(node.ledger, node.indexes, number)
     except blocks.NoSuchBlock:
@@ -52,11 +52,11 @@ def _recall_dispute(ledger: Ledger, indexes: Indexes, number: int) -> Dispute | 
     if not places:
         return None
     first, last = place_of(places[0]), place_of(places[-1])
-    found = blocks.at_height(ledger, first[0])
-    events = [registry.decode_event(event) for event in found.outcome.events]
+    executed = blocks.at_height(ledger, first[0])
+    events = [registry.decode_event(event) for event in executed.outcome.events]
     about = [event for event in events if getattr(event, "dispute", None) == number]
     opened = next(event for event in about if isinstance(event, disputes.DisputeOpened))
-    call = find_cause(found.block.body, found.outcome.events, first[1])
+    call = find_cause(executed.block.body, executed.outcome.events, first[1])
     verdict = find_verdict(ledger, indexes, number)
     winner = verdict.winner if verdict else ""
     return Dispute(
@@ -96,8 +96,8 @@ def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit |
     row = indexes.task(task)
     if row is None:
         return None
-    found = blocks.at_height(ledger, row.height)
-    call = find_cause(found.block.body, found.outcome.events, row.position)
+    executed = blocks.at_height(ledger, row.height)
+    call = find_cause(executed.block.body, executed.outcome.events, row.position)
     definition = registry.find_call(call.pallet, call.name)
     assert definition is not None
     args: Any = decode(call.arguments, definition.arguments)
@@ -108,20 +108,20 @@ def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit |
 
 def find_spec(ledger: Ledger, indexes: Indexes, state: State, task: bytes) -> TaskSpec | None:
     """Return a task's spec."""
-    found = tasks.TASKS.get(state, task)
-    if found is not None:
-        return found.spec
-    given = _submission(ledger, indexes, task)
-    return None if given is None else decode(given.spec, TaskSpec)
+    record = tasks.TASKS.get(state, task)
+    if record is not None:
+        return record.spec
+    submission = _submission(ledger, indexes, task)
+    return None if submission is None else decode(submission.spec, TaskSpec)
 
 
 def find_program(ledger: Ledger, indexes: Indexes, state: State, task: bytes, root: bytes) -> CheckedProgram | None:
     """Return a program that a task named, or by which the magnitudes of its segments are disputed."""
-    found = checked_program(state, root)
-    given = _submission(ledger, indexes, task) if found is None else None
-    if given is None:
-        return found
-    named = [check_bytes(data) for data in (given.program, given.init_program) if data]
+    checked = checked_program(state, root)
+    submission = _submission(ledger, indexes, task) if checked is None else None
+    if submission is None:
+        return checked
+    named = [check_bytes(data) for data in (submission.program, submission.init_program) if data]
     return next(
         (program for program in (*named, check_program(magnitude_program(named[0].state))) if program.root == root),
         None,

@@ -80,16 +80,16 @@ def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, lat
     played: list[Played] = []
     ended: tuple[int, int] | None = None
     game: Game | Verdict = open_game(claim)
-    for found, position, name in _events(ledger, indexes, number):
+    for executed, position, name in _events(ledger, indexes, number):
         if name == "DisputeDecided":
-            ended = (found.number, position)
+            ended = (executed.number, position)
         if name != "MovePlayed" or isinstance(game, Verdict):
             continue
-        play, raw = read_call(found, position, disputes.Play)
-        event: Any = disputes.PALLET.decode_event(found.outcome.events[position])
+        play, raw = read_call(executed, position, disputes.Play)
+        event: Any = disputes.PALLET.decode_event(executed.outcome.events[position])
         before, mover = game, Party(event.mover)
         game = apply_move(before, checked, play.move, mover)
-        place = (found.number, found.time, extrinsic_hash(raw))
+        place = (executed.number, executed.time, extrinsic_hash(raw))
         played.append(Played(play.number, mover, play.move, *place, before, game))
     if dispute.ended and ended is None:
         raise NotReplayable(f"this node's index has not reached the end of dispute {number} yet; retry shortly")
@@ -99,5 +99,5 @@ def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, lat
 def _events(ledger: Ledger, indexes: Indexes, number: int) -> Iterator[tuple[Found, int, str]]:
     for key, _ in indexes.rows(b"d" + dispute_key(number), newest_first=False):
         height, position = place_of(key)
-        found = blocks.at_height(ledger, height)
-        yield found, position, found.outcome.events[position].name
+        executed = blocks.at_height(ledger, height)
+        yield executed, position, executed.outcome.events[position].name

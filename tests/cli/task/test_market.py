@@ -85,4 +85,4 @@ def test_who_asks_for_segments_of_one_step_gets_two_where_a_replay_could_not_be_
     assert usable_interval(Request(checkpoint_interval=1, mode="tolerant"), **asked) == 1
     assert usable_interval(Request(checkpoint_interval=7), **asked) == 7
     assert usable_interval(Request(), **asked) == 5
-    assert usable_interval(Request(), usual=5, steps=1) == 1
+    assert usable_interval(Request(), default_interval=5, steps=1) == 1

@@ -86,19 +86,24 @@ class LightningLoop(LibraryLoop):
 
     @classmethod
     def of(
-        cls, library: Any, given: Sequence[Any], keywords: Mapping[str, Any], steps: int | None, epochs: float | None
+        cls,
+        library: Any,
+        arguments: Sequence[Any],
+        keywords: Mapping[str, Any],
+        steps: int | None,
+        epochs: float | None,
     ) -> LightningLoop:
         """Return the loop of ([trainer,] module, *data). Raises `UnsupportedTrainer`."""
-        if isinstance(given[0], library.Trainer):
-            trainer = given[0]
+        if isinstance(arguments[0], library.Trainer):
+            trainer = arguments[0]
             if steps is not None or epochs is not None:
                 raise UnsupportedTrainer("a Trainer has its own length: set max_steps or max_epochs there")
-            if len(given) < 2 or not isinstance(given[1], library.LightningModule):
+            if len(arguments) < 2 or not isinstance(arguments[1], library.LightningModule):
                 raise UnsupportedTrainer("after Lightning's Trainer, pass what fit() takes: the module and its loader")
-            module, *data = given[1:]
+            module, *data = arguments[1:]
         else:
             trainer = _build_trainer(library, steps, epochs)
-            module, *data = given
+            module, *data = arguments
         return cls(library, trainer, module, name_arguments(trainer, "fit", data, keywords, skipped=1))
 
     def validate(self) -> None:
