@@ -47,7 +47,7 @@ def retrain(
     if parts[0].origins:
         raise CannotReplay("a training in shards is replayed from its task file: pass one that gives them as --task")
     state = read_shared(base) if base else bundle.start if bundle and not parts[0].spec.base else {}
-    if (start := compute_state_root(state)) in (starts := [one.spec.start for one in parts]):
+    if (start := compute_state_root(state)) in (starts := [task.spec.start for task in parts]):
         parts = parts[starts.index(start) :]
     elif base is None:
         raise CannotReplay(f"pass the state that training started from, with root {show_hash(starts[0])}, as --base")
@@ -62,42 +62,46 @@ def retrain_shards(verified: Verified, limit: int | None, bundles: Mapping[bytes
     order = [verified.certified.lineage[name] for name in bundles]
     _require_replayable(verified, order, limit)
 
-    def load(one: SettledTask) -> Inputs:
-        return _load_inputs(verified, one.spec, bundles[one.id], None)
+    def load(task: SettledTask) -> Inputs:
+        return _load_inputs(verified, task.spec, bundles[task.id], None)
 
     return _replay_tasks(verified, order, limit, bundles[order[0].id].start, load, threads)
 
 
 def _replay_tasks(
-    verified: Verified, order: list[SettledTask], limit: int | None, start: Tensors,
-    load: Callable[[SettledTask], Inputs], threads: int,
-) -> int:  # fmt: skip
+    verified: Verified,
+    order: list[SettledTask],
+    limit: int | None,
+    start: Tensors,
+    load: Callable[[SettledTask], Inputs],
+    threads: int,
+) -> int:
     """Replay tasks in training order. One that follows none of the others begins with ``start``."""
-    total, matched = sum(len(one.segments) for one in order), 0
+    total, matched = sum(len(task.segments) for task in order), 0
     wanted, ends = min(limit or total, total), dict[bytes, Tensors]()
-    last_use = {base: one.id for one in order for base, _ in list_bases(one.spec, one.origins)}
+    last_use = {base: task.id for task in order for base, _ in list_bases(task.spec, task.origins)}
     with stage("replaying", wanted, "segments") as advance:
-        for one in takewhile(lambda _: matched < wanted, order):
-            state = _collect_origins(verified, one, ends) if one.origins else ends.get(one.spec.base, start)
-            ends = {name: end for name, end in ends.items() if last_use[name] != one.id}
-            runners, inputs = dict[bytes, StepRunner](), load(one)
-            for segment in one.segments[: wanted - matched]:
-                state = _replay_segment(verified, one, segment, state, runners, inputs, threads)
+        for task in takewhile(lambda _: matched < wanted, order):
+            state = _collect_origins(verified, task, ends) if task.origins else ends.get(task.spec.base, start)
+            ends = {name: end for name, end in ends.items() if last_use[name] != task.id}
+            runners, inputs = dict[bytes, StepRunner](), load(task)
+            for segment in task.segments[: wanted - matched]:
+                state = _replay_segment(verified, task, segment, state, runners, inputs, threads)
                 advance(matched := matched + 1)
-            ends[one.id] = state
+            ends[task.id] = state
     _report(verified, matched, total, len(order))
     return matched
 
 
-def _collect_origins(verified: Verified, one: SettledTask, ends: Mapping[bytes, Tensors]) -> Tensors:
+def _collect_origins(verified: Verified, task: SettledTask, ends: Mapping[bytes, Tensors]) -> Tensors:
     """Return the tensors that a merge reads. It calls each by a number, a slash, and its name in its origin."""
-    names = [name for name, _, _ in check_bytes(verified.certified.programs[one.spec.init_program]).start_state]
-    bases = [origin.base for origin in one.origins for _ in range(origin.tensors)]
+    names = [name for name, _, _ in check_bytes(verified.certified.programs[task.spec.init_program]).start_state]
+    bases = [origin.base for origin in task.origins for _ in range(origin.tensors)]
     state = {name: ends[base].get(name.partition("/")[2]) for name, base in zip(names, bases, strict=False)}
-    found = {name: tensor for name, tensor in state.items() if tensor is not None}
-    is_start = compute_state_root(found) == one.spec.start
-    require(is_start, f"task {show_hash(one.id)} did not start from the results of the shards before it")
-    return found
+    known = {name: tensor for name, tensor in state.items() if tensor is not None}
+    is_start = compute_state_root(known) == task.spec.start
+    require(is_start, f"task {show_hash(task.id)} did not start from the results of the shards before it")
+    return known
 
 
 def _report(verified: Verified, matched: int, total: int, replayed_tasks: int) -> None:
@@ -123,12 +127,12 @@ def _report(verified: Verified, matched: int, total: int, replayed_tasks: int) -
 
 
 def _require_replayable(verified: Verified, parts: list[SettledTask], limit: int | None) -> None:
-    for one in parts:
-        if one.spec.mode != tasks.EXACT:
-            raise CannotReplay(f"task {show_hash(one.id)} is tolerant, so a replay would not give the same bits")
-        if not verified.certified.programs.keys() >= set(list_programs(one.spec)):
-            raise CannotReplay(f"the certificate lacks the programs of task {show_hash(one.id)}")
-        if limit and one.checkpoints is None:
+    for task in parts:
+        if task.spec.mode != tasks.EXACT:
+            raise CannotReplay(f"task {show_hash(task.id)} is tolerant, so a replay would not give the same bits")
+        if not verified.certified.programs.keys() >= set(list_programs(task.spec)):
+            raise CannotReplay(f"the certificate lacks the programs of task {show_hash(task.id)}")
+        if limit and task.checkpoints is None:
             raise CannotReplay("the certificate lacks the checkpoint roots, so only `--replay all` can be compared")
 
 
@@ -136,7 +140,7 @@ def _load_inputs(verified: Verified, spec: tasks.TaskSpec, bundle: Bundle | None
     if (path := data or (bundle.data_file if bundle else None)) is None:
         raise CannotReplay("a replay needs the training data: pass --task or --data")
     tables = (verified.scalars or b"", bundle.scalars if bundle else b"")
-    table = next((one for one in tables if tensor_root(one) == spec.scalars_root), None)
+    table = next((candidate for candidate in tables if tensor_root(candidate) == spec.scalars_root), None)
     if table is None:
         raise CannotReplay("the folder lacks the learning rates (scalars.bin): pass the file that has them as --task")
     scalars = np.frombuffer(table, "<f4").reshape(spec.scalar_rows, len(spec.scalar_names))
@@ -144,17 +148,22 @@ def _load_inputs(verified: Verified, spec: tasks.TaskSpec, bundle: Bundle | None
 
 
 def _replay_segment(
-    verified: Verified, one: SettledTask, segment: int, state: Tensors, runners: dict[bytes, StepRunner],
-    inputs: Inputs, threads: int,
-) -> Tensors:  # fmt: skip
+    verified: Verified,
+    task: SettledTask,
+    segment: int,
+    state: Tensors,
+    runners: dict[bytes, StepRunner],
+    inputs: Inputs,
+    threads: int,
+) -> Tensors:
     """Replay a segment from ``state``, and compare its end with the checkpoint root if the certificate has that."""
-    roots = one.checkpoints or (*[b""] * (segment_count(one.spec) - 1), one.task.final_root)
-    job = segment_job(one.spec, roots, segment)
+    roots = task.checkpoints or (*[b""] * (segment_count(task.spec) - 1), task.task.final_root)
+    job = segment_job(task.spec, roots, segment)
     if job.program not in runners:
         runners[job.program] = StepRunner(check_bytes(verified.certified.programs[job.program]), job, inputs, threads)
     state = replay(runners[job.program], job, state)
     require(
         not roots[segment] or compute_state_root(state) == roots[segment],
-        f"the replay differs after segment {segment} of task {show_hash(one.id)}: the chain settled a false result",
+        f"the replay differs after segment {segment} of task {show_hash(task.id)}: the chain settled a false result",
     )
     return state

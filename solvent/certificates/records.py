@@ -16,9 +16,17 @@ from solvent.runtime.state import Map, State
 from solvent.runtime.trees import hash_tagged
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
-    tasks.TASKS, proofs.PROOFS, proofs.AUDITS, proofs.RESULTS, proofs.ORIGINS, groups.READERS, SETTLEMENTS,
-    SETTLEMENT_HASHES, tasks.OPTIONS, proofs.POOLS,
-)  # fmt: skip
+    tasks.TASKS,
+    proofs.PROOFS,
+    proofs.AUDITS,
+    proofs.RESULTS,
+    proofs.ORIGINS,
+    groups.READERS,
+    SETTLEMENTS,
+    SETTLEMENT_HASHES,
+    tasks.OPTIONS,
+    proofs.POOLS,
+)
 """The maps whose entry for each task a certificate proves, or proves absent."""
 
 
@@ -95,10 +103,15 @@ class Certified:
         """The task whose model is certified."""
         return next(iter(self.lineage.values()))
 
-    def list_lacking(self, one: SettledTask) -> list[str]:
+    def list_lacking(self, settled: SettledTask) -> list[str]:
         """Return the names of the parts of a full certificate that are missing for a task."""
-        has_programs = all(root in self.programs for root in list_programs(one.spec))
-        parts = {"record": one.record, "stakes": one.stake, "replays": one.replays, "checkpoints": one.checkpoints}
+        has_programs = all(root in self.programs for root in list_programs(settled.spec))
+        parts = {
+            "record": settled.record,
+            "stakes": settled.stake,
+            "replays": settled.replays,
+            "checkpoints": settled.checkpoints,
+        }
         return [name for name, part in parts.items() if part is None] + ([] if has_programs else ["programs"])
 
 
@@ -106,7 +119,7 @@ def verify_evidence(evidence: Evidence) -> Certified:
     """Verify a certificate's evidence, and return what it proves. Raises `SolventError`."""
     chain, state = verify_chain(evidence)
     lineage = read_lineage(state, evidence.task, evidence.archived)
-    named = {root for one in lineage.values() for root in list_programs(one.spec)}
+    named = {root for settled in lineage.values() for root in list_programs(settled.spec)}
     require(len(evidence.programs) <= len(named), "the certificate has more programs than its tasks name")
     programs = {hash_program(data): data for data in evidence.programs}
     require(programs.keys() <= named, "a program in the certificate is not one that its tasks name")
@@ -160,9 +173,11 @@ def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:
         )
     replays: tuple[Replayed, ...] | None = None
     if settlement is not None:
-        replays = tuple(Replayed(one.verifier, one.segments, one.stake) for one in settlement.replays)
+        replays = tuple(Replayed(replay.verifier, replay.segments, replay.stake) for replay in settlement.replays)
     elif board is not None:
-        replays = tuple(Replayed(one.verifier, one.segments, None) for one in board.audits if one.status == PASSED)
+        replays = tuple(
+            Replayed(audit.verifier, audit.segments, None) for audit in board.audits if audit.status == PASSED
+        )
     result = proofs.RESULTS.get(state, name)
     return SettledTask(
         id=name,

@@ -7,7 +7,7 @@ import math
 from solvent.certificates.collecting import prove_lineage
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash, verify_entries
 from solvent.certificates.findings import Findings, warn_of_pools
-from solvent.certificates.records import Certified, read_lineage
+from solvent.certificates.records import Certified, SettledTask, read_lineage
 from solvent.client import Client
 from solvent.errors import BadAnswer
 from solvent.light import LightClient
@@ -77,14 +77,11 @@ def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: f
     name, unconfirmed = certified.last.id, False
     fresh = read_lineage(verify_entries(head, prove_lineage(client, head, name)), name)
     require(fresh.keys() == certified.lineage.keys(), f"block {head.number} shows another lineage than the certificate")
-    for old, new in ((one, fresh[one.id]) for one in certified.lineage.values()):
-        lasting = [
-            (one.spec, one.task.final_root, one.task.submitter, one.task.solver, one.task.estimate, one.record,
-             one.origins, one.is_private, one.is_audited, one.base_url)
-            for one in (old, new)
-        ]  # fmt: skip
-        details = [(one.replays, one.checkpoints, one.stake) for one in (old, new)]
-        is_same = lasting[0] == lasting[1] and (None in (old.replays, new.replays) or details[0] == details[1])
+    for old in certified.lineage.values():
+        new = fresh[old.id]
+        is_same = _lasting_facts(old) == _lasting_facts(new)
+        if old.replays is not None and new.replays is not None:
+            is_same = is_same and _audit_facts(old) == _audit_facts(new)
         is_same = is_same and old.drawn in (None, new.drawn)
         require(is_same, f"block {head.number} shows another settlement of task {show_hash(old.id)}")
         unconfirmed |= old.replays is not None and new.replays is None and old.record is None
@@ -100,3 +97,23 @@ def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: f
     if unconfirmed:
         findings.warnings.append("The chain has pruned the audits and checkpoints, so the node cannot confirm them.")
     return findings
+
+
+def _lasting_facts(settled: SettledTask) -> tuple[object, ...]:
+    """Return what the chain keeps of a settled task even after it has pruned the audits."""
+    return (
+        settled.spec,
+        settled.task.final_root,
+        settled.task.submitter,
+        settled.task.solver,
+        settled.task.estimate,
+        settled.record,
+        settled.origins,
+        settled.is_private,
+        settled.is_audited,
+        settled.base_url,
+    )
+
+
+def _audit_facts(settled: SettledTask) -> tuple[object, ...]:
+    return settled.replays, settled.checkpoints, settled.stake
