@@ -111,6 +111,11 @@ class Context:
         it."""
         self.weight += weight
 
+    def consume_normal(self, weight: int) -> None:
+        """Like `consume`, for a hook's work that takes the block's ordinary share, and so cannot pause the clock."""
+        self.weight += weight
+        self.normal_weight += weight
+
     @contextmanager
     def transaction(self) -> Iterator[None]:
         """Undo writes, events and additions to the digest when an exception leaves it."""

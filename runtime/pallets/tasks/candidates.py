@@ -68,12 +68,16 @@ class Candidates:
 
     def pool(self, randomness: bytes, drawn: Collection[bytes] = (), replaced: Collection[bytes] = ()) -> Pool:
         """Return the pool of those who qualify. Verifiers that were ``drawn`` from it earlier still belong to it,
-        unless they were ``replaced``. On a large network, ``randomness`` selects a sample."""
+        unless they were ``replaced``. On a large network, ``randomness`` selects a sample.
+
+        Only hooks may call it. Counting takes the block's ordinary share: a few pools would fill the reserved one, so
+        that a busy market would pause the clock.
+        """
         state = self._ctx.state
         role = self._job.role
 
         def judge(account: bytes, stake: int | None = None, verifiers: int = PARTS) -> Portion:
-            self._ctx.consume(CALLS["sortition.candidate"])
+            self._ctx.consume_normal(CALLS["sortition.candidate"])
             worker = workers.WORKERS.get(state, (account, role))
             if worker is None:
                 return Portion(Reason.CHANGED, stake or 0, verifiers)

@@ -17,6 +17,7 @@ from solvent.runtime.pallets.workers.bonds import put_worker
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, ANY_WINDOW, has_declared
 from solvent.runtime.releases.quotes import pool_as_of
 from solvent.runtime.sortition import Stakes
+from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import BOND, SOLVERS, SPEC, SUBMITTER, TOKEN, VERIFIERS, Market, submission
 from tests.support.chain import account
 
@@ -312,3 +313,4 @@ def test_on_a_large_network_a_pool_is_sampled_at_a_bounded_weight() -> None:
     assert pool.all_verifiers == pytest.approx(4 * COUNTED, abs=1)
     assert pool.share / PARTS == pytest.approx(0.75, abs=0.1)
     assert ctx.weight < workers.parameters(state).deadline_weight
+    assert ctx.normal_weight == COUNTED * CALLS["sortition.candidate"], "counting cannot pause the clock"
