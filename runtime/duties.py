@@ -1,7 +1,7 @@
 """Duties, which are the calls that the chain requires of an account: **none needs a free balance, and all are paid.**
 
-- An answer to a demand or chunk challenge, a dispute's move and a reveal are *free* for their sender. Whoever caused
-  them pays (`solvent.runtime.pallets.disputes.fees`).
+- An answer to a demand, bet or chunk challenge, a dispute's move and a reveal are *free* for their sender. Whoever
+  caused them pays (`solvent.runtime.pallets.disputes.fees`).
 - The other operational calls of a job, such as a proof or a verdict, are the worker's own cost. If it cannot pay one
   now, the fee goes on the job's *tab*, which it pays when the job ends (`workers.bonds.owe`).
 

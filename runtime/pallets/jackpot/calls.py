@@ -5,6 +5,7 @@ from __future__ import annotations
 from solvent.runtime.codec import U32, AccountId, Hash, Record, replace
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, disputes, groups, proofs, system, tasks, treasury, workers
+from solvent.runtime.pallets.disputes.fees import ROOT_BYTES
 from solvent.runtime.pallets.jackpot.storage import (
     EMPTY,
     MAXIMUM_COMMITMENTS,
@@ -38,9 +39,13 @@ from solvent.runtime.pallets.proofs.witness import (
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import OPEN_BET
+from solvent.runtime.pallets.transaction_payment import compute_duty_fee, prepay
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS
+
+EXPOSURE_BYTES = 3 * ROOT_BYTES
+"""The encoded size of an exposure's secret, witness and salt."""
 
 
 class Commit(Record):
@@ -93,7 +98,8 @@ def compute_fee(least: int, stake: int, taken: int) -> int:
 
 @PALLET.call(weight=CALLS["jackpot.commit"])
 def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
-    """Bet on a witness in the challenge window. It holds a dispute's bond, and costs a fee that rises with each bet."""
+    """Bet on a witness in the challenge window. It holds a dispute's bond, and costs a fee that rises with each bet.
+    The first bet also pays for the verifier's answer (`expose`)."""
     task, _, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, args.verifier)
     if board.phase != WINDOW or ctx.clock >= board.window or audit.proven:
@@ -110,24 +116,31 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     market = workers.parameters(ctx.state)
     options = tasks.options_of(ctx.state, args.task)
     checked = proofs.checked_segments(task.spec, options, audit)
-    if options.full_audit and not witnessed_steps(task.spec, checked):
+    roots = len(witnessed_steps(task.spec, checked))
+    if options.full_audit and not roots:
         raise NotChallengeable(f"the sampled segments {checked} have no inner steps")
     longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in checked)
     bond = max(disputes.compute_bond(ctx.state, task.price * longest), audit.gas * task.spec.price_limit)
     fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(found.sealed))
     balances.transfer(ctx, origin, groups.pot_of(ctx.state, args.task), fee)
+    if not ROUNDS.contains(ctx.state, key):
+        prepay(ctx, origin, compute_duty_fee(ctx.state, EXPOSURE_BYTES + ROOT_BYTES * roots, _weigh_roots(roots)))
     balances.hold(ctx, origin, bond_reason(key), bond)
     made = Sealed(origin, args.commitment, bond, ctx.number)
     ROUNDS.put(ctx.state, key, replace(found, sealed=(*found.sealed, made)))
     ctx.deposit(WitnessCommitted(args.task, args.verifier, origin, bond, fee))
 
 
+def _weigh_roots(count: int) -> int:
+    return CALLS["jackpot.expose"] + CALLS["jackpot.expose.root"] * count
+
+
 def _exposure_weight(args: Expose) -> int:
-    return CALLS["jackpot.expose"] + CALLS["jackpot.expose.root"] * len(args.roots)
+    return _weigh_roots(len(args.roots))
 
 
 def may_expose(state: State, origin: bytes, args: Expose) -> bool:
-    """Return whether a call may use a block's reserved share: the verifier owes it, and is slashed without it."""
+    """Return whether an exposure is free and operational: the verifier owes it, and is slashed without it."""
     board = proofs.AUDITS.get(state, args.task)
     place = None if board is None else proofs.find_audit(board, origin)
     if board is None or place is None or board.phase != REVEALING or board.audits[place].status != PASSED:
@@ -136,7 +149,7 @@ def may_expose(state: State, origin: bytes, args: Expose) -> bool:
     return not found.exposed and not board.audits[place].proven
 
 
-@PALLET.call(weight=_exposure_weight, operational=may_expose)
+@PALLET.call(weight=_exposure_weight, operational=may_expose, free=may_expose)
 def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     """Reveal the forcing secret and the other witness, once the window's end is final.
 

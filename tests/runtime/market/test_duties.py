@@ -28,6 +28,7 @@ from solvent.runtime.pallets import (
     blobs,
     caps,
     disputes,
+    jackpot,
     proofs,
     proxy,
     system,
@@ -216,6 +217,42 @@ def test_a_solver_that_withholds_every_state_of_a_cheap_full_audit_costs_each_ve
         assert [demand.call.segment for demand in market.sent(disputes.DemandState)] == [13]
         assert proofs.AUDITS.get(market.state, task).phase == phase
         assert list(market.slashes(task)) == ([account(SOLVER)] if false_segments else [])
+
+
+def test_a_bet_takes_no_stake_of_a_verifier_whose_audit_has_used_up_its_credit() -> None:
+    """A tolerant task that continues another locks no reserve, so its submitter can set the credit by the price."""
+
+    def audit_without_means(market: Market, plan: TaskPlan) -> bytes:
+        task = market.submit(SUBMITTER, plan)
+        market.run_until(task, "proved")
+        market.set_conduct(VERIFIER, away=True)
+        market.run_until(task, "auditing")
+        market.use_up_cap(VERIFIER)
+        market.set_conduct(VERIFIER, away=False)
+        market.to_window(task)
+        return task
+
+    with Market() as market:
+        market.use_proxy(VERIFIER, cap=BOND)
+        market.start()
+        base = market.submit(SUBMITTER, PLAN._replace(full_audit=False))
+        market.run_until(base, "settled")
+        plan = TaskPlan(mode=tasks.TOLERANT, segments=3, price_limit=1_000_000, training_blocks=500, base=base)
+        with market.fork() as trial:
+            task = audit_without_means(trial, plan)
+            credit = workers.locked(trial.state, account(VERIFIER), task) // 10
+            sufficient_price = plan.price_limit * trial.tab(VERIFIER, task).calls // credit
+        task = audit_without_means(market, plan._replace(price_limit=sufficient_price * 101 // 100))
+        assert not can_owe(market.state, account(VERIFIER), task, TOKEN // 1_000)
+
+        def bet() -> None:
+            assert market.step([(STRANGERS[0], jackpot.Commit(task, account(VERIFIER), bytes(32)))])[0].ok
+            market.run(lambda: bool(market.sent(jackpot.Expose) or market.slashes(task)))
+
+        assert count_unpaid(market, bet) <= 0
+        assert not market.slashes(task)
+        market.run_until(task, "settled")
+        market.check()
 
 
 def test_a_whistleblower_that_has_only_its_bond_reveals_and_wins() -> None:
