@@ -43,7 +43,7 @@ ON_DEMAND = {
 
 HOMES: dict[str, set[str]] = {
     "nacl": {"runtime/crypto.py"},
-    "msgspec": {"ml/submitter/engine/journal.py", "ml/submitter/run.py", "runtime/codec.py", "rpc/encoding.py"},
+    "msgspec": {"ml/submitter/engine/journal.py", "runtime/codec.py", "rpc/encoding.py"},
     "plyvel": {"chain/storage/db.py"},
     "torch": {"ml"},
     "numpy": {"ml"},

@@ -13,7 +13,7 @@ from solvent.cli.output import ACCOUNT, print_json, print_table, say, show_amoun
 from solvent.cli.task.options import JSON, in_options
 from solvent.cli.task.report import task_document
 from solvent.client import Client
-from solvent.ml.submitter.engine.journal import Journal, list_runs
+from solvent.ml.submitter.engine.journal import EntryState, Journal, list_runs
 from solvent.ml.submitter.engine.snapshots import find_tasks
 from solvent.ml.submitter.engine.task_names import list_names
 from solvent.ml.submitter.pricing.costs import paid_for
@@ -38,7 +38,7 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
         if run.chain != chain or submitter not in (None, run.account):
             continue
         has_listed_task = any(entry.task in tasks for entry in run.entries)
-        is_unsubmitted = all(entry.spec for entry in run.entries)
+        is_unsubmitted = all(entry.state is EntryState.SENDING for entry in run.entries)
         if has_listed_task or (is_unsubmitted and not status):
             runs.append(run)
     run_documents = [_run_document(run, tasks) for run in runs]
@@ -104,7 +104,7 @@ def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
             paid += paid_for(tasks[entry.task])
         else:
             paid += entry.paid or 0
-        if entry.task in tasks or not entry.spec:  # not merely prepared
+        if entry.task in tasks or entry.state is EntryState.SUBMITTED:  # not merely prepared
             task_ids.append("0x" + entry.task.hex())
     return {
         "name": run.name,

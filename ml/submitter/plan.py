@@ -1,6 +1,7 @@
 """Plans: pure functions from the rounds that have finished to the tasks of the next one.
 
 A plan does no I/O and keeps no state. `Run` submits its jobs, waits for them, scores their models and calls it again.
+Journals store a plan's module, class name and fields, and the fields of its rounds, so none of these may be renamed.
 """
 
 from __future__ import annotations
@@ -19,6 +20,12 @@ if TYPE_CHECKING:
 
 Schedules = Mapping[str, range]
 """The steps to train, for each of a plan's variants."""
+ONLY_JOB = ""
+"""The key of a job that is alone in its round."""
+ONLY_VARIANT = ""
+"""The name of the task file as it is, in a plan that compiles no other version of it."""
+DEFAULT_PART_COUNT = 5
+"""Into how many tasks `Parts` divides a training whose user gave no ``steps``."""
 
 
 class Score(NamedTuple):
@@ -39,9 +46,12 @@ class Score(NamedTuple):
         return self.loss is not None or (self.accuracy is not None and self.accuracy >= 0)
 
     def __str__(self) -> str:
-        known = [f"test accuracy {self.accuracy:.2%}"] if self.accuracy is not None else []
-        known += [f"loss {self.loss:.4f} on the test set"] if self.loss is not None else []
-        return " and ".join(known) or "no test set to score it on"
+        metrics = []
+        if self.accuracy is not None:
+            metrics.append(f"test accuracy {self.accuracy:.2%}")
+        if self.loss is not None:
+            metrics.append(f"loss {self.loss:.4f} on the test set")
+        return " and ".join(metrics) or "no test set to score it on"
 
 
 UNSCORED = Score(None, None)
@@ -53,9 +63,9 @@ class Job:
 
     until: int
     """The step of the schedule at which it stops."""
-    key: str = ""
+    key: str = ONLY_JOB
     """Its name within the round."""
-    variant: str = ""
+    variant: str = ONLY_VARIANT
     """Which of the plan's `Plan.variants` it trains."""
     is_interim: bool = False
     """Whether the next round may start from its proof before that settles. If the task is lost, it is replaced once."""
@@ -85,7 +95,7 @@ class Round:
     @property
     def ranking(self) -> list[Finished]:
         """The tasks, the best first."""
-        return sorted(self.tasks.values(), key=lambda one: one.score.merit, reverse=True)
+        return sorted(self.tasks.values(), key=lambda finished: finished.score.merit, reverse=True)
 
 
 class Rule(NamedTuple):
@@ -98,17 +108,18 @@ class Rule(NamedTuple):
         """Score the model in a training state."""
         accuracy = bundle.accuracy(state, threads)
         needs_loss = accuracy is None or self.loss is not None
-        return Score(accuracy, bundle.held_out_loss(state, threads) if needs_loss else None)
+        loss = bundle.held_out_loss(state, threads) if needs_loss else None
+        return Score(accuracy, loss)
 
     def is_met(self, score: Score) -> bool:
         """Return whether a score meets either condition."""
-        return (self.accuracy is not None and score.accuracy is not None and score.accuracy >= self.accuracy) or (
-            self.loss is not None and score.loss is not None and score.loss < self.loss
-        )
+        if self.accuracy is not None and score.accuracy is not None and score.accuracy >= self.accuracy:
+            return True
+        return self.loss is not None and score.loss is not None and score.loss < self.loss
 
     def require_measurable(self, bundle: Bundle, threads: int = 1) -> None:
         """Raise `NotMeasurable` if the bundle's test set cannot provide this rule's metric."""
-        if self == (None, None):
+        if self == NEVER:
             return
         record = bundle.record
         if self.loss is not None and record.test_samples < record.batch_size:
@@ -118,11 +129,12 @@ class Rule(NamedTuple):
             )
         score = self.measure(bundle, bundle.blank_state(), threads)
         if self.accuracy is not None and score.accuracy is None:
-            instead = "; `loss=LOSS` works here" if score.loss is not None else ""
-            raise NotMeasurable(f"`accuracy` needs a test set with class labels, and this file has none{instead}")
+            advice = "; `loss=LOSS` works here" if score.loss is not None else ""
+            raise NotMeasurable(f"`accuracy` needs a test set with class labels, and this file has none{advice}")
 
 
 NEVER = Rule()
+"""The rule that never stops a training early."""
 
 
 class Plan(ABC):
@@ -140,7 +152,7 @@ class Plan(ABC):
     @property
     def variants(self) -> Mapping[str, Sequence[str]]:
         """The versions of the task file to compile, by name, each with its overrides, such as ``lr=0.01``."""
-        return {"": ()}
+        return {ONLY_VARIANT: ()}
 
     @property
     def rule(self) -> Rule:
@@ -159,7 +171,9 @@ class Single(Plan):
     is_scored = False
 
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
-        return [] if done else [Job(schedules[""].stop)]
+        if done:
+            return []
+        return [Job(until=schedules[ONLY_VARIANT].stop)]
 
 
 @dataclass(frozen=True)
@@ -171,7 +185,9 @@ class Stops(Plan):
     keeps_states = True
 
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
-        return [Job(until) for until in self.steps[len(done) : len(done) + 1]]
+        if len(done) >= len(self.steps):
+            return []
+        return [Job(until=self.steps[len(done)])]
 
 
 @dataclass(frozen=True)
@@ -190,8 +206,11 @@ class Parts(Plan):
         return self.until
 
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
-        schedule = schedules[""]
-        step = done[-1].tasks[""].step if done else schedule.start
-        if done and (step >= schedule.stop or self.until.is_met(done[-1].score)):
-            return []
-        return [Job(min(step + (self.steps or -(-schedule.stop // 5)), schedule.stop))]
+        schedule = schedules[ONLY_VARIANT]
+        first_step = schedule.start
+        if done:
+            first_step = done[-1].tasks[ONLY_JOB].step
+            if first_step >= schedule.stop or self.until.is_met(done[-1].score):
+                return []
+        part_steps = self.steps or math.ceil(schedule.stop / DEFAULT_PART_COUNT)
+        return [Job(until=min(first_step + part_steps, schedule.stop))]

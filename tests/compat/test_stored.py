@@ -174,7 +174,9 @@ def test_a_notebook_loads_its_models_and_pays_nothing(
     file: Path, is_changed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(unpack(file.with_name("home.tar.xz"), tmp_path)))
-    monkeypatch.setattr("solvent.ml.submitter.run.submit_bundle", Mock(side_effect=AssertionError("it pays again")))
+    monkeypatch.setattr(
+        "solvent.ml.submitter.engine.pay_once.submit_bundle", Mock(side_effect=AssertionError("it pays again"))
+    )
     if is_changed:
         change_compiler(monkeypatch)
         monkeypatch.setattr("solvent.ml.submitter.Request", LaterRequest)

@@ -39,7 +39,7 @@ from solvent.ml.capture import compiler
 from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.saving import describe_format
-from solvent.ml.submitter import run as run_module
+from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import fetch_bundle, kept_bundle
@@ -256,7 +256,7 @@ def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
             train(notebook, build_classifier(**options))
         else:
             if end == "while sending":
-                patch.setattr(run_module, "submit_bundle", interrupt)
+                patch.setattr(pay_once, "submit_bundle", interrupt)
             with pytest.raises(KeyboardInterrupt):
                 train(notebook, build_classifier(Interrupting(), **options))
     earlier = {task_id for task_id, _ in read_notes()}

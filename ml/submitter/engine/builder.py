@@ -7,17 +7,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, singledispatch
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml.submitter.engine.budget import estimate_fees
+from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.start_state import Part, Start, choose_part, with_init
+from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part
+from solvent.ml.submitter.inputs.start_state import Start, with_init
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end, find_end
-from solvent.ml.submitter.plan import UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
-from solvent.ml.submitter.pricing.costs import maximum_cost
-from solvent.ml.submitter.pricing.detection_guarantee import Promise
+from solvent.ml.submitter.plan import ONLY_JOB, UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
 from solvent.ml.submitter.pricing.offer import Offer, make_offer, offer_for
 from solvent.ml.submitter.pricing.task_terms import spec_of
 from solvent.ml.submitter.pricing.worker_snapshot import Census, read_census, take_census
@@ -29,53 +29,15 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
 Compile = Callable[[Path, int, Sequence[str]], "Bundle"]
-"""Compiles the task into a folder, for one of so many shards and with overrides; or opens it if it is there."""
-
-
-class Price(NamedTuple):
-    """What a job's task may cost: its offer, and the most that submitting it takes in ``fees``."""
-
-    job: Job
-    offer: Offer
-    fees: int
-
-
-@dataclass(frozen=True)
-class Quote:
-    """The prices of a run's tasks, round by round, if it does not stop early. Amounts are in nano-SOLV."""
-
-    rounds: list[list[Price]]
-
-    @property
-    def tasks(self) -> int:
-        """The most that the tasks cost if they settle."""
-        return sum(maximum_cost(one.offer.estimate) for prices in self.rounds for one in prices)
-
-    @property
-    def deposits(self) -> int:
-        """The listing fees that are held at one time. They come back when a task settles."""
-        held = [(prices[0].job.is_interim, sum(x.offer.estimate.listing_fee for x in prices)) for prices in self.rounds]
-        return sum(fee for is_open, fee in held if is_open) + max([0, *(fee for is_open, fee in held if not is_open)])
-
-    @property
-    def fees(self) -> int:
-        """The most for transaction fees and holders."""
-        return sum(one.fees for prices in self.rounds for one in prices)
-
-    @property
-    def total(self) -> int:
-        """The budget that the run needs."""
-        return self.tasks + self.deposits + self.fees
-
-    @property
-    def promises(self) -> list[Promise]:
-        """What each task guarantees."""
-        return [price.offer.promise for prices in self.rounds for price in prices]
+"""Given a folder, a number of shards and overrides, compiles the task into that folder, or opens it if it is there."""
 
 
 @dataclass
 class Builder:
-    """Builds tasks that each continue one other. Mutable: it keeps the states that the next round starts from."""
+    """Builds tasks that each continue one other. Mutable: it keeps the states that the next round starts from.
+
+    In its methods, ``done`` is the run's finished rounds, and ``number`` a round's number, from 0.
+    """
 
     plan: Plan
     client: Client
@@ -86,7 +48,11 @@ class Builder:
 
     def __post_init__(self) -> None:
         self._ends: dict[bytes, Base] = {}
-        self._offers: dict[Job | tuple[str, int], Offer] = {}
+        """The final states that are in memory, by root."""
+        self._first_offers: dict[Job, Offer] = {}
+        """The offers of jobs that continue no task of this run. `prepare` submits the very offer that was quoted."""
+        self._later_offers: dict[tuple[str, int], Offer] = {}
+        """The offers of all other jobs, by variant and number of steps. They serve only for pricing."""
 
     @property
     def bundle(self) -> Bundle:
@@ -95,8 +61,29 @@ class Builder:
 
     @cached_property
     def schedules(self) -> Schedules:
-        parts = {name: choose_part(self.client, one, self.request.start) for name, one in self.bundles.items()}
-        return {name: range(part.first_step, part.first_step + part.steps) for name, part in parts.items()}
+        """The steps that the run trains, by variant."""
+        schedules = {}
+        for variant, bundle in self.bundles.items():
+            part = choose_part(self.client, bundle, self.request.start)
+            schedules[variant] = range(part.first_step, part.first_step + part.steps)
+        return schedules
+
+    def name(self, job: Job, number: int) -> str:
+        """Return the suffix that a job's task adds to the run's name."""
+        if isinstance(self.plan, Single):
+            return ""
+        if job.key == ONLY_JOB:
+            return f".{number + 1}"
+        return f".{number + 1}.{job.key}"
+
+    def title(self, number: int, done: Round) -> str:
+        """Return the title under which a finished round is displayed."""
+        best = done.ranking[0]
+        if best.job.key == ONLY_JOB:
+            return f"step {best.step:,}"
+        return f"step {best.step:,}, best with {best.job.key},"
+
+    # --- Pricing
 
     @cached_property
     def census(self) -> Census:
@@ -106,101 +93,149 @@ class Builder:
     def reprice(self, census: Census) -> None:
         """Price the tasks that are still to come for other workers."""
         self.census = census
-        self._offers.clear()
+        self._first_offers.clear()
+        self._later_offers.clear()
 
-    def name(self, job: Job, number: int) -> str:
-        """Return the suffix that a job's task adds to the run's name."""
-        return "" if isinstance(self.plan, Single) else f".{number + 1}{job.key and '.' + job.key}"
+    def quote(self, done: Sequence[Round] = (), plan: Plan | None = None) -> Quote:
+        """Price a dry run of the plan, in which no model is good enough and the most expensive tasks score best."""
+        plan = plan or self.plan
+        dry_run = list(done)
+        priced_rounds = []
+        while jobs := plan.next(self.schedules, dry_run):
+            prices = [Price(job, *self.price(job, dry_run)) for job in jobs]
+            priced_rounds.append(prices)
+            dry_run.append(_imagine_round(prices))
+        return Quote(priced_rounds)
 
-    def title(self, number: int, done: Round) -> str:
-        """Return a round's title for display."""
-        best = done.ranking[0]
-        return f"step {best.step:,}" + (f", best with {best.job.key}," if best.job.key else "")
+    def price(self, job: Job, done: Sequence[Round]) -> tuple[Offer, int]:
+        """Return a job's offer, whose predecessor need not exist yet, and the most that submitting it takes in fees."""
+        predecessor = _find_predecessor(job, done)
+        if predecessor is None:
+            offer = self._price_first_task(job)
+        else:
+            offer = self._price_later_task(job, first_step=predecessor.step)
+        fees = estimate_fees(self.client, self.request, offer.bundle, offer.bundle.record.init, options=offer.options)
+        return offer, fees
 
-    def _request(self, job: Job, before: Finished | None) -> Request:
-        if before is None:
-            return replace(self.request, start=replace(self.request.start, until=job.until))
-        start = Start(continues=before.task, first_step=before.step, until=job.until)
-        return replace(self.request, start=start, hosting=replace(self.request.hosting, start_urls=()))
+    def _price_first_task(self, job: Job) -> Offer:
+        if job not in self._first_offers:
+            request = self._build_request(job, predecessor=None)
+            self._first_offers[job] = make_offer(self.client, self.bundles[job.variant], request, self.census)
+        return self._first_offers[job]
+
+    def _price_later_task(self, job: Job, first_step: int) -> Offer:
+        steps = job.until - first_step
+        key = (job.variant, steps)
+        if key not in self._later_offers:
+            # The price does not depend on which task is continued, so placeholders stand for its id and final state.
+            part = Part(bytes(32), EMPTY_STATE_ROOT, first_step, steps, None)
+            bundle = with_init(self.bundles[job.variant], b"")
+            spec = spec_of(self.client, bundle, self.request, part)
+            self._later_offers[key] = offer_for(self.client, bundle, spec, self.request, self.census)
+        return self._later_offers[key]
+
+    # --- Submitting
 
     def prepare(self, job: Job, done: Sequence[Round], seed: int) -> tuple[Bundle, Submission, int]:
         """Return a job's bundle, its submission, and the seed of its weights and dropout."""
-        bundle, before = self.bundles[job.variant], done[-1].tasks.get(job.key) if done else None
-        state = self.read_end(before).end if before else None
-        quoted = None if before else self._offers.pop(job, None)
-        return bundle, prepare(self.client, bundle, self._request(job, before), state, quoted, self.census), seed
+        bundle = self.bundles[job.variant]
+        predecessor = _find_predecessor(job, done)
+        start_state = None
+        quoted_offer = None
+        if predecessor is None:
+            # An offer is used once: a task that replaces this one needs a new salt, and so another id.
+            quoted_offer = self._first_offers.pop(job, None)
+        else:
+            start_state = self.read_end(predecessor).end
+        request = self._build_request(job, predecessor)
+        submission = prepare(self.client, bundle, request, start_state, quoted_offer, self.census)
+        return bundle, submission, seed
 
     def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[Record]:
         """Return the calls of the ``proofs`` pallet that a task on chain still needs."""
         return ()
 
-    def price(self, job: Job, done: Sequence[Round]) -> tuple[Offer, int]:
-        """Return a job's offer, whose predecessor need not exist yet, and the most that submitting it takes in fees."""
-        if not done or job.key not in done[-1].tasks:
-            if job not in self._offers:
-                request = self._request(job, None)
-                self._offers[job] = make_offer(self.client, self.bundles[job.variant], request, self.census)
-            offer = self._offers[job]
-        else:
-            bare, first = with_init(self.bundles[job.variant], b""), done[-1].tasks[job.key].step
-            if (kind := (job.variant, job.until - first)) not in self._offers:
-                part = Part(bytes(32), EMPTY_STATE_ROOT, first, job.until - first, None)
-                spec = spec_of(self.client, bare, self.request, part)
-                self._offers[kind] = offer_for(self.client, bare, spec, self.request, self.census)
-            offer = self._offers[kind]
-        init = offer.bundle.record.init
-        return offer, estimate_fees(self.client, self.request, offer.bundle, init, options=offer.options)
+    def _build_request(self, job: Job, predecessor: Finished | None) -> Request:
+        if predecessor is None:
+            return replace(self.request, start=replace(self.request.start, until=job.until))
+        start = Start(continues=predecessor.task, first_step=predecessor.step, until=job.until)
+        hosting = replace(self.request.hosting, start_urls=())  # these URLs serve the start of the first task
+        return replace(self.request, start=start, hosting=hosting)
 
-    def quote(self, done: Sequence[Round] = (), plan: Plan | None = None) -> Quote:
-        """Price a dry run of the plan, in which no model is good enough and the most expensive tasks score best."""
-        done, rounds = list(done), []
-        while jobs := (plan or self.plan).next(self.schedules, done):
-            rounds.append([Price(job, *self.price(job, done)) for job in jobs])
-            scores = {one.job: Score(-1 / (one.offer.estimate.escrow + one.fees), None) for one in rounds[-1]}
-            done.append(Round({job.key: Finished(job, b"", job.until, score=scores[job]) for job in jobs}))
-        return Quote(rounds)
+    # --- Final states
 
     def fetch(self, task: bytes, end: End) -> Base:
         """Return the state in which a task ended, downloading it unless it is here. Raises `SolventError`."""
         if end.root not in self._ends:
             self._ends[end.root] = self._download(task, end)
-        return self._ends[end.root]._replace(task=task)
+        return self._ends[end.root]._replace(task=task)  # two tasks may end in the same state
 
     def _download(self, task: bytes, end: End) -> Base:
-        return Base(task, *fetch_end(self.client, task, end))
+        state, tensor_roots = fetch_end(self.client, task, end)
+        return Base(task, state, tensor_roots)
 
     def read_end(self, finished: Finished) -> Base:
         """Return the state in which a task of an earlier round ended. Raises `SolventError`."""
-        end = End(b"", finished.root, True) if finished.root in self._ends else find_end(self.client, finished.task)
+        if finished.root in self._ends:
+            return self._ends[finished.root]._replace(task=finished.task)
+        end = find_end(self.client, finished.task)
         if end is None:
             raise NoResult(f"the chain no longer records the location of the model of task 0x{finished.task.hex()}")
         return self.fetch(finished.task, end)
 
     def score(self, arrived: Mapping[str, Finished], threads: int) -> Round:
-        """Score the models of a round."""
+        """Score the models of a round. The round's own score is that of the best."""
         if not self.plan.is_scored:
             return Round(dict(arrived), UNSCORED)
-        measure, scored = self.plan.rule.measure, dict[str, Finished]()
-        for key, one in arrived.items():
-            scored[key] = replace(one, score=measure(self.bundles[one.job.variant], self.read_end(one).end, threads))
-        return Round(scored, Round(scored).ranking[0].score)
+        scored = {}
+        for key, finished in arrived.items():
+            state = self.read_end(finished).end
+            score = self.plan.rule.measure(self.bundles[finished.job.variant], state, threads)
+            scored[key] = replace(finished, score=score)
+        best = Round(scored).ranking[0]
+        return Round(scored, best.score)
 
     def release(self, done: Sequence[Round]) -> None:
         """Drop the states that the next round cannot start from."""
-        self._ends = {one.root: self._ends[one.root] for one in done[-1].tasks.values() if one.root in self._ends}
+        last_roots = {finished.root for finished in done[-1].tasks.values()}
+        self._ends = {root: base for root, base in self._ends.items() if root in last_roots}
 
 
 @singledispatch
 def make_builder(plan: Plan, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
     """Compile what a plan needs into a run's folder. Raises `InvalidRequest` if two variants are the same training."""
-    overrides = plan.variants.items()
-    bundles = {name: compile_for(folder / f"model-{n}", 1, values) for n, (name, values) in enumerate(overrides)}
+    bundles = {}
+    for index, (variant, overrides) in enumerate(plan.variants.items()):
+        bundles[variant] = compile_for(folder / f"model-{index}", 1, overrides)
+
     if plan.is_scored and not all(bundle.is_whole for bundle in bundles.values()):
         raise InvalidRequest("scoring needs the layers that stayed local: give the compiled folder, not its URL")
-    for (ours, one), (theirs, other) in itertools.combinations(bundles.items(), 2):
-        if one.record == other.record and (one.scalars, one.start_root) == (other.scalars, other.start_root):
+    for first, second in itertools.combinations(bundles, 2):
+        if _is_same_training(bundles[first], bundles[second]):
             raise InvalidRequest(
-                f"{ours} and {theirs} are the same training: the file does not use that setting, or an option "
+                f"{first} and {second} are the same training: the file does not use that setting, or an option "
                 "overrides it. For example, LEARNING_RATES overrides lr: compute it from a constant, and set that"
             )
     return Builder(plan, client, folder, request, bundles)
+
+
+def _is_same_training(first: Bundle, second: Bundle) -> bool:
+    return first.record == second.record and first.scalars == second.scalars and first.start_root == second.start_root
+
+
+def _find_predecessor(job: Job, done: Sequence[Round]) -> Finished | None:
+    """Return the task of this run that a job continues: the one with its key in the last finished round."""
+    if not done:
+        return None
+    return done[-1].tasks.get(job.key)
+
+
+def _imagine_round(prices: Sequence[Price]) -> Round:
+    """Return how a round ends in the dry run for a quote."""
+    finished = {}
+    for price in prices:
+        # A negative accuracy meets no stopping rule. It rises with the price, so a plan that keeps its best tasks
+        # continues with the most expensive ones.
+        score = Score(accuracy=-1 / price.escrow_and_fees, loss=None)
+        finished[price.job.key] = Finished(price.job, task=b"", step=price.job.until, score=score)
+    return Round(finished)

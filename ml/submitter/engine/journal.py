@@ -1,124 +1,277 @@
-"""A run's write-ahead journal: one JSON file, replaced atomically before each call that can cost anything."""
+"""A run's write-ahead journal: one JSON file, which is replaced atomically before each call that can cost anything.
+
+The fields of `Entry` and `Journal` are the file's keys. The journals of every release must open, so never rename one.
+"""
 
 from __future__ import annotations
 
 import fcntl
 import json
+import pkgutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, fields
+from enum import Enum, auto
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.errors import JournalUnreadable, RunBusy
-from solvent.ml.submitter.plan import Round
+from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
+from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.inputs.task_files import Hosting
+from solvent.ml.submitter.plan import Plan, Round
+from solvent.ml.submitter.request import Request
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.runtime import codec
+from solvent.runtime.pallets.tasks import TaskSpec
 
 JOURNAL_FILE = "run.json"
+BEFORE_THE_RUN = -1
+"""The `Entry.round` of a task that belongs to no round, and is listed only for its cost."""
+
+
+class EntryState(Enum):
+    """How far the submission of a task has come. `solvent.ml.submitter.engine.pay_once` takes it through both."""
+
+    SENDING = auto()
+    """The spec is journaled. The task may or may not be paid for: only the chain knows."""
+    SUBMITTED = auto()
+    """The task is on chain, and so are all the calls that belong to it."""
 
 
 @dataclass
 class Entry:
-    """A task of a run. Mutable."""
+    """A task of a run. Amounts are in nano-SOLV. Mutable."""
 
     round: int
     key: str
+    """The key of its job."""
     name: str
     task: bytes
+    """Its id."""
     escrow: int
     spec: bytes = b""
-    """Set until the submission is complete. The same spec has the same id, which the chain accepts only once."""
+    """The encoded spec while the task is being sent, and empty afterwards. This is how the file stores `state`."""
     paid: int | None = None
-    """What it has cost, once it is over: the chain prunes it in time."""
+    """Its final cost; None until it has ended. The journal keeps this, since the chain prunes old tasks."""
     is_settled: bool = False
     """Whether the interim proof that later rounds rest on has settled."""
     is_dropped: bool = False
-    """Whether the run has given it up."""
+    """Whether the run has given it up. Its cost still counts."""
     is_adopted: bool = False
     """Whether it was paid for before this run, and so outside its budget."""
+
+    @property
+    def state(self) -> EntryState:
+        return EntryState.SENDING if self.spec else EntryState.SUBMITTED
+
+    def mark_sending(self, spec: TaskSpec) -> None:
+        """Enter `EntryState.SENDING`, and keep the spec that every attempt must send."""
+        self.spec = codec.encode(spec)
+
+    def mark_submitted(self) -> None:
+        """Enter `EntryState.SUBMITTED`. From now on the chain has the spec."""
+        self.spec = b""
+
+    def read_spec(self) -> TaskSpec:
+        """Return the spec of an entry that is `EntryState.SENDING`."""
+        return codec.decode(self.spec, TaskSpec)
+
+    @property
+    def max_cost(self) -> int:
+        """The most that the task can cost: its whole escrow until it has ended."""
+        return self.escrow if self.paid is None else self.paid
+
+
+class PendingCall(NamedTuple):
+    """A call that may have been sent, and whose outcome is not journaled yet."""
+
+    nonce: int
+    max_cost: int
+    """The most that it can cost besides an escrow, in nano-SOLV."""
+
+
+class StoredPlan(NamedTuple):
+    """A plan as the journal stores it."""
+
+    class_path: str
+    """Its class, as ``module:name``."""
+    values: dict[str, Any]
+    """Its fields."""
 
 
 @dataclass
 class Journal:
-    """Everything that another process needs to resume a run, apart from the account's secret. Mutable."""
+    """All that another process needs to resume a run, but the account's secret. Amounts are in nano-SOLV. Mutable."""
 
     name: str
     chain: bytes
+    """The genesis hash."""
     account: bytes
     url: str
-    plan: tuple[str, dict[str, Any]]
-    """The plan's class, as ``module:name``, and its fields."""
+    """The node at which the run began."""
+    plan: StoredPlan
     request: dict[str, Any]
+    """The result of `describe_request`."""
     seed: int
+    """The seed of the initial weights, dropout and the order of the samples."""
     steps: tuple[int, int] | None = None
     """The part of the schedule to train, if the run began by adopting a task."""
     limit: int = 0
-    """The budget in units."""
+    """The budget."""
     covers_fees: bool = True
-    """Whether transaction fees and holders' pay count against it."""
+    """Whether `fees` count against the budget."""
     fees: int = 0
-    pending: list[tuple[int, int]] = field(default_factory=list)
-    """The nonce and the most that it can cost, of each call whose outcome is unknown. `fees` includes them."""
+    """Transaction fees and holders' pay so far, with each of the `pending` calls at its maximum."""
+    pending: list[PendingCall] = field(default_factory=list)
     entries: list[Entry] = field(default_factory=list)
     rounds: list[Round] = field(default_factory=list)
+    """The finished rounds."""
     is_finished: bool = False
     extras: dict[str, str] = field(default_factory=dict)
-    """Settings of whoever began the run, such as ``out``, the model's file."""
+    """Settings of the command or call that began the run, such as ``out``, the model's file."""
     created: float = field(default_factory=time.time)
 
     @classmethod
     def read(cls, folder: Path) -> Journal:
         """Read the journal in a run's folder. Raises `JournalUnreadable`."""
+        path = folder / JOURNAL_FILE
         try:
-            return msgspec.convert(json.loads((folder / JOURNAL_FILE).read_bytes()), cls)
+            return msgspec.convert(json.loads(path.read_bytes()), cls)
         except (OSError, ValueError) as error:
-            raise JournalUnreadable(f"{folder / JOURNAL_FILE} cannot be read ({error}): restore it") from None
+            raise JournalUnreadable(f"{path} cannot be read ({error}): restore it") from None
 
     def write(self, folder: Path) -> None:
+        """Replace the journal in a run's folder. A crash leaves either the old file or the new one."""
         write_atomically(folder / JOURNAL_FILE, json.dumps(msgspec.to_builtins(self)).encode())
 
     def set_budget(self, budget: int) -> None:
-        """Cap all that the run takes from the account, in units, including what it has paid."""
+        """Cap all that the run takes from the account, including fees and what it has paid."""
         self.limit = budget
         self.covers_fees = True
 
     def get_round(self, number: int) -> dict[str, Entry]:
-        """Return the tasks of a round that were not abandoned, by key."""
-        return {one.key: one for one in self.entries if one.round == number and not one.is_dropped}
+        """Return the tasks of a round that were not dropped, by key."""
+        return {entry.key: entry for entry in self.entries if entry.round == number and not entry.is_dropped}
+
+    @property
+    def current_round(self) -> int:
+        """The number of the first round that has not finished."""
+        return len(self.rounds)
+
+    @property
+    def current_entries(self) -> dict[str, Entry]:
+        """The tasks of the current round that were not dropped, by key."""
+        return self.get_round(self.current_round)
 
     @property
     def paid(self) -> int:
-        """Units that the tasks which are over have cost."""
-        return sum(one.paid or 0 for one in self.entries)
+        """The cost of the tasks that have ended."""
+        return sum(entry.paid for entry in self.entries if entry.paid is not None)
 
     @property
     def latest(self) -> bytes | None:
-        """The task with the best model of the latest finished round, else the first task."""
-        first = next((one.task for one in self.get_round(0).values()), None)
-        return self.rounds[-1].ranking[0].task if self.rounds else first
+        """The task with the best model of the latest finished round, or else the first task, if there is one."""
+        if self.rounds:
+            return self.rounds[-1].ranking[0].task
+        return next((entry.task for entry in self.get_round(0).values()), None)
+
+    @property
+    def public_name(self) -> str:
+        """The name that the run gives its tasks on chain; empty if they get none."""
+        return self.extras.get("public", "")
+
+    @property
+    def training_digest(self) -> str:
+        """The digest of the compiled training if `solvent.train` began the run; otherwise empty."""
+        return self.extras.get("training", "")
+
+
+# --- Plans and requests as JSON
+
+
+def describe_plan(plan: Plan) -> StoredPlan:
+    """Return a plan as the journal stores it."""
+    plan_class = type(plan)
+    return StoredPlan(f"{plan_class.__module__}:{plan_class.__qualname__}", msgspec.to_builtins(plan))
+
+
+def read_plan(journal: Journal) -> Plan:
+    """Return a journal's plan. Raises `InvalidRequest` if its class cannot be imported."""
+    class_path, values = journal.plan
+    try:
+        plan: Plan = msgspec.convert(values, pkgutil.resolve_name(class_path))
+    except (ImportError, AttributeError) as error:
+        raise InvalidRequest(f"run {journal.name!r} needs its plan {class_path} to be importable: {error}") from None
+    return plan
+
+
+def describe_request(request: Request) -> dict[str, Any]:
+    """Return a request as the journal stores it: every field by its name, and the id of its base task in hex."""
+    stored = asdict(request)
+    start = request.start
+    if start.base:
+        base_field = "continues" if start.continues else "fine_tunes"
+        stored["start"][base_field] = start.base.hex()
+    return stored
+
+
+def read_request(journal: Journal) -> Request:
+    """Return a journal's request. A field that its release did not have gets the default; an unknown one is ignored."""
+    stored = journal.request
+    values = {option.name: stored[option.name] for option in fields(Request) if option.name in stored}
+    values["start"] = _read_start(stored["start"])
+    values["hosting"] = msgspec.convert(stored["hosting"], Hosting)
+    values["readers"] = tuple(stored["readers"])
+    return Request(**values)
+
+
+def _read_start(stored: dict[str, Any]) -> Start:
+    values = dict(stored)
+    for name, value in stored.items():
+        if isinstance(value, str):  # a task's id
+            values[name] = bytes.fromhex(value)
+    return Start(**values)
+
+
+# --- The runs on this machine
 
 
 def list_runs() -> dict[Path, Journal]:
     """Return the runs on this machine by folder, the latest first."""
-    found = {}
+    journals = {}
     for path in data_path("runs").glob(f"*/{JOURNAL_FILE}"):
         with suppress(JournalUnreadable):  # it must not hide the others; opening it says what is wrong
-            found[path.parent] = Journal.read(path.parent)
-    return dict(sorted(found.items(), key=lambda one: -one[1].created))
+            journals[path.parent] = Journal.read(path.parent)
+    folders = sorted(journals, key=lambda folder: journals[folder].created, reverse=True)
+    return {folder: journals[folder] for folder in folders}
 
 
 def find_run(task: bytes) -> Path | None:
     """Return the folder of the latest run on this machine that a task belongs to."""
-    return next((path for path, run in list_runs().items() if any(one.task == task for one in run.entries)), None)
+    for folder, journal in list_runs().items():
+        if any(entry.task == task for entry in journal.entries):
+            return folder
+    return None
+
+
+def find_run_by_name(name: str) -> Path | None:
+    """Return the folder of the latest run on this machine that has a name."""
+    for folder, journal in list_runs().items():
+        if journal.name == name:
+            return folder
+    return None
 
 
 @contextmanager
 def locked(folder: Path, name: str) -> Iterator[None]:
-    """Lock a run, since two processes that advance it would pay twice. Raises `RunBusy`."""
+    """Lock a run, since two processes that advance it would pay twice. Raises `RunBusy`.
+
+    The system releases the lock when its process ends, so a crash leaves none behind.
+    """
     with (folder / "lock").open("w") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

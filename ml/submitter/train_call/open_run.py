@@ -17,14 +17,14 @@ from operator import attrgetter
 
 from solvent.ml.submitter.compat.interrupted_calls import keep_first_format
 from solvent.ml.submitter.engine.cost_cap import Cap
-from solvent.ml.submitter.engine.journal import Journal, find_run
+from solvent.ml.submitter.engine.journal import Journal, find_run, read_plan
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import is_public
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import as_compiled, tasks_folder
 from solvent.ml.submitter.plan import Stops
-from solvent.ml.submitter.run import SINGLE, Run, read_plan
+from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.confirmation import confirm_price
 from solvent.ml.submitter.train_call.deduplication import EarlierTask, RequestedTraining, read_live_task

@@ -16,9 +16,9 @@ from typing import Any
 from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.trace.wrappers import unwrap
-from solvent.ml.submitter.engine.journal import Journal, list_runs
+from solvent.ml.submitter.engine.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops
-from solvent.ml.submitter.run import Run, read_plan
+from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.fingerprint import Fingerprint, read_fingerprint, take_fingerprint
 from solvent.ml.submitter.train_call.model_origin import has_optimizer_state

@@ -19,7 +19,7 @@ from solvent.cli.task.main import command
 from solvent.cli.task.run_steps import explaining_resume
 from solvent.client import Client
 from solvent.ml.submitter import run
-from solvent.ml.submitter.engine import snapshots
+from solvent.ml.submitter.engine import pay_once, snapshots
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.engine.submission import submit_bundle
@@ -181,7 +181,7 @@ def test_who_interrupts_a_submission_is_told_how_not_to_pay_for_it_twice(
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patches:
-        patches.setattr(run, "submit_bundle", submit)
+        patches.setattr(pay_once, "submit_bundle", submit)
         stopped = train(bundle, "--part", 2, "--stop-at", 0)
     again = shlex.split(stopped.stderr.splitlines()[-1])
     assert document(CliRunner().invoke(command, [*again[2:], "--json"]))["reached"]
@@ -240,7 +240,7 @@ def test_a_part_that_became_dearer_than_agreed_is_not_submitted(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = count_tasks(market)
-    monkeypatch.setattr("solvent.ml.submitter.engine.builder.maximum_cost", lambda estimate: 1)
+    monkeypatch.setattr("solvent.ml.submitter.engine.quote.maximum_cost", lambda estimate: 1)
     refused = train(bundle, "--part", 2)
     assert (refused.exit_code, "the next task may cost" in refused.stderr) == (1, True)
     assert count_tasks(market) == known

@@ -24,8 +24,7 @@ from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
 from solvent.machine.directories import data_path
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.submitter import run as runs
-from solvent.ml.submitter.engine import retry
+from solvent.ml.submitter.engine import collector, retry
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.journal import Journal
 from solvent.ml.submitter.engine.retry import Waiting
@@ -208,7 +207,7 @@ def test_a_run_demands_a_withheld_model_if_its_budget_allows(
         return get_blob(root, max_bytes)
 
     client.get_blob = hide_manifest
-    monkeypatch.setattr(runs, "DOWNLOAD_LOOKS", 2)
+    monkeypatch.setattr(collector, "DOWNLOAD_POLLS", 2)
     said = list[str]()
     with nullcontext() if spare else pytest.raises(PartFailed, match="cannot be fetched"):
         said.extend(str(event) for event in run if isinstance(event, Waiting))
@@ -249,7 +248,7 @@ def test_a_shard_that_cannot_be_fetched_is_replaced(
         return fetch(client, task, *where)
 
     monkeypatch.setattr(shards, "fetch_end", fetch_others)
-    monkeypatch.setattr(runs, "DOWNLOAD_LOOKS", 4)
+    monkeypatch.setattr(collector, "DOWNLOAD_POLLS", 4)
     (replaced,) = [str(event) for event in run if isinstance(event, TaskReplaced)]
     assert replaced == "digits.1.1 has a state that cannot be fetched; replacing it."
     origins = client.read(proofs.ORIGINS, run.result().name)

@@ -19,8 +19,8 @@ import solvent
 from solvent.cli.ports import reserve_port
 from solvent.cli.task.main import command
 from solvent.errors import NodeUnreachable
-from solvent.ml.submitter import Request, Submitter, run
-from solvent.ml.submitter.engine import snapshots
+from solvent.ml.submitter import Request, Submitter
+from solvent.ml.submitter.engine import pay_once, snapshots
 from solvent.ml.submitter.engine.task_names import find_task
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NothingTrained
 from solvent.runtime.crypto import to_ss58
@@ -87,7 +87,7 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
     request = Request(readers=tuple(chosen))
     model, loss, optimizer = setup()
-    for module, function in ((run, "submit_bundle"), (snapshots, "look")):  # before anything is sent, and after
+    for module, function in ((pay_once, "submit_bundle"), (snapshots, "look")):  # before anything is sent, and after
         with monkeypatch.context() as patches:
             patches.setattr(module, function, interrupt)
             with pytest.raises(KeyboardInterrupt) as caught:

@@ -13,8 +13,7 @@ from solvent import Run
 from solvent.bench.market.shard_faults import REQUEST, SOURCE, InTurns
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Request, Submitter
-from solvent.ml.submitter import run as runs
-from solvent.ml.submitter.engine import retry
+from solvent.ml.submitter.engine import pay_once, retry
 from solvent.ml.submitter.errors import JournalUnreadable, PartFailed
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing import detection_guarantee
@@ -56,7 +55,7 @@ def client(stage: ReadyStage) -> Any:
 @pytest.fixture
 def logged(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     lines: list[str] = []
-    for module in (runs, detection_guarantee):
+    for module in (pay_once, detection_guarantee):
         monkeypatch.setattr(module, "log", lambda event: lines.append(str(event)))
     return lines
 
@@ -115,7 +114,7 @@ def test_an_interrupted_task_of_a_release_keeps_its_id_and_gets_the_estimate_of_
     run = start(client, bundle, add_small_verifiers(stage, client, bundle))
     census = (run.folder / CENSUS_FILE).rename(run.folder / "aside")
     run = reopen(run)
-    with mock.patch.object(runs, "submit_bundle", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    with mock.patch.object(pay_once, "submit_bundle", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
         run.submit_round()
     census.rename(run.folder / CENSUS_FILE)  # as if `solvent.train` had adopted that task into a new run
 

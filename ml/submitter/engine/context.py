@@ -1,0 +1,43 @@
+"""`RunContext`: what the stages of a run share while this process holds the run's lock."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from solvent.client import Client
+from solvent.ml.submitter.engine.budget import Budget
+from solvent.ml.submitter.engine.builder import Builder
+from solvent.ml.submitter.engine.journal import Journal
+from solvent.ml.submitter.engine.snapshots import Watcher
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch
+from solvent.ml.submitter.plan import Job
+from solvent.runtime.crypto import public_key
+
+
+class RunContext:
+    """A locked run's journal, and its connections to the chain. Mutable: the stages change the journal and `save` it.
+
+    Read the chain through ``client``, but send every call through ``budget``, which journals it first.
+    """
+
+    def __init__(self, client: Client, seed: bytes, folder: Path, journal: Journal, builder: Builder) -> None:
+        from solvent.ml.submitter.outputs.delivery import Delivery  # it imports the workers, which is slow
+
+        self.client = client
+        self.seed = seed
+        self.folder = folder
+        self.journal = journal
+        self.builder = builder
+        self.budget = Budget(client, journal, self.save, signer=public_key(seed))
+        self.key_watch = KeyWatch.of_readers(client, seed, builder.request.readers, self.budget)
+        self.delivery = Delivery(client, seed, self.budget, builder.fetch)
+        self.watcher = Watcher(client)
+
+    def save(self) -> None:
+        """Replace the journal on disk. A crash leaves either the old file or the new one."""
+        self.journal.write(self.folder)
+
+    def list_jobs(self) -> Sequence[Job]:
+        """Return the jobs of the current round; none if the plan has ended."""
+        return self.builder.plan.next(self.builder.schedules, self.journal.rounds)

@@ -1,0 +1,96 @@
+"""What becomes of a run's tasks after their round: their final cost, and whether their proofs stand.
+
+A round may start from the proofs of interim tasks before these settle. If such a proof is refuted, the run is rolled
+back to that task's round.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from solvent.extrinsics.sending import send_and_wait
+from solvent.ml.submitter.engine.context import RunContext
+from solvent.ml.submitter.engine.journal import Entry, EntryState
+from solvent.ml.submitter.engine.snapshots import look, take_snapshot
+from solvent.ml.submitter.errors import BudgetExceeded
+from solvent.ml.submitter.outputs.results import find_end
+from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.runtime.pallets import tasks
+
+
+class RefutedProof(NamedTuple):
+    """A task of a finished round that no longer has the proof from which the run went on."""
+
+    round_number: int
+    entry: Entry
+
+
+class InterimProofs(NamedTuple):
+    """The state of the interim tasks in a run's finished rounds, up to the first whose proof was refuted."""
+
+    unsettled: list[Entry]
+    refuted: RefutedProof | None
+
+
+def record_costs(context: RunContext) -> None:
+    """Journal what the tasks that have ended cost, which frees the rest of their escrows in the budget."""
+    for entry in context.journal.entries:
+        if entry.paid is not None:
+            continue
+        if entry.state is EntryState.SENDING and not entry.is_dropped:  # its submission is completed first
+            continue
+        task = context.client.read(tasks.TASKS, entry.task)
+        if task is None or task.status not in tasks.OVER:
+            continue
+        is_final = look(context.client, entry.task) is not None
+        if is_final:
+            entry.paid = paid_for(task)
+            context.save()
+
+
+def check_interim_proofs(context: RunContext) -> InterimProofs:
+    """Compare the final state roots that the journal has for interim tasks with the proofs that the chain has now."""
+    journal = context.journal
+    entries = {entry.task: entry for entry in journal.entries}
+    unsettled: list[Entry] = []
+    for round_number, finished_round in enumerate(journal.rounds):
+        for finished in finished_round.tasks.values():
+            entry = entries[finished.task]
+            if entry.is_settled or not finished.job.is_interim:
+                continue
+            end = find_end(context.client, finished.task)
+            if end is None or end.root != finished.root:
+                # This raises if the node does not know the task. Such a node refutes nothing.
+                take_snapshot(context.client, finished.task)
+                return InterimProofs(unsettled, RefutedProof(round_number, entry))
+            if entry.paid is None:
+                unsettled.append(entry)
+            else:  # it has ended in a finalized block, with this proof
+                entry.is_settled = True
+    return InterimProofs(unsettled, refuted=None)
+
+
+def roll_back(context: RunContext, round_number: int) -> None:
+    """Make a finished round the current one again, and give up the tasks of all later rounds.
+
+    The round's own tasks stay: the chain gives one whose proof was refuted to another solver. The rollback is journaled
+    last. After a crash before that, the same proof is found refuted, and cancelled tasks are not cancelled again.
+    """
+    journal = context.journal
+    later_entries = [entry for entry in journal.entries if entry.round > round_number and not entry.is_dropped]
+    for entry in later_entries:
+        task = context.client.read(tasks.TASKS, entry.task)
+        if task is None:
+            if entry.state is EntryState.SENDING:  # it never reached the chain
+                entry.paid = 0
+        elif task.status == tasks.TaskStatus.POOLED:
+            # If the budget lacks the fee, the task is trained instead, for the escrow that is counted already.
+            with suppress(BudgetExceeded):
+                send_and_wait(context.budget, context.seed, "tasks", tasks.Cancel(entry.task))
+
+    # Each call above saves the journal, so these two changes come after them all, and are written together.
+    for entry in later_entries:
+        entry.is_dropped = True
+    del journal.rounds[round_number:]
+    context.save()
