@@ -4,15 +4,32 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from solvent.certificates.evidence import Archived, Entries, Evidence, Finalized, show_hash, verify_entries
+from solvent.certificates.evidence import (
+    Archived,
+    Entries,
+    Evidence,
+    EvidenceWithPast,
+    Finalized,
+    PastEntries,
+    show_hash,
+    verify_entries,
+)
 from solvent.certificates.finality import CHAIN_KEYS, FOUNDER_KEYS
-from solvent.certificates.records import TASK_MAPS, NotSettled, hash_program, list_bases, list_programs, read_lineage
+from solvent.certificates.records import (
+    TASK_MAPS,
+    NotSettled,
+    SettledTask,
+    hash_program,
+    list_bases,
+    list_programs,
+    read_lineage,
+)
 from solvent.client import Client
-from solvent.errors import RpcFailed, WaitTimedOut
+from solvent.errors import BadAnswer, RpcFailed, WaitTimedOut
 from solvent.light import MAX_ROUNDS
 from solvent.outcomes import bytes_of_hex
 from solvent.runtime import merkle
@@ -20,10 +37,13 @@ from solvent.runtime.block import Header, NextAuthorities, genesis_header, heade
 from solvent.runtime.codec import decode
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.pallets import proofs, system, tasks
+from solvent.runtime.pallets.proofs.pools import find_milestone
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS
 from solvent.runtime.state import Map, State
 
 POLL_SECONDS = 0.5
+KEYS_PER_PROOF = 1000
+"""Nodes limit the keys of one request."""
 
 
 def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = (), timeout: float = 120.0) -> Evidence:
@@ -55,12 +75,18 @@ def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = ()
     archived = tuple(filter(None, (_read_archived(client, state, task) for task in pruned)))
     known = {hash_program(data): data for data in programs}
     named = {root: settled.id for settled in lineage.values() for root in list_programs(settled.spec)}
-    groups = (
+    fetched = (
         known.get(root) or client.read(tasks.PROGRAMS, root) or _read_pruned(client, state, task, tasks.PROGRAMS, root)
         for root, task in named.items()
     )
     genesis = genesis_header(tree.root)
-    return Evidence(name, genesis, founders, tuple(blocks), entries, archived, tuple(filter(None, groups)))
+    canonical = tuple(filter(None, fetched))
+    milestones = prove_milestones(client, head)
+    past = prove_pruned_pools(client, verify_entries(head, (*entries, milestones)), lineage)
+    if past:
+        entries = (*entries, milestones)
+        return EvidenceWithPast(name, genesis, founders, tuple(blocks), entries, archived, canonical, past)
+    return Evidence(name, genesis, founders, tuple(blocks), entries, archived, canonical)
 
 
 def prove_lineage(client: Client, head: Header, name: bytes) -> list[Entries]:
@@ -73,6 +99,29 @@ def prove_lineage(client: Client, head: Header, name: bytes) -> list[Entries]:
         bases = list_bases(task.spec, proofs.ORIGINS.get(state, task_id) or ()) if task else []
         names += [base for base in dict(bases) if base not in names]
     return groups
+
+
+def prove_milestones(client: Client, head: Header) -> Entries:
+    """Fetch the chain's milestones in the state of a block, with their proof."""
+    return _prove(client, head, [proofs.MILESTONES.key])
+
+
+def prove_pruned_pools(client: Client, state: State, lineage: Mapping[bytes, SettledTask]) -> tuple[PastEntries, ...]:
+    """Fetch the pruned pools of a lineage from the states of its milestones, as far as the node still has those."""
+    keys_by_milestone: dict[bytes, list[bytes]] = {}
+    for task in lineage.values():
+        milestone = find_milestone(state, task.id)
+        if task.drawn is None and milestone is not None:
+            keys_by_milestone.setdefault(milestone, []).append(proofs.POOLS.key(task.id))
+    past = []
+    for milestone, keys in keys_by_milestone.items():
+        with suppress(RpcFailed, BadAnswer):  # a node that began with a warp sync may not know the block
+            header = client.header(milestone)
+            for first in range(0, len(keys), KEYS_PER_PROOF):
+                entries = _prove(client, header, keys[first : first + KEYS_PER_PROOF])
+                if any(value for _, value in entries.values):
+                    past.append(PastEntries(header, entries))
+    return tuple(past)
 
 
 def _prove(client: Client, head: Header, keys: Sequence[bytes]) -> Entries:

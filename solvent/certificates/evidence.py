@@ -83,6 +83,19 @@ class Evidence(Record):
     programs: tuple[bytes, ...]
 
 
+class PastEntries(Record):
+    """Entries from the state of an earlier block, whose hash the chain keeps (`proofs.MILESTONES`)."""
+
+    header: Header
+    entries: Entries
+
+
+class EvidenceWithPast(Evidence):
+    """Evidence that also proves pools which the chain has pruned. Its last ``entries`` are the chain's milestones."""
+
+    past: tuple[PastEntries, ...]
+
+
 class _Proven:
     """A storage backend that has only the keys whose value or absence was proven."""
 

@@ -247,7 +247,8 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
     if unknown := [task for task in lineage if task.is_audited and task.drawn is None]:
         yield (
             f"The pool of verifiers is unknown for {which(unknown)}, and may have had under half of all verifier "
-            "stake. Runtime versions before 5 do not record it, and a certificate can leave it out."
+            "stake. Runtime versions before 5 do not record it, after a week only archive nodes have it, and a "
+            "certificate can leave it out."
         )
     yield from warn_of_pools(lineage)
     if own := [

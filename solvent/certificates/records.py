@@ -3,12 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from solvent.certificates.evidence import Archived, Evidence, InvalidCertificate, require, show_hash
+from solvent.certificates.evidence import (
+    Archived,
+    Entries,
+    Evidence,
+    EvidenceWithPast,
+    InvalidCertificate,
+    PastEntries,
+    require,
+    show_hash,
+    verify_entries,
+)
 from solvent.certificates.finality import Chain, verify_chain
+from solvent.runtime.block import Header, header_hash
 from solvent.runtime.pallets import groups, proofs, tasks
+from solvent.runtime.pallets.proofs.pools import find_milestone
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS, hash_record
 from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
@@ -119,6 +131,8 @@ def verify_evidence(evidence: Evidence) -> Certified:
     """Verify a certificate's evidence, and return what it proves. Raises `SolventError`."""
     chain, state = verify_chain(evidence)
     lineage = read_lineage(state, evidence.task, evidence.archived)
+    if isinstance(evidence, EvidenceWithPast):
+        lineage = add_pruned_pools(lineage, state, evidence.past)
     named = {root for settled in lineage.values() for root in list_programs(settled.spec)}
     require(len(evidence.programs) <= len(named), "the certificate has more programs than its tasks name")
     programs = {hash_program(data): data for data in evidence.programs}
@@ -157,6 +171,29 @@ def read_lineage(state: State, name: bytes, archived: Iterable[Archived] = ()) -
             )
     require(not copies, "a settlement record in the certificate belongs to none of its tasks")
     return lineage
+
+
+def add_pruned_pools(
+    lineage: Mapping[bytes, SettledTask], state: State, past: Iterable[PastEntries]
+) -> dict[bytes, SettledTask]:
+    """Return a lineage with the pools that entries of earlier blocks prove. Raises `InvalidCertificate`.
+
+    Only a task's own milestone counts. An earlier block may have the pool of another proof, or of its first draws only.
+    """
+    groups_by_header: dict[Header, list[Entries]] = {}
+    for proven in past:
+        groups_by_header.setdefault(proven.header, []).append(proven.entries)
+    past_states = {header_hash(header): verify_entries(header, proved) for header, proved in groups_by_header.items()}
+    milestones = {name: find_milestone(state, name) for name in lineage}
+    require(
+        past_states.keys() <= set(milestones.values()),
+        "a pruned pool in the certificate is not from the block that the chain keeps for its task",
+    )
+    completed = dict(lineage)
+    for name, milestone in milestones.items():
+        if milestone is not None and milestone in past_states and lineage[name].drawn is None:
+            completed[name] = replace(lineage[name], drawn=_read_pool(past_states[milestone], name))
+    return completed
 
 
 def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:

@@ -14,7 +14,7 @@ from base64 import b64encode
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash
+from solvent.certificates.evidence import Evidence, EvidenceWithPast, InvalidCertificate, require, show_hash
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object, validate_packed_size
 from solvent.certificates.pools import render_drawn
 from solvent.certificates.records import Certified, SettledTask
@@ -96,7 +96,7 @@ def _decode_evidence(encoded: memoryview) -> Evidence:
     try:
         data = binascii.a2b_base64(encoded, strict_mode=True)
         validate_packed_size(data, source)
-        evidence: Evidence = decode(data, Evidence, MAX_BYTES)
+        evidence: Evidence = decode(data, Evidence | EvidenceWithPast, MAX_BYTES)
     except (binascii.Error, CodecError):
         raise InvalidCertificate(f"{source} is malformed") from None
     return evidence

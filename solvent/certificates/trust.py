@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import math
 
-from solvent.certificates.collecting import prove_lineage
+from solvent.certificates.collecting import prove_lineage, prove_milestones, prove_pruned_pools
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash, verify_entries
 from solvent.certificates.findings import Findings, warn_of_pools
-from solvent.certificates.records import Certified, SettledTask, read_lineage
+from solvent.certificates.records import Certified, SettledTask, add_pruned_pools, read_lineage
 from solvent.client import Client
 from solvent.errors import BadAnswer
 from solvent.light import LightClient
@@ -75,14 +75,17 @@ def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: f
         require(genesis == chain.genesis, f"the checkpoint is on another chain than {show_hash(chain.genesis)}")
     require(head.number >= chain.number, f"the node has not finalized the proof block {chain.number}; try another")
     name, unconfirmed = certified.last.id, False
-    fresh = read_lineage(verify_entries(head, prove_lineage(client, head, name)), name)
+    state = verify_entries(head, [*prove_lineage(client, head, name), prove_milestones(client, head)])
+    fresh = read_lineage(state, name)
+    fresh = add_pruned_pools(fresh, state, prove_pruned_pools(client, state, fresh))
     require(fresh.keys() == certified.lineage.keys(), f"block {head.number} shows another lineage than the certificate")
     for old in certified.lineage.values():
         new = fresh[old.id]
         is_same = _lasting_facts(old) == _lasting_facts(new)
         if old.replays is not None and new.replays is not None:
             is_same = is_same and _audit_facts(old) == _audit_facts(new)
-        is_same = is_same and old.drawn in (None, new.drawn)
+        is_pool_pruned = new.drawn is None and new.checkpoints is None
+        is_same = is_same and (is_pool_pruned or old.drawn in (None, new.drawn))
         require(is_same, f"block {head.number} shows another settlement of task {show_hash(old.id)}")
         unconfirmed |= old.replays is not None and new.replays is None and old.record is None
     findings = Findings()
@@ -94,6 +97,8 @@ def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: f
     )
     left_out = [fresh[task.id] for task in certified.lineage.values() if task.drawn is None]
     findings.warnings += warn_of_pools(left_out)
+    if any(task.drawn is not None and fresh[task.id].drawn is None for task in certified.lineage.values()):
+        findings.warnings.append("The chain has pruned the pool of verifiers, and only an archive node can confirm it.")
     if unconfirmed:
         findings.warnings.append("The chain has pruned the audits and checkpoints, so the node cannot confirm them.")
     return findings

@@ -38,7 +38,7 @@ export function assurancePanel(task) {
       [
         ["detection", h("span", { class: "num" }, chance(assurance.detection))],
         ["solver's stake", p.amount(assurance.loss)],
-        ["stake in the draw", pool ? h("span", { class: "num" }, shareOf(pool.stake, pool)) : "not recorded"],
+        ["stake in the draw", pool ? h("span", { class: "num" }, shareOf(pool.stake, pool)) : "unknown"],
       ],
       "columns",
     ),

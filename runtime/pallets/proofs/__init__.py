@@ -33,7 +33,7 @@ from solvent.runtime.pallets.proofs.lineage import (
     ORIGINS, Footing, Origin, Shared, StartTraced, TraceStart, WrongOrigin, find_end, find_footing,
 )
 from solvent.runtime.pallets.proofs.losses import LOSSES, Loss, LossKey, share_of
-from solvent.runtime.pallets.proofs.pools import POOLS, SHORTAGES, DrawnPool, Shortage
+from solvent.runtime.pallets.proofs.pools import MILESTONES, POOLS, SHORTAGES, DrawnPool, Shortage
 from solvent.runtime.pallets.proofs.sampling import OpenSample, SegmentWitness, TakeShare, is_share_offered
 from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares, list_shares
 from solvent.runtime.pallets.proofs.storage import (

@@ -6,17 +6,21 @@ any audit is better than none, and the record says so.
 
 A wait discards a beacon that is already public. So whoever can cause one can have a draw repeated until it likes the
 result, and only stake may decide about it: under a least *number* of verifiers, the smallest bond could.
+
+The record is pruned with the task's proof, and can still be proved then: the chain keeps the hash of a block whose
+state has it (`MILESTONES`), and archive nodes serve that state. One such block does for all tasks of a week.
 """
 
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, Hash, Record, replace
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
 from solvent.runtime.pallets.proofs.storage import PALLET, Board
 from solvent.runtime.pallets.tasks import Pool, Task
 from solvent.runtime.pallets.tasks.pool import count_towards_floor
-from solvent.runtime.state import Map, State
+from solvent.runtime.state import Map, State, Value
 
 
 class DrawnPool(Record):
@@ -41,8 +45,10 @@ class Shortage(Record):
 
 
 POOLS: Map[bytes, DrawnPool] = PALLET.map("pools", Hash, DrawnPool)
-"""Task -> the worst pool of its latest proof. A settled task keeps it for ever, for certificates. There is none if
-nobody was drawn, or somebody was drawn before runtime version 5."""
+"""Task -> the worst pool of its latest proof. There is none if nobody was drawn, or somebody was drawn before runtime
+version 5."""
+MILESTONES: Value[tuple[tuple[int, bytes], ...]] = PALLET.value("milestones", tuple[tuple[U63, Hash], ...], ())
+"""Numbers and hashes of blocks, the oldest first, whose states together have the pools of all pruned settled tasks."""
 SHORTAGES: Map[bytes, Shortage] = PALLET.map("shortages", Hash, Shortage)
 """Task -> the wait of its latest proof, if that has had to wait."""
 
@@ -95,10 +101,21 @@ def forget_draws(state: State, name: bytes) -> None:
     SHORTAGES.delete(state, name)
 
 
+def find_milestone(state: State, name: bytes) -> bytes | None:
+    """Return the hash of the first milestone since a task settled, whose state has its pool; None if there is none."""
+    permanent = SETTLEMENT_HASHES.get(state, name)
+    if permanent is None:
+        return None
+    return next((block for number, block in MILESTONES.get(state) if number >= permanent.block), None)
+
+
 def _forget(state: State, name: bytes, task: Task) -> None:
-    SHORTAGES.delete(state, name)
-    if task.status != tasks.TaskStatus.SETTLED:
-        POOLS.delete(state, name)
+    if task.status == tasks.TaskStatus.SETTLED and POOLS.contains(state, name) and not find_milestone(state, name):
+        parent = system.NUMBER.get(state) - 1
+        parent_hash = system.block_hash(state, parent)
+        assert parent_hash is not None
+        MILESTONES.put(state, (*MILESTONES.get(state), (parent, parent_hash)))
+    forget_draws(state, name)
 
 
 tasks.FORGETTERS.append(_forget)

@@ -9,7 +9,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import TOKEN
 
-REMAINS = {("tasks", "tasks"), ("proofs", "results"), ("proofs", "settlement_hashes"), ("proofs", "pools")}
+REMAINS = {("tasks", "tasks"), ("proofs", "results"), ("proofs", "settlement_hashes")}
 """What is left of each settled task."""
 BOUNDED = {("system", "links"), ("disputes", "replays")}
 """Hashes of the latest 4096 blocks, and one figure for everybody who had a dispute of late."""
@@ -43,5 +43,5 @@ def test_nothing_grows_with_the_tasks_that_have_ended_but_what_remains_of_settle
     assert REMAINS <= grown <= REMAINS | BOUNDED
     for item in REMAINS:
         assert after[item].entries - before[item].entries == many - few
-    left = sum(after[item].bytes - before[item].bytes for item in REMAINS)
+    left = sum(after[item].bytes - before[item].bytes for item in (*REMAINS, ("proofs", "milestones")))
     assert left < 1000 * (many - few)

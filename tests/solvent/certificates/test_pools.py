@@ -10,15 +10,20 @@ from unittest import mock
 import pytest
 from click.testing import CliRunner
 
+from solvent.bench.market.growth import forgetting_after
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.bench.market.harness.market import BOND
 from solvent.certificates import InvalidCertificate, collecting, verify_folder
+from solvent.certificates.evidence import EvidenceWithPast, PastEntries
 from solvent.certificates.records import TASK_MAPS
 from solvent.certificates.statement import CERTIFICATE_FILE, POOL_PREDICATE_TYPE, PREDICATE_TYPE
 from solvent.cli.verify import command
-from solvent.runtime.pallets import balances, proofs
-from tests.solvent.certificates.chains import PLAN, edit_statement, start_development
+from solvent.errors import RpcFailed
+from solvent.runtime.codec import replace
+from solvent.runtime.pallets import balances, proofs, system
+from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
+from tests.solvent.certificates.chains import PLAN, edit_statement, read_evidence, start_development, write_evidence
 from tests.solvent.certificates.conftest import Settled
 
 RICH = "//Rich"
@@ -98,3 +103,46 @@ def test_a_certificate_of_version_4_says_that_its_pool_is_unknown(tmp_path: Path
     assert verified.ok
     assert f"{UNKNOWN} the task" in " ".join(verified.findings.warnings)
     assert (statement["predicateType"], "pool" in statement["predicate"]["tasks"][0]) == (PREDICATE_TYPE, False)
+
+
+def test_a_pruned_pool_is_proved_by_an_archive_node_and_unknown_elsewhere(tmp_path: Path) -> None:
+    site = start_development(tmp_path)
+    with forgetting_after(system.RULES_VERSION, 40):
+        first = site.settle()
+        name = site.settle(PLAN._replace(base=first))
+        fresh = site.certify(name, tmp_path / "fresh")
+        site.market.play(lambda: False, 45)
+    state = site.market.state
+    assert not list(proofs.POOLS.keys(state))
+    assert len(proofs.MILESTONES.get(state)) == 1, "one block has the pools of both tasks"
+
+    folder = site.certify(name, tmp_path / "archive")
+    assert read_statement(folder)["predicate"]["tasks"] == read_statement(fresh)["predicate"]["tasks"]
+    assert "pool" not in " ".join(verify_folder(folder, client=site.client, now=0).findings.warnings)
+
+    evidence = read_evidence(folder)
+    assert isinstance(evidence, EvidenceWithPast)
+    settled = SETTLEMENT_HASHES.get(state, name)
+    assert settled is not None
+    too_early = site.client.header(site.client.block_hash(settled.block - 1))
+    entries = collecting._prove(site.client, too_early, [proofs.POOLS.key(name)])
+    for forged, message in (
+        (PastEntries(too_early, entries), "not from the block that the chain keeps"),
+        (PastEntries(evidence.past[0].header, entries), "does not match the state root"),
+    ):
+        write_evidence(folder, replace(evidence, past=(forged,)))
+        with pytest.raises(InvalidCertificate, match=message):
+            verify_folder(folder, site.genesis)
+
+    [(_, milestone)] = proofs.MILESTONES.get(state)
+
+    def prune(method: str, params: tuple[object, ...], result: object) -> object:
+        if method == "state_getReadProof" and params[1] == "0x" + milestone.hex():
+            raise RpcFailed(4003, "the state was pruned")
+        return result
+
+    site.client._transport.lie = prune  # type: ignore[attr-defined]
+    renewed = verify_folder(fresh, client=site.client, now=0)
+    assert "only an archive node can confirm it" in " ".join(renewed.findings.warnings)
+    reduced = verify_folder(site.certify(name, tmp_path / "pruned"), site.genesis)
+    assert f"{UNKNOWN} all 2 tasks" in " ".join(reduced.findings.warnings)

@@ -65,7 +65,7 @@ def test_of_a_settled_task_remains_what_it_takes_to_fetch_its_model_and_to_go_on
     market.submit(SUBMITTER, tasks.Name(market.task, "digits"))
     before, manifest = market.record, market.registration().manifest
     market.skip(30)
-    assert stored(market) == {"tasks", "names", "results", "settlement_hashes", "pools"}
+    assert stored(market) == {"tasks", "names", "results", "settlement_hashes"}
     left = market.record
     assert (left.spec, left.final_root, left.solver) == (before.spec, before.final_root, before.solver)
     assert before.payments
@@ -146,7 +146,7 @@ def test_a_demand_for_a_state_is_forgotten_with_its_task() -> None:
         market.give_verdict(one)
     market.until("settled")
     market.skip(60)
-    assert stored(market) == {"tasks", "results", "settlement_hashes", "pools"}
+    assert stored(market) == {"tasks", "results", "settlement_hashes"}
 
 
 def test_tolerant_tasks_are_forgotten_with_their_profiles_and_reports() -> None:
@@ -157,7 +157,7 @@ def test_tolerant_tasks_are_forgotten_with_their_profiles_and_reports() -> None:
     settled = Tolerant().to_settled()
     assert {"profiles", "findings", "reports"} <= stored(settled)
     settled.skip(30)
-    assert stored(settled) == {"tasks", "results", "settlement_hashes", "pools"}
+    assert stored(settled) == {"tasks", "results", "settlement_hashes"}
 
 
 def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None:
@@ -172,7 +172,7 @@ def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None
     market.until_decided()
     market.until("settled", 90)
     market.skip(40)
-    assert stored(market) == {"tasks", "results", "settlement_hashes", "pools"}
+    assert stored(market) == {"tasks", "results", "settlement_hashes"}
 
 
 def test_tasks_of_version_1_are_taken_over_a_few_in_each_block(monkeypatch: pytest.MonkeyPatch) -> None:
