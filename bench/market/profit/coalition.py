@@ -37,15 +37,16 @@ CONDUCTS: dict[str, dict[str, Any]] = {
     "states only on demand": {"shares": False},
     "no model": {"shares_model": False, "delivers": False},
     "needless demands": {},  # `model_demands`
-    "no replay": {"verifier": VerifierStrategy(replays=False, invents_profiles=True)},
-    "half of the replays": {"verifier": VerifierStrategy(skips=True)},
-    "half of the replays, leaves if sampled": {"verifier": VerifierStrategy(skips=True, leaves=True)},
-    "false verdicts": {"verifier": VerifierStrategy(errs=True, errs_profiling=True)},
-    "passes false proofs": {"verifier": VerifierStrategy(acquits=True)},
+    "no replay": {"replays": False, "invents_profiles": True},
+    "half of the replays": {"skips": True},
+    "half of the replays, leaves if sampled": {"skips": True, "leaves": True},
+    "false verdicts": {"errs": True, "errs_profiling": True},
+    "passes false proofs": {"acquits": True},
     "blind receipts": {"signs_blindly": True},
     "false challenges": {"whistleblower": WhistleblowerStrategy(errs=True)},
 }
-"""The arguments of the harness's ``set_conduct`` for each of `CHEATS`."""
+"""The arguments of the harness's ``set_conduct`` for each of `CHEATS`; for a verifier's, those of its
+`VerifierStrategy`, so that several of them combine."""
 ATTEMPTS = 4
 """How often arguments are generated for a call, until it succeeds."""
 REFUSALS = 3
@@ -113,13 +114,15 @@ class Coalition:
                 self._instruct(name, role, may_dispute=index < max(DISPUTING, world.setting.challengers))
 
     def _instruct(self, name: str, role: str, may_dispute: bool) -> None:
-        """Give a member's worker the cheats of its role."""
+        """Give a member's worker all the cheats of its role. The judge counts on none being left out."""
         conduct: dict[str, Any] = {}
-        for tactic in self.tactics:
-            if tactic.how in CHEATS[role] and (may_dispute or tactic.how != "false verdicts"):
-                conduct |= CONDUCTS[tactic.how]
+        for cheat in filter(self.does, CHEATS[role]):
+            if may_dispute or cheat != "false verdicts":
+                conduct |= CONDUCTS[cheat]
         if role == "solver" and self.does(LAST_SEGMENT):
-            conduct["false_segments"] = frozenset({self.world.setting.segments})
+            conduct["false_segments"] = {*conduct.get("false_segments", ()), self.world.setting.segments}
+        if role == "verifier" and conduct:
+            conduct = {"verifier": VerifierStrategy(**conduct)}
         self.market.set_conduct(name, filter=self._filter, **conduct)
 
     def does(self, cheat: str) -> bool:
@@ -279,8 +282,9 @@ class Coalition:
         for first in range(1, tactic.size + 1, REPEATS_PER_BLOCK):
             if min(refusals.values()) >= REFUSALS:
                 break
+            end = min(first + REPEATS_PER_BLOCK, tactic.size + 1)
             with copy.block():
-                for kind, number in product(kinds, range(first, first + REPEATS_PER_BLOCK)):
+                for kind, number in product(kinds, range(first, end)):
                     if refusals[kind] < REFUSALS:
                         who, sender = senders[number % len(senders)]
                         call = self.generator.generate_numbered(kind, sender, number)
