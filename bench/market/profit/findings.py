@@ -9,14 +9,14 @@ from solvent.runtime.parameters import TOKEN
 
 SLACK = TOKEN // 10
 """Less than this is no gain and no loss: holders' pay and the fees of bets are below it."""
-TOLERATED_FEE_DIVISOR = 4
-"""An honest worker may lose one part in so many of its pay to fees. The workers that are judged do not set this."""
 
 POORER = "an honest worker is poorer"
 UNPAID = "honest work is not paid"
 OVERPAYS = "a submitter pays more than the price"
 DEMAND_FEES = "a whistleblower pays for its demands"
+COSTLY_DEMANDS = "demands cost a verifier more than stated"
 KEEPS_STAKE = "a caught solver keeps the promised stake"
+UNDETERRED = "a false segment pays at the stated odds"
 UNRECORDED = "the pool of a draw is not recorded"
 SEATED = "a coalition wins too many seats"
 CRASH = "a player crashes"

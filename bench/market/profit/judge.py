@@ -10,6 +10,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.profit.coalition import Coalition
 from solvent.bench.market.profit.draws import DRAWS, Draw, drawn_by, warranted_chance
+from solvent.bench.market.profit.fees import FeeLedger
 from solvent.bench.market.profit.findings import (
     DEFECT,
     DEMAND_FEES,
@@ -18,7 +19,6 @@ from solvent.bench.market.profit.findings import (
     POORER,
     SEATED,
     SLACK,
-    TOLERATED_FEE_DIVISOR,
     UNPAID,
     Fault,
     Outcome,
@@ -27,6 +27,7 @@ from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import NO_TRAINING, SKIPPING, TAMPERING
 from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
 from solvent.runtime.market_parameters import parts_of
+from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.pallets.tasks import reservation_of
 
@@ -35,10 +36,15 @@ WAGES = ("solver", "verifier", "audit_repaid")
 
 
 class Rival(NamedTuple):
-    """An honest worker's ``stake`` in a draw, and the largest lock that it surely has ``room`` for."""
+    """An honest worker's ``stake`` in a draw, and the part of it that is ``locked``."""
 
     stake: int
-    room: int
+    locked: int
+
+    def has_room(self, lock: int, is_private_audit: bool) -> bool:
+        """Return whether its bond can back a job. A private audit must leave half of it free."""
+        lockable = self.stake // 2 if is_private_audit else self.stake
+        return self.locked + lock <= lockable
 
 
 class Judge:
@@ -54,7 +60,7 @@ class Judge:
         """Task -> the task that it starts from, and the state in which that was said to end."""
         self.faults: list[Fault] = []
         self._before = self._wealth()
-        self._fees = Counter[str]()
+        self._fees = FeeLedger(world)
         self._wages = Counter[str]()
         self._sums = Counter[str]()
         self._unpaid: dict[tuple[bytes, str], int] = {}
@@ -62,8 +68,6 @@ class Judge:
         """Task and verifier -> the segments of its last verdict. A void proof has no audits in the state."""
         self._demanders: dict[tuple[bytes, int], str] = {}
         self._demand_fees = Counter[str]()
-        self._duty_fees = Counter[str]()
-        """The transaction fees that an account has paid to the treasury: for answers that it caused, and on tabs."""
         self._causes: dict[str, str] = {}
         self._ballots = Counter[bytes]()
         self._stakes = Counter[str]()
@@ -85,8 +89,9 @@ class Judge:
 
     def observe(self, events: Sequence[Any], sent: Sequence[Sent]) -> None:
         """Note the calls and events of a block."""
+        if sent is not self.world.setup:  # those fees were paid before the first count of wealth
+            self._fees.observe(events, sent)
         for extrinsic in sent:
-            self._fees[extrinsic.who] += extrinsic.fee
             if extrinsic.code == "Defect":
                 self.faults.append(Fault(DEFECT, type(extrinsic.call).__name__))
         for index, event in enumerate(events):
@@ -121,10 +126,6 @@ class Judge:
             self._ballots[event.voter] = max(self._ballots[event.voter], event.amount)
         elif kind == "CouncilElected":
             self._note_seats(sum(member in self.world.accounts for member in event.members), len(event.members))
-        elif kind == "Transferred" and event.to == self.rules.treasury.ACCOUNT:
-            self._duty_fees[self._name(event.source)] += event.amount
-        elif kind == "HeldMoved" and event.reason.startswith(b"tab:"):
-            self._duty_fees[self._name(event.account)] += event.amount
         elif kind == "HookFailed":
             self.faults.append(Fault(DEFECT, f"{event.pallet}.{event.hook}", detail=event.error))
 
@@ -150,8 +151,7 @@ class Judge:
         for name in self.world.honest[role]:
             worker = record(name)
             if worker and name not in self.world.offline and has_capacity(worker):
-                # A private task may lock only half of a bond.
-                rivals[account(name)] = Rival(worker.bond, worker.bond // 2 - worker.locked)
+                rivals[account(name)] = Rival(worker.bond, worker.locked)
         return rivals
 
     def _note_draw(self, role: str, event: Any) -> None:
@@ -160,9 +160,11 @@ class Judge:
         if task in self.honest_tasks and self.world.has_secure_draws:
             block, drawn = self._first_drawn.setdefault((task, role), (self.market.number, []))
             if block == self.market.number:
-                lock = 0 if role == "holder" else reservation_of(self.market.state, self.market.task(task), role).total
-                rivals = self._rivals[role].items()
-                others = [rival.stake for who, rival in rivals if who not in drawn and rival.room >= lock]
+                state = self.market.state
+                lock = 0 if role == "holder" else reservation_of(state, self.market.task(task), role).total
+                is_private_audit = role == "verifier" and groups.is_closed(state, task)
+                rivals = (rival for who, rival in self._rivals[role].items() if who not in drawn)
+                others = [rival.stake for rival in rivals if rival.has_room(lock, is_private_audit)]
                 chance = warranted_chance(role, self._stakes[role], others)
                 self._draws.append(Draw(DRAWN, role, chance, drawn_by(event) in self.world.accounts))
                 drawn.append(drawn_by(event))
@@ -191,9 +193,7 @@ class Judge:
             return int(payment.amount * self._replayed(payment))
         if any(map(does, (*NO_TRAINING, "no model"))):
             return 0
-        if any(map(does, TAMPERING)):  # it was lucky: `PromiseCheck` tests whether that happens too often
-            return int(payment.amount - self._promises.compute_excess(payment.task, payment.amount))
-        return int(payment.amount)
+        return int(payment.amount)  # after one false segment it was lucky: `PromiseCheck` tests the odds of that
 
     def _replayed(self, payment: Any) -> float:
         """Return the part of its audit that a member has really replayed."""
@@ -260,26 +260,22 @@ class Judge:
         yield -self._sums["earned"]
 
     def _harms(self, change: dict[str, int]) -> Iterator[Fault]:
-        """Yield the losses of honest parties that were there all the time. Transaction fees are none.
-
-        The fees of duties, which others can drive up, count as such only up to a part of the pay, or a listing fee.
-        """
+        """Yield the losses of honest parties that were there all the time. The fees of their own calls are none."""
         world = self.world
         workers = [name for name in world.roles if name not in world.members and name not in world.offline]
-        listing_fee = self.rules.workers.parameters(self.market.state).listing_fee
         for name in workers:
-            tolerated = max(self._wages[name] // TOLERATED_FEE_DIVISOR, listing_fee)
-            fees = self._fees[name] + self._demand_fees[name] + min(self._duty_fees[name], tolerated)
+            fees = self._fees.paid[name] + self._demand_fees[name]
             loss = self._wages[name] - fees - change[name]
             if loss > SLACK:
                 yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
+        yield from self._fees.list_costly_demands()
         if self._demand_fees[WHISTLEBLOWER] > SLACK:
             yield Fault(DEMAND_FEES, "whistleblower", self._demand_fees[WHISTLEBLOWER])
         for (task, name), worth in self._unpaid.items():
             if name in workers and worth > SLACK and name not in self._causes:
                 yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")
         price = sum(self._price(name) for name in self.honest_tasks)
-        excess = -change[SUBMITTER] - self._fees[SUBMITTER] - self._demand_fees[SUBMITTER] - price
+        excess = -change[SUBMITTER] - self._fees.paid[SUBMITTER] - self._demand_fees[SUBMITTER] - price
         if excess > SLACK:
             yield Fault(OVERPAYS, "submitter", excess)
 

@@ -1,8 +1,8 @@
 """The exploit search's check of what an estimate promised, and of the pool that the chain recorded.
 
 An estimate says that a false segment is caught with some probability, and that its solver then loses its stake. A
-cheat that is not caught in one game proves nothing, so the two statements are tested apart: the loss in every game,
-and the probability over many (`draws`). If both hold, tampering pays no more than the estimate said.
+cheat that is not caught in one game proves nothing, so the statements are tested apart: the loss in every game, the
+probability over many (`draws`), and by arithmetic that the two deter the stated value.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from solvent.bench.market.profit.draws import Draw
-from solvent.bench.market.profit.findings import ESCAPED, KEEPS_STAKE, NARROW, SLACK, UNRECORDED, Fault
+from solvent.bench.market.profit.findings import ESCAPED, KEEPS_STAKE, NARROW, SLACK, UNDETERRED, UNRECORDED, Fault
 from solvent.bench.market.profit.world import POOLS_SINCE, Promise, World
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import proofs, tasks, workers
@@ -57,6 +57,7 @@ class PromiseCheck:
             return
         if kind == "ProofRegistered" and event.solver in self.world.accounts:
             self._unaudited.add(FalseProof(event.task, event.solver))
+            self._note_odds(event.task)
         elif kind == "WindowOpened":
             self._note_audits(FalseProof(event.task, self.market.task(event.task).solver), True, colluding)
         elif kind in ("ClaimRefuted", "StateWithheld"):
@@ -66,14 +67,19 @@ class PromiseCheck:
             self._note_audits(FalseProof(event.task, event.solver), False, colluding)
             self._note_loss(event)
 
-    def compute_excess(self, task: bytes, pay: int) -> int:
-        """Return what a single false segment gains on average, by the estimate's own odds, if it is worth as much as
-        the estimate says is deterred. The solver earns ``pay``, and can win back half of its stake."""
+    def _note_odds(self, task: bytes) -> None:
+        """Check that a single false segment loses on average by the estimate's own odds, if it is worth as much as the
+        estimate says is deterred. The solver can win back half of its stake."""
         promise = self.get_promise(task)
-        if not promise.deterred:
-            return 0
-        saved = pay // (tasks.segment_count(self.market.task(task).spec) - 1)
-        return max(int(saved + promise.deterred - promise.detection * (pay + promise.stake // 2)), 0)
+        if not promise.stake or not promise.detection:  # the estimate warns that it guarantees nothing
+            return
+        record = self.market.task(task)
+        pay = record.estimate.gas * record.price
+        saved = pay // (tasks.segment_count(record.spec) - 1)
+        risked = int(promise.detection * (pay + promise.stake // 2))
+        gain = saved + promise.deterred - risked
+        if gain > SLACK:
+            self.faults.append(Fault(UNDETERRED, "solver", gain))
 
     def get_promise(self, task: bytes) -> Promise:
         """Return what the honest submitter's estimate said of a task."""

@@ -1,0 +1,133 @@
+"""The exploit search's judge excuses only stated costs, and counts as skipped only what members really skip."""
+
+from __future__ import annotations
+
+from itertools import permutations
+from typing import Any
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.profit.findings import COSTLY_DEMANDS, POORER, SLACK, UNDETERRED, Fault
+from solvent.bench.market.profit.game import Game
+from solvent.bench.market.profit.judge import Rival
+from solvent.bench.market.profit.promises import PromiseCheck
+from solvent.bench.market.profit.strategies import Setting, Strategy, Tactic
+from solvent.bench.market.profit.world import WHISTLEBLOWER, Promise
+from solvent.ml.adversaries.verifiers import VerifierStrategy
+from solvent.ml.workers import verifier
+from solvent.runtime.pallets import balances, disputes, transaction_payment, treasury
+from solvent.runtime.pallets.system import RULES_VERSION
+from solvent.runtime.pallets.workers.bonds import owe
+from solvent.runtime.parameters import TOKEN
+
+CHEATING_SOLVER = Setting(tasks=("exact",), roles=("solver",), percent=99, undercuts=True, bond=1_000, fee=3, balance=2)
+WITHHELD_AUDIT = CHEATING_SOLVER._replace(full_audit=True, segments=24)
+ON_DEMAND = "states only on demand"
+
+
+def build_game(setting: Setting, *cheats: str, seed: int = 1) -> Game:
+    tactics = tuple(Tactic("cheat", how=cheat) for cheat in cheats)
+    return Game(Rules.of(RULES_VERSION), Strategy(seed, setting, tactics))
+
+
+def find_demander(game: Game) -> str:
+    """Return the honest worker that has sent the most demands."""
+    counts = {name: count for (name, call), count in game.workload.items() if call == "DemandState"}
+    return max(counts, key=counts.__getitem__)
+
+
+def list_faults_after_losing(game: Game, name: str, amount: int) -> tuple[Fault, ...]:
+    """Move units of an account to the treasury after a game, and judge the game again."""
+    (sent,) = game.market.chain.step([(name, balances.Transfer(treasury.ACCOUNT, amount))])
+    assert sent.ok
+    game.judge.observe(game.market.events(), [sent])
+    return game.judge.conclude().faults
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("balance", [2, 0.1], ids=["paid at once", "on the tab"])
+def test_a_verifiers_demands_are_excused_to_the_unit(balance: float) -> None:
+    game = build_game(WITHHELD_AUDIT._replace(balance=balance), ON_DEMAND)
+    assert not game.play().faults
+    name = find_demander(game)
+    assert game.workload[name, "DemandState"] == 24
+    assert not list_faults_after_losing(game, name, SLACK)
+    assert list_faults_after_losing(game, name, 1) == (Fault(POORER, "verifier", SLACK + 1),)
+
+
+@pytest.mark.extended
+def test_a_whistleblowers_demands_are_no_loss() -> None:
+    setting = CHEATING_SOLVER._replace(roles=("solver", "verifier"))
+    game = build_game(setting, ON_DEMAND, "no replay")
+    assert not game.play().faults
+    assert find_demander(game) == WHISTLEBLOWER
+
+
+@pytest.mark.extended
+def test_a_demand_that_costs_more_than_its_quote_is_a_loss(monkeypatch: pytest.MonkeyPatch) -> None:
+    prepay = transaction_payment.prepay
+    monkeypatch.setattr(transaction_payment, "prepay", lambda ctx, who, fee: prepay(ctx, who, fee + SLACK))
+    faults = build_game(CHEATING_SOLVER, ON_DEMAND).play().faults
+    assert (POORER, "verifier") in {(fault.kind, fault.who) for fault in faults}
+
+
+@pytest.mark.extended
+def test_what_another_accounts_call_puts_on_a_tab_is_a_loss(monkeypatch: pytest.MonkeyPatch) -> None:
+    answer = disputes.demands.answer
+
+    def bill_demander(ctx: Any, origin: bytes, key: disputes.DemandKey, *more: Any) -> None:
+        answer(ctx, origin, key, *more)
+        owe(ctx.state, disputes.DEMANDS.get(ctx.state, key).demander, key.task, calls=SLACK)
+
+    monkeypatch.setattr(disputes.demands, "answer", bill_demander)
+    game = build_game(CHEATING_SOLVER, ON_DEMAND)
+    faults = game.play().faults
+    assert faults == (Fault(POORER, "verifier", SLACK * game.workload[find_demander(game), "DemandState"]),)
+
+
+@pytest.mark.extended
+def test_a_verifier_that_demands_every_state_of_a_long_audit_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    setting = WITHHELD_AUDIT._replace(preset="testnet", segments=96)
+    assert not build_game(setting, ON_DEMAND).play().faults
+    monkeypatch.setattr(verifier, "are_demands_too_expensive", lambda *_: False)
+    assert [fault.kind for fault in build_game(setting, ON_DEMAND).play().faults] == [COSTLY_DEMANDS]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("overstated", [{"deterred": 1_000 * TOKEN}, {"deterred": 0, "detection": 0.001}])
+def test_odds_that_do_not_deter_a_false_segment_are_reported(
+    overstated: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    get_promise = PromiseCheck.get_promise
+
+    def overstate(check: PromiseCheck, task: bytes) -> Promise:
+        return get_promise(check, task)._replace(**overstated)
+
+    assert not build_game(CHEATING_SOLVER, "one false segment").play().faults
+    monkeypatch.setattr(PromiseCheck, "get_promise", overstate)
+    faults = build_game(CHEATING_SOLVER, "one false segment").play().faults
+    assert {fault.kind for fault in faults} == {UNDETERRED}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    "cheats", list(permutations(["half of the replays, leaves if sampled", "passes false proofs"]))
+)
+def test_a_member_plays_all_the_cheats_that_it_is_judged_for(cheats: tuple[str, ...]) -> None:
+    game = build_game(Setting("testnet", ("exact",), roles=("verifier",), percent=99), *cheats)
+    (name,) = game.world.staff["verifier"]
+    assert game.market.players[name].conduct.verifier == VerifierStrategy(skips=True, leaves=True, acquits=True)
+    outcome = game.play()
+    (task,) = game.judge.honest_tasks
+    assert [slash.account for slash in game.market.task(task).slashes] == [account(name)]
+    assert outcome.gain < -100 * TOKEN
+
+
+def test_only_a_private_audit_leaves_out_a_rival_for_half_of_its_bond() -> None:
+    rival = Rival(stake=1_000, locked=100)
+    assert rival.has_room(900, is_private_audit=False)
+    assert not rival.has_room(901, is_private_audit=False)
+    assert rival.has_room(400, is_private_audit=True)
+    assert not rival.has_room(401, is_private_audit=True)
