@@ -32,6 +32,8 @@ FEWEST_LOSING = 3
 FEWEST_GAINING = 20
 """Games with a gain or a loss that a finding takes. A run of luck has no variance, so no t-test sees through it: a
 cheat that is caught every other time wins so many games in a row once in a million."""
+FEWEST_AT_THE_END = 6
+"""The same after the last game of a test, so that a gain that comes in few games is a finding too."""
 ERRORS = 4.0
 """Standard errors by which the mean gain must exceed the slack."""
 
@@ -89,7 +91,8 @@ def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
         if fmean(at_best) <= SLACK and played >= (IDLE_GAMES if is_idle else FEWEST_LOSING):
             break
         gains = [gain for gain in _list_gains(outcomes, taken or 0) if abs(gain) > SLACK]
-        if len(gains) >= FEWEST_GAINING and fmean(gains) - ERRORS * stdev(gains) / sqrt(len(gains)) > SLACK:
+        fewest = FEWEST_GAINING if played < MOST_GAMES else FEWEST_AT_THE_END
+        if len(gains) >= fewest and fmean(gains) - ERRORS * stdev(gains) / sqrt(len(gains)) > SLACK:
             return suspicion._replace(amount=int(sum(gains) / played), detail=f"the mean of {played} games")
     return None
 

@@ -25,7 +25,6 @@ from solvent.bench.market.profit.strategies import (
     Strategy,
     Tactic,
     Trigger,
-    list_changes,
 )
 from solvent.runtime.parameters import PRESETS
 
@@ -308,8 +307,9 @@ def simplify(strategy: Strategy) -> Iterator[Strategy]:
     setting = strategy.setting
     tactics = strategy.tactics
     for name in ("tensors", "segments"):
-        if name in list_changes(setting):
-            yield strategy._replace(setting=setting._replace(**{name: Setting._field_defaults[name]}))
+        default = Setting._field_defaults[name]
+        if getattr(setting, name) > default:
+            yield strategy._replace(setting=setting._replace(**{name: default}))
     for index, tactic in enumerate(tactics):
         half = len(tactic.calls) // 2
         if half:

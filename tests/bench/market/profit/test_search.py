@@ -32,6 +32,7 @@ from solvent.bench.market.profit.findings import (
     Outcome,
 )
 from solvent.bench.market.profit.game import Game
+from solvent.bench.market.profit.sampling import simplify
 from solvent.bench.market.profit.search import Search, replay_command, run, search
 from solvent.bench.market.profit.skipped_replays import SETTING, play_skipping
 from solvent.bench.market.profit.strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
@@ -270,6 +271,19 @@ def test_strategies_survive_their_text() -> None:
         assert parse_strategy(strategy.to_json()) == strategy
 
 
+def test_simplifying_never_makes_a_task_larger() -> None:
+    assert not list(simplify(Strategy(1, Setting(segments=2))))
+    assert list(simplify(Strategy(1, Setting(segments=24)))) == [Strategy(1, Setting())]
+
+
+@pytest.mark.extended
+def test_a_call_is_repeated_no_more_often_than_its_tactic_says() -> None:
+    lines: list[str] = []
+    tactic = Tactic("repeat", ("disputes.demand_state",), "any", "WindowOpened", size=3)
+    Game(Rules.of(RULES_VERSION), Strategy(1, ONE_TASK, (tactic,)), lines.append).play()
+    assert sum("//Member0 disputes.demand_state" in line for line in lines) == 3
+
+
 def test_the_harness_knows_every_cheat() -> None:
     assert set(CONDUCTS) == {cheat for cheats in CHEATS.values() for cheat in cheats}
 
@@ -325,6 +339,10 @@ def test_lucky_draws_are_cleared_and_steered_ones_are_not() -> None:
 def test_a_cheat_that_pays_only_with_luck_is_cleared() -> None:
     assert confirmed(RICHER, lambda dice: outcome(1_000 if dice.random() < 1 / 3 else -1_300)) == 0
     assert confirmed(RICHER, lambda dice: outcome(1_000 if dice.random() < 1 / 3 else 0)) > 180
+
+
+def test_a_gain_in_one_game_of_ten_is_mostly_confirmed() -> None:
+    assert confirmed(RICHER, lambda dice: outcome(1_000 if dice.random() < 0.1 else 0)) > 120
 
 
 def test_jackpots_count_as_far_as_members_are_seen_to_collect_them() -> None:
