@@ -28,6 +28,7 @@ from solvent.runtime.pallets.reports.storage import (
     UnknownReport,
 )
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.workers.storage import RESERVED
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.tolerance import comparison_root, figures_root, judge_figures
@@ -210,7 +211,10 @@ def _begin(ctx: Context, who: bytes, found: _Standing, part: int) -> None:
     if part >= len(claims):
         raise UnknownClaim(f"claim {part} is out of range: the report has {len(claims)}")
     where = (key.task, disputes.REPORT, key.segment, claims[part], who, key.verifier)
-    number = disputes.start(ctx, *where, part=part, is_duty=who == task.solver and not report.contested)
+    # Only lost disputes use up a solver's reserve. Without it, neither the moves nor another loss would cost anything.
+    has_reserve = bool(RESERVED.get(ctx.state, (who, key.task)))
+    is_duty = who == task.solver and has_reserve and not report.contested
+    number = disputes.start(ctx, *where, part=part, is_duty=is_duty)
     REPORTS.put(ctx.state, key, replace(report, contested=report.contested + 1))
     on_report_contested(ctx, key.task)
     ctx.deposit(ReportContested(key.task, key.verifier, key.segment, part, who, number))

@@ -22,6 +22,7 @@ from solvent.ml.workers.common.demand_costs import compute_prepaid_fees, compute
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
 from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.dispute.moves import EXPECTED
 from solvent.runtime.errors import InvalidExtrinsic
 from solvent.runtime.pallets import (
     balances,
@@ -31,6 +32,7 @@ from solvent.runtime.pallets import (
     jackpot,
     proofs,
     proxy,
+    reports,
     system,
     tasks,
     treasury,
@@ -324,6 +326,34 @@ def test_a_challenger_that_wins_has_paid_for_all_moves(bond: int) -> None:
         unpaid = count_unpaid(market, lambda: market.run(lambda: market.list_outcomes()[:1] == ["challenger_won"]))
         assert len(market.sent(disputes.Play)) >= 9
         assert unpaid <= 0
+
+
+def test_a_cheat_without_means_contests_a_true_report_only_while_its_reserve_pays_for_that() -> None:
+    plan = TaskPlan(segments=1, interval=2, audits=1, fee=7 * TOKEN, mode=tasks.TOLERANT, training_blocks=500)
+    with Market() as market:
+        task = without_means(market, SOLVER, True, plan)
+        market.set_conduct(SOLVER, trains=False, filter=drop_contests)
+        market.run(lambda: bool(market.sent(reports.Submit)))
+
+        def lose_contests() -> None:
+            for number in range(4):
+                if not market.step([(SOLVER, reports.Contest(task, account(VERIFIER), 1, 0))])[0].ok:
+                    return
+                while (game := disputes.GAMES.get(market.state, number)) is not None:
+                    dispute = disputes.DISPUTES.get(market.state, number)
+                    if disputes.is_turn_of(dispute, account(SOLVER)):
+                        choices = map(EXPECTED[game.phase], range(2))  # one of the first two is legal
+                        market.step([(SOLVER, disputes.Play(number, dispute.moves, move)) for move in choices])
+                    else:
+                        market.advance()
+
+        assert count_unpaid(market, lose_contests) <= 0
+        assert market.list_outcomes() == [disputes.DEFENDER_WON] * 2  # the second takes the rest of the reserve
+        market.check()
+
+
+def drop_contests(_: str, call: Record) -> Record | None:
+    return None if isinstance(call, reports.Contest | disputes.Play) else call
 
 
 @pytest.fixture(scope="module")
