@@ -5,8 +5,8 @@ commits to a challenge in the window, and reveals it afterwards. It needs no reg
 that it stakes. It also checks verifiers' profiles of tolerant tasks. It joins and leaves by its own estimate of income
 (`expected_reward`), and logs why. It logs its earnings from a task when the task leaves its solver.
 
-From runtime version 4 on it demands only the states of audited segments, which cost it nothing. It skips any other
-state that the solver does not serve.
+From runtime version 4 on it demands only the states of audited segments, which cost it only transaction fees. It
+skips any other state that the solver does not serve.
 """
 
 from __future__ import annotations
