@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 import re
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import torch
@@ -18,6 +19,8 @@ from solvent.ml.capture.saving import UNSAVED
 
 TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")
 """The packages whose hooks and wrappers only serve training, such as those of gradient checkpointing."""
+TRAINING_FUNCTIONS = ("_loss_function", "_gradient_checkpointing_func")
+"""The functions that a user may give a Transformers model, and that its outputs do not depend on."""
 TRAINING_ONLY = re.compile(r"_.*|training|gradient_checkpointing|.*drop(out|_?path|_prob|_rate).*|layerdrop")
 """The attributes that are private, or that evaluation does not read."""
 STALE_COPIES = ("name_or_path", "padding_idx", "vocab_size", "num_labels", "loss_type", "is_gradient_checkpointing")
@@ -38,6 +41,12 @@ def compare_layers(model: nn.Module, loaded: nn.Module) -> Iterator[str]:
     """Yield how the layers of a loaded model differ from the original's, apart from the tensors' values."""
     layers = dict(_list_layers(model))
     loaded_layers = dict(_list_layers(loaded))
+    for name, layer in layers.items():
+        if not _list_own_functions(layer) <= _list_own_functions(loaded_layers.get(name, nn.Module())):
+            yield f"{name or type(model).__name__} has a hook, or a function of its own"
+
+    layers = _without_inert(layers)
+    loaded_layers = _without_inert(loaded_layers)
     for name in sorted(layers.keys() ^ loaded_layers.keys()):
         yield f"only one of them has the layer {name}"
     for name, layer in layers.items():
@@ -46,22 +55,22 @@ def compare_layers(model: nn.Module, loaded: nn.Module) -> Iterator[str]:
 
 
 def _list_layers(module: nn.Module, name: str = "") -> Iterator[tuple[str, nn.Module]]:
-    """Yield a module and its descendants, without those that evaluation skips."""
-    if isinstance(module, nn.Identity | nn.Dropout):
-        return
+    """Yield a module and its descendants, without those that are no part of the result."""
     yield name, module
     for key, child in module._modules.items():
         if child is not None and key not in vars(module).get(UNSAVED, ()):
             yield from _list_layers(child, f"{name}.{key}" if name else key)
 
 
+def _without_inert(layers: dict[str, nn.Module]) -> dict[str, nn.Module]:
+    """Return the layers that do something in evaluation mode. A subclass of an inert one may."""
+    return {name: layer for name, layer in layers.items() if type(layer) not in (nn.Identity, nn.Dropout)}
+
+
 def _compare_layer(name: str, layer: nn.Module, loaded: nn.Module) -> Iterator[str]:
     if type(layer) is not type(loaded):
         yield f"{name} is a {type(layer).__name__}, and loads as a {type(loaded).__name__}"
         return
-    functions = [*layer._forward_pre_hooks.values(), *layer._forward_hooks.values(), vars(layer).get("forward")]
-    if any(function is not None and not _is_trusted(function) for function in functions):
-        yield f"{name} has a hook, or a forward method of its own"
     for key, loaded_value in vars(loaded).items():
         value = vars(layer).get(key, loaded_value)
         if _is_setting(value) and _is_setting(loaded_value) and value != loaded_value and _is_read(layer, key):
@@ -70,9 +79,23 @@ def _compare_layer(name: str, layer: nn.Module, loaded: nn.Module) -> Iterator[s
         yield f"{name} has other tensors or shapes"
 
 
+def _list_own_functions(layer: nn.Module) -> set[str]:
+    """Name a layer's hooks, replaced methods and other functions that are not from `TRUSTED_PACKAGES`."""
+    hooks = {**layer._forward_pre_hooks, **layer._forward_hooks}
+    functions = {f"hook {key}": hook for key, hook in hooks.items()}
+    functions |= {key: value for key, value in vars(layer).items() if callable(value) and key not in TRAINING_FUNCTIONS}
+    return {key for key, function in functions.items() if not _is_trusted(function)}
+
+
 def _is_trusted(function: Any) -> bool:
-    function = getattr(function, "func", function)  # a partial
-    return str(getattr(function, "__module__", "")).partition(".")[0] in TRUSTED_PACKAGES
+    if isinstance(function, partial):
+        return _is_trusted(function.func)
+    # `functools.wraps` gives a wrapper the ``__module__`` of what it wraps, but not its globals.
+    module = getattr(function, "__globals__", {}).get("__name__") or getattr(function, "__module__", "")
+    if str(module).partition(".")[0] not in TRUSTED_PACKAGES:
+        return False
+    wrapped = getattr(function, "__wrapped__", None)
+    return wrapped is None or _is_trusted(wrapped)
 
 
 def _is_setting(value: Any) -> bool:

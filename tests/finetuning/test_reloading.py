@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import wraps
 from pathlib import Path
 from typing import Any
 
@@ -66,10 +67,20 @@ def tie_head() -> Any:
     return assign(model, "lm_head.weight", model.model.embed_tokens.weight)
 
 
-def add_hook() -> Any:
-    model = load_llama()
-    model.lm_head.register_forward_hook(lambda _layer, _inputs, logits: 2 * logits)
+def add_hook(model: Any, layer: str) -> Any:
+    model.get_submodule(layer).register_forward_hook(lambda _layer, _inputs, outputs: 2 * outputs)
     return model
+
+
+def wrap_forward(decorate: Callable[[Any], Any]) -> Any:
+    model = load_llama()
+    forward = model.model.norm.forward
+    return assign(model, "model.norm.forward", decorate(wraps(forward)(lambda states: 2 * forward(states))))
+
+
+class AlwaysDropping(nn.Dropout):
+    def forward(self, states: torch.Tensor) -> torch.Tensor:
+        return nn.functional.dropout(states, self.p, training=True)
 
 
 def check(model: Any, tokenizer: Any = None) -> str:
@@ -83,6 +94,8 @@ def check(model: Any, tokenizer: Any = None) -> str:
 
 SAME: dict[str, Callable[[], Any]] = {
     "prepared for training": prepare_for_training,
+    "a loss of its own": lambda: assign(load_llama(), "loss_function", lambda logits, **_: logits.sum()),
+    "without dropout": lambda: assign(tiny.build_bert(), "dropout", nn.Identity()),
     "half precision": lambda: load_llama().bfloat16(),
     "a new head": lambda: load_classifier(tiny.build_bert("BertForMaskedLM"), num_labels=3),
     "an adapter with a head": lambda: adapt(load_classifier(tiny.build_llama(), num_labels=3), task_type="SEQ_CLS"),
@@ -98,7 +111,12 @@ DIFFERENT: dict[str, Callable[[], Any]] = {
     "variance_epsilon": lambda: assign(load_llama(), "config.rms_norm_eps", 0.1),
     "inv_freq": lambda: assign(load_llama(), "model.rotary_emb.inv_freq", torch.ones(16)),
     "does not take lm_head.weight": tie_head,
-    "has a hook": add_hook,
+    "lm_head has a hook": lambda: add_hook(load_llama(), "lm_head"),
+    "dropout has a hook": lambda: add_hook(tiny.build_bert(), "dropout"),
+    "norm has a hook": lambda: wrap_forward(lambda forward: forward),
+    "model.norm has a hook": lambda: wrap_forward(torch.enable_grad()),
+    "layer.0 has a hook": lambda: assign(tiny.build_bert(), "bert.encoder.layer.0.feed_forward_chunk", lambda x: x),
+    "the layer dropout": lambda: assign(tiny.build_bert(), "dropout", AlwaysDropping()),
     "pooler.dense": lambda: adapt(load_classifier(tiny.build_bert("BertForMaskedLM")), task_type="SEQ_CLS"),
     "pad_token_id=2": lambda: adapt(load_classifier(tiny.build_llama(), pad_token_id=2), task_type="SEQ_CLS"),
     "q_proj.base_layer.weight": lambda: adapt(adapt(load_llama(), init_lora_weights=False).merge_and_unload()),
