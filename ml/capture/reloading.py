@@ -99,6 +99,7 @@ def _list_differences(model: Any, processor: Any, model_format: ModelFormat, fol
         else:
             loaded = _find_library_class(original).from_pretrained(folder, dtype=torch.float32)
         if loaded is not None:
+            yield from _compare_model_type(original)
             yield from compare_layers(original, loaded)
             yield from _compare_tensors(original, loaded, markers)
     tokenizer = getattr(processor, "tokenizer", processor)
@@ -167,6 +168,21 @@ def _find_library_class(model: Any) -> Any:
         if kind.__module__.startswith("transformers.") and getattr(transformers, kind.__name__, None) is kind:
             return kind
     return None
+
+
+def _compare_model_type(model: nn.Module) -> Iterator[str]:
+    """Yield a difference if the ``Auto`` classes, which go by the configuration, would choose another architecture."""
+    transformers = sys.modules["transformers"]
+    inner: Any = next(layer for layer in model.modules() if isinstance(layer, transformers.PreTrainedModel))
+    library_class = _find_library_class(inner)
+    model_type = type(inner.config).model_type
+    if library_class is None or model_type == getattr(library_class.config_class, "model_type", model_type):
+        return
+    # Some model types share the classes of another one.
+    tables = vars(transformers.models.auto.modeling_auto)
+    chosen = [tables[name].get(model_type) for name in tables if re.fullmatch(r"MODEL_\w*MAPPING_NAMES", name)]
+    if library_class.__name__ not in chosen:
+        yield f"it is a {library_class.__name__}, but its configuration has the model type {model_type!r}"
 
 
 def _load_sentence_model(model: Any, model_format: ModelFormat, folder: Path) -> Any:

@@ -117,6 +117,9 @@ DIFFERENT: dict[str, Callable[[], Any]] = {
     "model.norm has a hook": lambda: wrap_forward(torch.enable_grad()),
     "layer.0 has a hook": lambda: assign(tiny.build_bert(), "bert.encoder.layer.0.feed_forward_chunk", lambda x: x),
     "the layer dropout": lambda: assign(tiny.build_bert(), "dropout", AlwaysDropping()),
+    "the model type 'roberta'": lambda: transformers.BertForSequenceClassification(
+        transformers.RobertaConfig(**tiny.SHAPE, vocab_size=64)
+    ),
     "pooler.dense": lambda: adapt(load_classifier(tiny.build_bert("BertForMaskedLM")), task_type="SEQ_CLS"),
     "pad_token_id=2": lambda: adapt(load_classifier(tiny.build_llama(), pad_token_id=2), task_type="SEQ_CLS"),
     "q_proj.base_layer.weight": lambda: adapt(adapt(load_llama(), init_lora_weights=False).merge_and_unload()),
