@@ -1,6 +1,6 @@
 """Running a function of a benchmark in its own process, with a pipe to it.
 
-Commands of ``solvent`` are started with `solvent.cli.processes.Family` instead.
+Commands of ``solvent`` are started with `solvent.cli.processes.ChildProcesses` instead.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ mpl.use("svg")
 
 from matplotlib import pyplot
 
-# Placeholders for the theme's colours of text and grid, which `save_picture` replaces.
+# Placeholders for the theme's colours of text and grid, which `save_figure` replaces.
 INK = "#1b1f24"
 FAINT = "#c9ced4"
 
@@ -55,13 +55,13 @@ def style() -> AbstractContextManager[None]:
     return mpl.rc_context(SETTINGS)
 
 
-def open_picture(rows: int, columns: int, width: float, height: float) -> tuple[Any, Any]:
+def open_figure(rows: int, columns: int, width: float, height: float) -> tuple[Any, Any]:
     """Return a new figure and its grid of panels. ``width`` and ``height`` are in inches."""
     with style():
         return pyplot.subplots(rows, columns, figsize=(width, height), layout="constrained", squeeze=False)
 
 
-def save_picture(figure: Any, path: Path) -> None:
+def save_figure(figure: Any, path: Path) -> None:
     """Write a figure. Equal figures give equal files."""
     written = io.StringIO()
     with style():
@@ -70,3 +70,8 @@ def save_picture(figure: Any, path: Path) -> None:
     text = written.getvalue().replace(INK, "var(--ink)").replace(FAINT, "var(--faint)")
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text.replace("<defs>", f"{THEMES}\n <defs>", 1), encoding="utf-8")
+
+
+# The names in releases up to 0.4.0.
+open_picture = open_figure
+save_picture = save_figure

@@ -115,7 +115,7 @@ def data_of(chain: str | None, base_path: Path | None) -> Path:
     return base_path or default_base_path(str(load_chain(chain or "dev", template=True)["id"]))
 
 
-def miss_chain(folder: Path) -> NoReturn:
+def fail_without_chain(folder: Path) -> NoReturn:
     """End the command because a data directory has no chain."""
     fail(f"there is no chain in {folder}; specify the data directory with --base-path, or the network with --chain")
 
@@ -133,7 +133,7 @@ def existing_chain(chain: str | None, base_path: Path | None) -> Iterator[Ledger
     """Open the chain in a stopped node's data directory. Errors end the command with one line."""
     folder = data_of(chain, base_path)
     if not (folder / "db").is_dir():
-        miss_chain(folder)
+        fail_without_chain(folder)
     try:
         with Database(folder / "db", create=False) as database:
             ledger = Ledger(Store(database, DEVELOPMENT_WINDOW), is_primary)
@@ -144,7 +144,7 @@ def existing_chain(chain: str | None, base_path: Path | None) -> Iterator[Ledger
         fail(str(error))
 
 
-def tell_of_defect(block: Block, defect: Defect) -> None:
+def log_runtime_defect(block: Block, defect: Defect) -> None:
     """Log a bug in the runtime to stderr, as a running node does."""
     from solvent.node.base import log_defect  # loads all of a node, for what hardly ever happens
 
@@ -157,3 +157,8 @@ def require_genesis(ledger: Ledger, genesis: dict[str, Any]) -> None:
         raise WrongGenesis(
             f"{ledger.store.database.path} holds another chain, with genesis 0x{ledger.genesis_hash.hex()[:16]}..."
         )
+
+
+# The names in releases up to 0.4.0.
+miss_chain = fail_without_chain
+tell_of_defect = log_runtime_defect

@@ -47,7 +47,7 @@ def find_disk(folder: Path) -> Path:
     return next(path for path in (folder, *folder.absolute().parents) if path.exists())
 
 
-def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
+def print_checks(checks: Iterable[Check], command: str, as_json: bool) -> None:
     """Print checks as they complete, then suggest ``command`` if all passed. Exits with 1 if any failed."""
     results = []
     for check in checks:
@@ -66,4 +66,8 @@ def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
 
 
 size_of = measure_size
+"""The name in releases up to 0.4.0."""
+
+
+tell = print_checks
 """The name in releases up to 0.4.0."""

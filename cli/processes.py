@@ -140,7 +140,7 @@ class Child:
         return "\n".join(self.log.read_text("utf-8", errors="replace").splitlines()[-lines:])
 
 
-class Family:
+class ChildProcesses:
     """All children of one program; leaving the context stops every one of them. Without a ``log_folder`` they write
     where this program does."""
 
@@ -148,7 +148,7 @@ class Family:
         self._log_folder = log_folder
         self.children: dict[str, Child] = {}
 
-    def __enter__(self) -> Family:
+    def __enter__(self) -> ChildProcesses:
         return self
 
     def __exit__(
@@ -192,3 +192,7 @@ class Family:
         for name in names:
             self.children.pop(name).stop(max(ends - time.monotonic(), 0.0))
         self.stop(NODE)
+
+
+Family = ChildProcesses
+"""The name in releases up to 0.4.0."""

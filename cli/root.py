@@ -20,7 +20,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.terminal import printable_message
 
-FAMILIES = {
+COMMANDS = {
     "dev": ("node.dev", "Run a single-node development chain."),
     "node": ("node.main", "Run a full node or a validator."),
     "testnet": ("node.testnet", "Create a multi-validator test network, and run it locally."),
@@ -52,7 +52,7 @@ FAMILIES = {
     "simulate": ("simulate", "Simulate networks with crashes, partitions and Byzantine validators."),
     "bench": ("bench", "Run benchmarks of speed, cost, determinism and incentives."),
 }
-"""Family -> (the module in ``cli`` that holds it as ``command``, its line in the list)."""
+"""Command name -> (the module in ``cli`` that holds it as ``command``, its line in ``--help``)."""
 
 
 COMPLETION = """For shell completion, add eval "$(_SOLVENT_COMPLETE=bash_source solvent)" to ~/.bashrc. For zsh and
@@ -64,7 +64,7 @@ click.IntRange.name, click.FloatRange.name = "integer", "number"
 
 
 def module_of(family: str) -> str:
-    return f"solvent.cli.{FAMILIES[family][0]}"
+    return f"solvent.cli.{COMMANDS[family][0]}"
 
 
 def summarize_subcommands(command: click.Command) -> None:
@@ -80,7 +80,7 @@ class LazyGroup(click.Group):
     """Subcommands by family, imported on first use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return [name for name in FAMILIES if importlib.util.find_spec(module_of(name)) is not None]
+        return [name for name in COMMANDS if importlib.util.find_spec(module_of(name)) is not None]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.list_commands(ctx):
@@ -113,12 +113,12 @@ class LazyGroup(click.Group):
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete a subcommand's name without importing every subcommand, as click would."""
         names = [name for name in self.list_commands(ctx) if name.startswith(incomplete)]
-        families = [CompletionItem(name, help=FAMILIES[name][1]) for name in names]
+        families = [CompletionItem(name, help=COMMANDS[name][1]) for name in names]
         return [*families, *click.Command.shell_complete(self, ctx, incomplete)]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, FAMILIES[name][1]) for name in self.list_commands(ctx)])
+            formatter.write_dl([(name, COMMANDS[name][1]) for name in self.list_commands(ctx)])
 
 
 @click.group(cls=LazyGroup, epilog=COMPLETION)
@@ -178,4 +178,8 @@ def run() -> None:
 
 
 Families = LazyGroup
+"""The name in releases up to 0.4.0."""
+
+
+FAMILIES = COMMANDS
 """The name in releases up to 0.4.0."""

@@ -35,7 +35,7 @@ url_options = combine(
         help="Fetch s3:// URLs from this endpoint. Default: Amazon S3.",
     ),
 )
-"""``--allow-url``, ``--ipfs-gateway`` and ``--s3-endpoint``; `take_reach` reads them."""
+"""``--allow-url``, ``--ipfs-gateway`` and ``--s3-endpoint``; `take_url_policy` reads them."""
 
 
 def list_allowed(option_values: Sequence[str]) -> tuple[str, ...]:
@@ -43,6 +43,10 @@ def list_allowed(option_values: Sequence[str]) -> tuple[str, ...]:
     return (*option_values, *os.environ.get(ALLOWED_VARIABLE, "").split())
 
 
-def take_reach(options: dict[str, Any]) -> Reach:
+def take_url_policy(options: dict[str, Any]) -> Reach:
     """Remove the URL options from ``options`` and return them as a policy."""
     return Reach(list_allowed(options.pop("allow_url")), options.pop("ipfs_gateway"), options.pop("s3_endpoint"))
+
+
+take_reach = take_url_policy
+"""The name in releases up to 0.4.0."""

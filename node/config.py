@@ -43,7 +43,7 @@ FAUCET_AMOUNT = 2_000 * TOKEN
 FAUCET_GRANTS = 5
 """One for each role on a machine."""
 BLOB_CACHE = 2 * 1024**3
-LEAST_WINDOW = 16
+MIN_WINDOW = 16
 """Fewer past blocks would be gone before a peer that is a little behind can ask for them."""
 
 
@@ -139,3 +139,7 @@ class NodeConfig:
     @property
     def blob_path(self) -> Path:
         return self.base_path / "blobs"
+
+
+LEAST_WINDOW = MIN_WINDOW
+"""The name in releases up to 0.4.0."""

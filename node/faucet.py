@@ -26,7 +26,7 @@ from solvent.runtime.parameters import TOKEN
 
 TEST_PRESETS = ("dev", "testnet")
 PERIOD_SECONDS = 24 * 3600
-MOST_GRANTS = 1000
+MAX_GRANTS = 1000
 """Grants per period to all callers together. It also bounds the file."""
 FEE_RESERVE = TOKEN
 """What the faucet keeps for transaction fees."""
@@ -102,7 +102,7 @@ class Faucet:
                 self.per_address,
                 [old for old in self._grants if old.address == new.address],
             ),
-            ("the faucet", MOST_GRANTS, self._grants),
+            ("the faucet", MAX_GRANTS, self._grants),
         )
         for who, most, grants in limits:
             if len(grants) >= most:
@@ -122,3 +122,7 @@ class Faucet:
         pending = node.pool.next_nonce(self.account, nonce) - nonce
         if balances.free(state, self.account) < (pending + 1) * self.amount + FEE_RESERVE:
             raise FaucetError(f"the faucet is empty; its operator can refill {to_ss58(self.account)}")
+
+
+MOST_GRANTS = MAX_GRANTS
+"""The name in releases up to 0.4.0."""

@@ -27,7 +27,7 @@ PER_GROUP = 32
 PER_SUBNET = 4
 FIRST_RETRY = 2_000
 LAST_RETRY = 600_000
-MOST_FAILURES = 10
+MAX_FAILURES = 10
 """The consecutive failures after which an untrusted address is dropped."""
 SHORT_VISIT = 30_000
 """Who answers and is gone within that time is dialled less and less often."""
@@ -67,7 +67,7 @@ def unmapped(host: str) -> str:
     return host.removeprefix("::ffff:") if "." in host else host
 
 
-def reach_of(host: str) -> int:
+def address_scope(host: str) -> int:
     """Return an IP address's scope: 0 for this machine, 1 for a private network, 2 for the internet."""
     ip = ipaddress.ip_address(host)
     ip = getattr(ip, "ipv4_mapped", None) or ip
@@ -198,7 +198,7 @@ class AddressBook:
                 address = parse_address(text)
             except AddressInvalid:
                 continue
-            if address.kind != "dns" and reach_of(address.host) >= reach_of(host):
+            if address.kind != "dns" and address_scope(address.host) >= address_scope(host):
                 self.learn(text)
 
     def _make_room(self, address: Address) -> bool:
@@ -211,7 +211,7 @@ class AddressBook:
         if len(self._entries) < CAPACITY:
             return True
         strangers = [peer for peer, entry in self._entries.items() if not entry.answered and not entry.trusted]
-        lost = [peer for peer, entry in self._entries.items() if entry.failures >= MOST_FAILURES and not entry.trusted]
+        lost = [peer for peer, entry in self._entries.items() if entry.failures >= MAX_FAILURES and not entry.trusted]
         if not strangers and not lost:
             return False
         del self._entries[self._random.choice(strangers or lost)]
@@ -254,7 +254,7 @@ class AddressBook:
             before, there = entry.address, entry.heard
             entry.move_to(there)
             entry.heard = before
-        if entry.failures >= MOST_FAILURES and not entry.trusted and not entry.answered:
+        if entry.failures >= MAX_FAILURES and not entry.trusted and not entry.answered:
             del self._entries[peer]
 
     def on_left(self, peer: PeerId, stayed: int, now: int) -> None:
@@ -301,7 +301,7 @@ class AddressBook:
             str(entry.address)
             for entry in self._entries.values()
             if (entry.is_seen or (entry.answered and not entry.is_old)) and not entry.failures
-            if entry.address.kind != "dns" and reach_of(entry.address.host) >= reach
+            if entry.address.kind != "dns" and address_scope(entry.address.host) >= reach
         ]
         return self._random.sample(answered, min(count, len(answered)))
 
@@ -320,3 +320,8 @@ class AddressBook:
                 entry = self._entries[parse_address(text).peer]
                 if not entry.answered:
                     entry.answered, entry.is_old = 1, True
+
+
+# The names in releases up to 0.4.0.
+MOST_FAILURES = MAX_FAILURES
+reach_of = address_scope

@@ -47,10 +47,10 @@ class DialBack:
         self._answered.move_to_end(address)
         while len(self._answered) > _REMEMBERED:
             self._answered.popitem(last=False)
-        return encode(await greets(address, port))
+        return encode(await is_libp2p_node(address, port))
 
 
-async def greets(address: str, port: int) -> bool:
+async def is_libp2p_node(address: str, port: int) -> bool:
     """Return whether a libp2p node answers at an address."""
     with trio.move_on_after(DIAL_SECONDS):
         try:
@@ -69,3 +69,7 @@ async def ask_whether_reached(host: Host, peer: PeerId, port: int) -> bool:
     """Return whether a peer can reach this machine at ``port``. Raises `NetworkError` if it does not respond."""
     answer = await host.request(peer, PROTOCOL, encode(port), limit=8, timeout=2 * DIAL_SECONDS)
     return answer == encode(True)
+
+
+greets = is_libp2p_node
+"""The name in releases up to 0.4.0."""

@@ -1,7 +1,7 @@
 """Peer discovery: a node periodically asks each peer for addresses that the peer has reached.
 
 Returned addresses enter the address book as unverified. They are dialled with the expected peer id, and passed on only
-after they have responded. A response has at most `MOST_ADDRESSES`, each peer gets at most one every `ANSWER_SECONDS`,
+after they have responded. A response has at most `MAX_ADDRESSES`, each peer gets at most one every `ANSWER_SECONDS`,
 and the address book's own limits keep one peer from filling it.
 """
 
@@ -12,24 +12,24 @@ from typing import Annotated
 
 import trio
 
-from solvent.p2p.addresses import AddressBook, reach_of
+from solvent.p2p.addresses import AddressBook, address_scope
 from solvent.p2p.base_host import BaseHost
 from solvent.p2p.interface import NetworkError, PeerId, RequestRefused
 from solvent.runtime.codec import Bounds, decode, encode
 from solvent.runtime.errors import CodecError
 
 PROTOCOL = "/peers/1"
-MOST_ADDRESSES = 16
+MAX_ADDRESSES = 16
 ASK_SECONDS = 60.0
 """How often each peer is asked."""
 ANSWER_SECONDS = 20.0
 _ADDRESS_BYTES = 200
-_ANSWER_BYTES = MOST_ADDRESSES * (_ADDRESS_BYTES + 3) + 8
+_ANSWER_BYTES = MAX_ADDRESSES * (_ADDRESS_BYTES + 3) + 8
 _TIMEOUT = 10.0
 _REMEMBERED = 1024
 _MALFORMED_POINTS = -50
 
-Addresses = Annotated[tuple[Annotated[str, Bounds(max_length=_ADDRESS_BYTES)], ...], Bounds(max_length=MOST_ADDRESSES)]
+Addresses = Annotated[tuple[Annotated[str, Bounds(max_length=_ADDRESS_BYTES)], ...], Bounds(max_length=MAX_ADDRESSES)]
 
 
 class PeerExchange:
@@ -49,7 +49,7 @@ class PeerExchange:
         while len(self._answered) > _REMEMBERED:
             self._answered.popitem(last=False)
         address = self._host.address_of(peer)
-        return encode(tuple(self._book.sample(MOST_ADDRESSES, reach_of(address) if address else 0)))
+        return encode(tuple(self._book.sample(MAX_ADDRESSES, address_scope(address) if address else 0)))
 
     async def ask(self, peer: PeerId) -> None:
         """Request addresses from a peer, and store them. Raises `NetworkError` if it does not respond."""
@@ -60,3 +60,7 @@ class PeerExchange:
             self._host.report(peer, _MALFORMED_POINTS, f"not a list of addresses: {error}")
             raise NetworkError(f"not a list of addresses: {error}") from None
         self._book.learn_from(self._host.address_of(peer) or "127.0.0.1", addresses)
+
+
+MOST_ADDRESSES = MAX_ADDRESSES
+"""The name in releases up to 0.4.0."""

@@ -18,7 +18,7 @@ from solvent.p2p.interface import AddressInUse, AddressInvalid, Peer, PeerId
 from solvent.p2p.pubsub import GuardedPubsub
 
 _RESOLVE_SECONDS = 5.0
-_MOST_RESOLVED = 4
+_MAX_RESOLVED = 4
 
 
 class Engine:
@@ -91,7 +91,7 @@ async def resolve(address: Address) -> list[Address]:
             resolved = await trio.socket.getaddrinfo(address.host, address.port, type=trio.socket.SOCK_STREAM)
     except (OSError, UnicodeError, trio.TooSlowError):
         return []
-    hosts = list(dict.fromkeys(str(entry[4][0]) for entry in resolved))[:_MOST_RESOLVED]
+    hosts = list(dict.fromkeys(str(entry[4][0]) for entry in resolved))[:_MAX_RESOLVED]
     return [Address("ip6" if ":" in host else "ip4", host, address.port, address.peer) for host in hosts]
 
 

@@ -26,7 +26,7 @@ from solvent.p2p.containment import Guard, GuardedHost, create_keys, protocol_na
 from solvent.p2p.dial_back import DialBack
 from solvent.p2p.discovery import ASK_SECONDS, PeerExchange
 from solvent.p2p.engine import Engine, Notifee, close_host, first_error, reserve, resolve
-from solvent.p2p.identify import PACED, PARTING_SECONDS, STRANGER_MILLISECONDS, confirm, is_alive, read_identity
+from solvent.p2p.identify import OTHER_CHAIN_BAN_MILLISECONDS, PACED, PARTING_SECONDS, confirm, is_alive, read_identity
 from solvent.p2p.interface import (
     AddressInUse,
     AddressInvalid,
@@ -316,7 +316,7 @@ class SocketHost(BaseHost):
             level = logging.WARNING
         _log.log(level, "%s is on another chain (%.25s, not %.25s); check --chain", peer, network, self._prefix)
         await trio.sleep(PARTING_SECONDS)
-        self.scores.ban(peer, "", STRANGER_MILLISECONDS, now_milliseconds())
+        self.scores.ban(peer, "", OTHER_CHAIN_BAN_MILLISECONDS, now_milliseconds())
         self.disconnect(peer)
 
     async def _ask_for_peers(self, peer: PeerId) -> None:

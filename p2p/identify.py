@@ -11,9 +11,9 @@ from libp2p.host.ping import ID as PING
 from libp2p.identity.identify.pb.identify_pb2 import Identify
 from multiaddr import Multiaddr
 
-from solvent.p2p.addresses import ALL_INTERFACES, Address, parse_address, reach_of
+from solvent.p2p.addresses import ALL_INTERFACES, Address, address_scope, parse_address
 from solvent.p2p.containment import GuardedHost
-from solvent.p2p.dial_back import greets
+from solvent.p2p.dial_back import is_libp2p_node
 from solvent.p2p.engine import resolve
 from solvent.p2p.interface import AddressInvalid, Limits, PeerId
 from solvent.p2p.requests import Malformed, Pipe, open_pipe
@@ -24,7 +24,7 @@ _ADDRESSES = 8
 PACED = "/paced/1"
 """A protocol without requests. Listing it says that a node keeps its send queue short; 0.1.0 and 0.2.0 do not."""
 _NETWORK = re.compile(r"/solvent/\w{1,64}(?=/)", re.ASCII)
-STRANGER_MILLISECONDS = 60_000
+OTHER_CHAIN_BAN_MILLISECONDS = 60_000
 """How long a node of another chain is refused: soon its owner may have given it the right genesis file."""
 PARTING_SECONDS = 1.0
 """What it has before that to find out the same, and to tell its owner."""
@@ -75,8 +75,10 @@ async def confirm(public: Address, seen_at: str) -> Address | None:
     It costs the address one connection for each of the peer's own. An address of a smaller scope than the peer's, such
     as one on this machine, is never dialled.
     """
-    place = next((resolved for resolved in await resolve(public) if reach_of(resolved.host) >= reach_of(seen_at)), None)
-    return place if place is not None and await greets(place.host, place.port) else None
+    place = next(
+        (resolved for resolved in await resolve(public) if address_scope(resolved.host) >= address_scope(seen_at)), None
+    )
+    return place if place is not None and await is_libp2p_node(place.host, place.port) else None
 
 
 async def is_alive(host: GuardedHost, peer: PeerId, question: bytes, limits: Limits) -> bool:
@@ -89,3 +91,7 @@ async def is_alive(host: GuardedHost, peer: PeerId, question: bytes, limits: Lim
     except Exception as error:
         _log.debug("ping of %s: %r", peer, error)
     return False
+
+
+STRANGER_MILLISECONDS = OTHER_CHAIN_BAN_MILLISECONDS
+"""The name in releases up to 0.4.0."""

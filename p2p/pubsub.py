@@ -36,13 +36,13 @@ _SEEN_SECONDS = 120.0
 _SEEN_COUNT = 8192
 _CONTROL_RATE = 1000.0
 """IHAVE and IWANT entries a second that are looked at from one peer."""
-_MOST_ENTRIES = 8192
+_MAX_ENTRIES = 8192
 """Messages, ids, topics of one frame."""
 _TURN = 8
 """Messages of one frame whose signatures are checked before others get their turn: 8192 would take seconds."""
 _RELAYS = 4096
 _GOSSIP_PEERS = 6
-_MOST_NAMES = 4096
+_MAX_NAMES = 4096
 
 
 def message_id(topic: str, data: bytes) -> bytes:
@@ -50,7 +50,7 @@ def message_id(topic: str, data: bytes) -> bytes:
     return blake2b(data, digest_size=20, key=blake2b(topic.encode(), digest_size=32).digest()).digest()
 
 
-class Seen:
+class SeenCache:
     """A cache of recently seen message ids. Mutable; it replaces the library's cache, which has no size limit.
 
     Two generations take turns: a new one begins after `_SEEN_SECONDS`, or `_SEEN_COUNT` names, and the one before the
@@ -159,7 +159,7 @@ class GuardedRouter(GossipSub):
             others = sorted((peer for peer in listeners if peer not in members), key=ID.to_bytes)
             if names:
                 for peer in self._random.sample(others, min(_GOSSIP_PEERS, len(others))):
-                    told[peer][topic] = names[-_MOST_NAMES:]
+                    told[peer][topic] = names[-_MAX_NAMES:]
         return told
 
     async def _emit_control_msgs(self, peers_to_graft: Any, peers_to_prune: Any, peers_to_gossip: Any) -> None:
@@ -209,8 +209,8 @@ class GuardedPubsub(Pubsub):
         """The sequence number of this node's messages. The library starts it at the current second, so that peers would
         take the first messages after a restart for old ones."""
         self.seen_messages.stop()
-        self.seen_messages = Seen()  # type: ignore[assignment]
-        self.contents = Seen()
+        self.seen_messages = SeenCache()  # type: ignore[assignment]
+        self.contents = SeenCache()
         self._limits, self._on_message, self._on_violation = limits, on_message, on_violation
         self._pending: dict[bytes, tuple[list[ID], Any]] = {}
         self._relays, self._to_relay = trio.open_memory_channel[tuple[list[ID], Any]](_RELAYS)
@@ -240,7 +240,7 @@ class GuardedPubsub(Pubsub):
         ids = sum(len(entry.messageIDs) for entry in control.ihave)
         ids += sum(len(entry.messageIDs) for entry in control.iwant)
         entries = len(control.graft) + len(control.prune) + len(frame.publish) + len(frame.subscriptions) + ids
-        if entries > _MOST_ENTRIES:
+        if entries > _MAX_ENTRIES:
             raise ValueError(f"{entries} entries in one frame")
         for subscription in frame.subscriptions[: self.max_subscriptions_per_rpc]:
             self.handle_subscription(peer, subscription)
@@ -334,3 +334,7 @@ class GuardedPubsub(Pubsub):
             await super().handle_sending_messages(peer_id, stream, queue)
         except Exception as error:
             _log.debug("gossip to %s: %r", peer_id, error)
+
+
+Seen = SeenCache
+"""The name in releases up to 0.4.0."""

@@ -74,8 +74,12 @@ class UnknownBlock(RpcError):
         super().__init__(UNKNOWN_BLOCK, reason)
 
 
-class Forgotten(UnknownBlock):
+class RecordPruned(UnknownBlock):
     """The requested record was pruned from the chain's state; ``where`` names what can still be queried."""
 
     def __init__(self, what: str, where: str) -> None:
         super().__init__(f"{what} has ended and was pruned from the chain's state; {where}")
+
+
+Forgotten = RecordPruned
+"""The name in releases up to 0.4.0."""

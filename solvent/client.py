@@ -41,7 +41,7 @@ from solvent.errors import (
 )
 from solvent.extrinsics.arguments import NO_KEY as NO_KEY
 from solvent.extrinsics.arguments import build_call, require_seed, storage_key
-from solvent.outcomes import Outcome, bytes_of_hex, decode_event, foresee_failure
+from solvent.outcomes import Outcome, bytes_of_hex, decode_event, dry_run_error
 from solvent.pacing import NOW, DeadlineLock, due_at
 from solvent.proxies import require_proxies, wrap_call
 from solvent.runtime.block import (
@@ -89,11 +89,11 @@ FIRST_POLL_SECONDS, POLL_SECONDS = 0.006, 0.5
 
 RESUBMIT_SECONDS = 2.0
 """How soon `Client.wait` resubmits its extrinsic if the node may have lost it; five times that without any sign."""
-MOST_SENT = 256
+MAX_KEPT_EXTRINSICS = 256
 """How many of its latest extrinsics a client keeps, to give them to a node that lacks them."""
 
 PAGE = 500
-MOST_ROOTS = 1000
+MAX_ROOTS_PER_CALL = 1000
 MAX_BLOB_BYTES = 16 * 1024**3
 _SUPERSEDED = {1012, 1014}
 _NONCE_ATTEMPTS = 16
@@ -385,7 +385,7 @@ class Client:
 
     def _keep(self, sent: _Sent) -> None:
         self._sent[sent.submitted.hash] = sent
-        for oldest in list(self._sent)[:-MOST_SENT]:
+        for oldest in list(self._sent)[:-MAX_KEPT_EXTRINSICS]:
             self._sent.pop(oldest, None)
 
     def _restore(self, signer: bytes) -> None:
@@ -590,7 +590,7 @@ class Client:
         :returns: The error with which the call would fail now. None if it would succeed, or if the node did not run it.
         :raises BadArgument: The seed, pallet or arguments are invalid.
         """
-        return foresee_failure(self.call, self._sign(seed, pallet, args, tip, anchor).raw)
+        return dry_run_error(self.call, self._sign(seed, pallet, args, tip, anchor).raw)
 
     # --- blobs
 
@@ -645,7 +645,9 @@ class Client:
         :raises RpcFailed: The node runs release 0.1.0, which lacks this method.
         """
         listed = [_hex(root) for root in roots]
-        pages = [listed[start : start + MOST_ROOTS] for start in range(0, max(len(listed), 1), MOST_ROOTS)]
+        pages = [
+            listed[start : start + MAX_ROOTS_PER_CALL] for start in range(0, max(len(listed), 1), MAX_ROOTS_PER_CALL)
+        ]
         answers = self.batch([("blobs_wanted", [page]) for page in pages])
         return {bytes_of_hex(root) for answer in answers for root in answer}
 
@@ -672,3 +674,8 @@ def _decode_entry(descriptor: Value[Any] | Map[Any, Any], data: bytes | None) ->
 
 def _hex(data: bytes) -> str:
     return "0x" + data.hex()
+
+
+# The names in releases up to 0.4.0.
+MOST_SENT = MAX_KEPT_EXTRINSICS
+MOST_ROOTS = MAX_ROOTS_PER_CALL

@@ -66,7 +66,7 @@ def read_outcome(number: int, block_hash: bytes, receipt: dict[str, Any], events
     )
 
 
-def foresee_failure(call: Callable[..., Any], raw: bytes) -> Failure | None:
+def dry_run_error(call: Callable[..., Any], raw: bytes) -> Failure | None:
     """Dry-run a signed extrinsic through a node's ``call``, and return the error with which it would fail.
 
     Returns None if it would succeed, if the node is too busy for a dry run, or if the pool would reject the extrinsic.
@@ -116,3 +116,7 @@ def bytes_of_hex(text: Any) -> bytes:
         return bytes.fromhex(text.removeprefix("0x"))
     except (ValueError, AttributeError):
         raise BadAnswer(f"expected hex from the node, got {str(text)[:80]!r}") from None
+
+
+foresee_failure = dry_run_error
+"""The name in releases up to 0.4.0."""

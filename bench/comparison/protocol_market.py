@@ -11,10 +11,10 @@ from typing import cast
 
 from solvent.bench.process_usage import session_seconds
 from solvent.bench.report import Progress
-from solvent.cli.demo.default_scenario import cheated_act, findings, make_terms, submit
-from solvent.cli.demo.environment import SOLVER, VERIFIER, WHISTLEBLOWER, ScenarioFailed, Stage
+from solvent.cli.demo.default_scenario import findings, make_terms, run_cheated_task, submit
+from solvent.cli.demo.environment import SOLVER, VERIFIER, WHISTLEBLOWER, DemoEnvironment, ScenarioFailed
 from solvent.cli.output import Printer
-from solvent.cli.processes import NODE, Family
+from solvent.cli.processes import NODE, ChildProcesses
 from solvent.client import Client
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle, Terms
@@ -56,7 +56,7 @@ class DisputeRun:
     seconds: float
 
 
-def spent(stage: Stage) -> dict[str, float]:
+def spent(stage: DemoEnvironment) -> dict[str, float]:
     """Return every role's CPU seconds so far."""
     return {role: session_seconds(stage.family.children[role].process.pid) for role in ROLES}
 
@@ -65,8 +65,8 @@ def run_market(
     folder: Path, steps: int, segments: int, idle_seconds: float, progress: Progress
 ) -> tuple[MarketRun, dict[str, MarketRun], DisputeRun]:
     """Train one task of so many steps, a short one in each of `MODES`, then catch a cheat. Raises `ScenarioFailed`."""
-    with Family(folder / "logs") as family:
-        stage = Stage(folder, folder, Printer(quiet=True), family)
+    with ChildProcesses(folder / "logs") as family:
+        stage = DemoEnvironment(folder, folder, Printer(quiet=True), family)
         progress("capturing the model, starting a chain and three workers")
         bundle = capture(EXAMPLE, folder / "bundle", steps, BATCH)
         with stage.start_node() as client:
@@ -87,7 +87,7 @@ def run_market(
 
 
 def _measure_task(
-    stage: Stage, client: Client, bundle: Bundle, terms: Terms, idle_seconds: float, progress: Progress
+    stage: DemoEnvironment, client: Client, bundle: Bundle, terms: Terms, idle_seconds: float, progress: Progress
 ) -> MarketRun:
     stage.wait("the whistleblower starts", lambda: bool(stage.events("whistleblower", "started")))
     first = spent(stage)
@@ -123,7 +123,7 @@ def _read_status(client: Client, name: bytes) -> str:
     return task.status
 
 
-def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
+def wait_long(stage: DemoEnvironment, happened: Callable[[], bool]) -> None:
     """Wait for a condition, polling rarely, and check that every child process is alive."""
     deadline = time.monotonic() + LONGEST_SECONDS
     while not happened():
@@ -133,28 +133,28 @@ def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
         time.sleep(0.5)
 
 
-def _moment(stage: Stage, worker: str, event: str, last: bool = True) -> float:
+def _moment(stage: DemoEnvironment, worker: str, event: str, last: bool = True) -> float:
     """Return when a worker logged an event, in seconds."""
     events = stage.events(worker, event)
     return datetime.fromisoformat(str(events[-1 if last else 0]["time"])).timestamp()
 
 
-def _count_replayed(stage: Stage, task: bytes) -> int:
+def _count_replayed(stage: DemoEnvironment, task: bytes) -> int:
     """Count the training segments that others than the solver ran. The initialisation is negligible."""
     events = [*stage.events("verifier", "audit_drawn"), *stage.events("whistleblower", "finding")]
     lists = [cast(list[int], event.get("segments", [])) for event in events if event["task"] == task.hex()]
     return sum(segment > 0 for segments in lists for segment in segments)
 
 
-def _phases(stage: Stage) -> dict[str, float]:
+def _phases(stage: DemoEnvironment) -> dict[str, float]:
     """Return the wall seconds of training, of submitting the proof, and of the audit."""
     accepted, trained = _moment(stage, "solver", "accepted"), _moment(stage, "solver", "checkpoint")
     proved, judged = _moment(stage, "solver", "proof_registered"), _moment(stage, "verifier", "verdict")
     return {"training": trained - accepted, "proof": proved - trained, "audit": judged - proved}
 
 
-def _measure_dispute(stage: Stage, client: Client, bundle: Bundle) -> DisputeRun:
-    _, record = cheated_act(stage, client, bundle)
+def _measure_dispute(stage: DemoEnvironment, client: Client, bundle: Bundle) -> DisputeRun:
+    _, record = run_cheated_task(stage, client, bundle)
     seconds = _moment(stage, "verifier", "move") - _moment(stage, "verifier", "dispute_opened", last=False)
     dispute = record.dispute
     return DisputeRun(dispute.moves, dispute.ended - dispute.opened, seconds)

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.bench.comparison.protocol_market import ROLES
-from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_picture, save_picture, style
+from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_figure, save_figure, style
 
 COLOURS = {"solver": BLUE, "verifier": GREEN, "whistleblower": ORANGE, "node": RED}
 LABELS = {"verifier": "audit", "whistleblower": "whistleblower", "node": "chain", "solver": "solver"}
@@ -15,12 +15,12 @@ LABELS = {"verifier": "audit", "whistleblower": "whistleblower", "node": "chain"
 def draw(figures: dict[str, Any], folder: Path) -> None:
     """Write ``protocol-replication.svg`` and ``protocol-ethereum.svg``."""
     with style():
-        figure, panels = open_picture(1, 1, 8.5, 3.4)
+        figure, panels = open_figure(1, 1, 8.5, 3.4)
         _draw_replication(panels[0][0], figures)
-        save_picture(figure, folder / "protocol-replication.svg")
-        figure, panels = open_picture(1, 1, 8.5, 2.6)
+        save_figure(figure, folder / "protocol-replication.svg")
+        figure, panels = open_figure(1, 1, 8.5, 2.6)
         _draw_ethereum(panels[0][0], figures)
-        save_picture(figure, folder / "protocol-ethereum.svg")
+        save_figure(figure, folder / "protocol-ethereum.svg")
 
 
 def _draw_replication(panel: Any, figures: dict[str, Any]) -> None:

@@ -91,7 +91,7 @@ def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = sil
 
 def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
     """Return the worst counts among the kernels of these steps, of ``kernels.cu``, and of both int8 matmuls."""
-    unit_product, tiles = matmul.Product(1, 1, 1, 1), (matmul.LARGE, matmul.SMALL)
+    unit_product, tiles = matmul.MatmulSizes(1, 1, 1, 1), (matmul.LARGE, matmul.SMALL)
     units = [[int8.plan_matmul(unit_product, tile, unit) for tile in tiles] for unit in ("FASTEST", "DP4A")]
     used = {launch.kernel: launch for some in chain(units, *(layout.launches for layout in layouts)) for launch in some}
     tiled = [launch for kernel, launch in used.items() if _is_tiled(kernel)]

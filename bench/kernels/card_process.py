@@ -197,12 +197,12 @@ class CardProcess:
     def __exit__(self, *exception: object) -> None:
         self._stop()
 
-    def describe(self) -> driver.Card:
+    def describe(self) -> driver.GpuProperties:
         """Describe the GPU from its driver, before anything is compiled. Raises `CardError`."""
         if self.process is None:
             self._start()
         card = self._ask("describe", (), OPEN_SECONDS)
-        assert isinstance(card, driver.Card)
+        assert isinstance(card, driver.GpuProperties)
         return card
 
     def ask(self, method: str, *arguments: Any, seconds: float) -> Any:

@@ -284,7 +284,7 @@ def sources_digest() -> str:
     return blake2b(b"".join(path.read_bytes() for path in files), digest_size=8).hexdigest()
 
 
-class Journal:
+class ChunkLog:
     """The chunks of one function that are done, a line each. Mutable."""
 
     def __init__(self, folder: Path, name: str) -> None:
@@ -327,7 +327,7 @@ def run(
             for start in range(0, len(words), BLOCK):
                 counts[name].add(check(name, words[start : start + BLOCK]))
     else:
-        journals = {name: Journal(folder, name) for name in names}
+        journals = {name: ChunkLog(folder, name) for name in names}
         todo = [(name, chunk) for name in names for chunk in range(CHUNKS) if chunk not in journals[name].done]
         for name, chunk, count in _work(todo, len(names) * CHUNKS, processes or os.cpu_count() or 1, progress):
             journals[name].add(chunk, count)
@@ -390,3 +390,7 @@ def _report(counts: dict[str, Count], seconds: float) -> Report:
     table = Table(f"Kernels ({', '.join(INSTRUCTION_SETS)}) against the definition", columns, tuple(rows))
     remarks.append(f"Took {seconds:.0f} s. There are 4,294,967,296 float32 values in all.")
     return Report("exhaustive", figures, (table,), tuple(remarks))
+
+
+Journal = ChunkLog
+"""The name in releases up to 0.4.0."""

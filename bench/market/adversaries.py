@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from solvent.bench.market.adversary_cases import CASES, COARSE, FAMILY, HONEST_PEOPLE, Case, Setting
-from solvent.bench.market.adversary_scenarios import Outcome, Stage, play, prepare
+from solvent.bench.market.adversary_cases import ADVERSARIES, CASES, COARSE, HONEST_PEOPLE, Case, Setting
+from solvent.bench.market.adversary_scenarios import Outcome, SharedSetup, play, prepare
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.runtime.parameters import TOKEN
@@ -29,7 +29,7 @@ BEGIN, END = "<!-- outcomes: solvent bench adversaries --write -->\n", "<!-- end
 
 def run(quick: bool = False, progress: Progress = silent, only: str = "", target: Path | None = None) -> Report:
     """Play all cases whose titles contain ``only``. With a ``target`` page, also update their rows in its table."""
-    outcomes, rows, stages = list[dict[str, Any]](), list[tuple[str, ...]](), dict[Setting, Stage]()
+    outcomes, rows, stages = list[dict[str, Any]](), list[tuple[str, ...]](), dict[Setting, SharedSetup]()
     with tempfile.TemporaryDirectory(prefix="solvent-adversaries-") as folder:
         for case in QUICK if quick else CASES:
             if only not in case.title:
@@ -51,7 +51,7 @@ def run(quick: bool = False, progress: Progress = silent, only: str = "", target
     return Report("adversaries", figures, (Table("Adversaries", COLUMNS, tuple(rows)),), remarks)
 
 
-def honest_gains(stage: Stage) -> dict[str, int]:
+def honest_gains(stage: SharedSetup) -> dict[str, int]:
     """Return what an honest worker of each role earns from one task, in units."""
     return {role: max(stage.honest[name] for name in names) for role, names in HONEST_PEOPLE.items()}
 
@@ -96,7 +96,7 @@ def describe(outcome: Outcome, honest: dict[str, int]) -> dict[str, Any]:
         "seconds": outcome.seconds,
         "slashed_units": dict(outcome.slashes),
         "rewarded_units": dict(outcome.rewards),
-        "gained_units": {name: gain for name, gain in outcome.gains.items() if gain or name in FAMILY.values()},
+        "gained_units": {name: gain for name, gain in outcome.gains.items() if gain or name in ADVERSARIES.values()},
         "honest_play_units": expected(outcome, honest),
     }
 

@@ -18,10 +18,10 @@ from solvent.ml.adversaries.strategies import (
 
 SUBMITTER = "Submitter"
 HONEST_PEOPLE = {SOLVER: ("Solver",), VERIFIER: ("Verifier", "Veronica"), WHISTLEBLOWER: ("Whistleblower",)}
-FAMILY = {SOLVER: "Mallory", VERIFIER: "Malvin", WHISTLEBLOWER: "Mallow"}
+ADVERSARIES = {SOLVER: "Mallory", VERIFIER: "Malvin", WHISTLEBLOWER: "Mallow"}
 """The adversaries. They are judged together, because one may win what another loses."""
 HOLDERS = ("Holder1", "Holder2", "Holder3")
-PEOPLE = (SUBMITTER, *(name for names in HONEST_PEOPLE.values() for name in names), *FAMILY.values(), *HOLDERS)
+PEOPLE = (SUBMITTER, *(name for names in HONEST_PEOPLE.values() for name in names), *ADVERSARIES.values(), *HOLDERS)
 
 
 class Setting(NamedTuple):
@@ -121,3 +121,7 @@ CASES = (
     *TOLERANT,
 )
 """Every strategy in `SENTENCES`, and a missed deadline at every stage."""
+
+
+FAMILY = ADVERSARIES
+"""The name in releases up to 0.4.0."""

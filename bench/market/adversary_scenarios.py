@@ -2,7 +2,7 @@
 
 Each adversary runs the shipped worker with its strategy, among honest workers on a simulated network
 (`solvent.bench.market.harness.network`). The task always settles in the end. The result is each account's change in
-wealth since the common snapshot (`Morning`).
+wealth since the common snapshot (`NetworkSnapshot`).
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ import torch
 from torch import nn
 
 from solvent.bench.market.adversary_cases import (
+    ADVERSARIES,
     EXACT,
-    FAMILY,
     HOLDERS,
     HONEST_PEOPLE,
     PEOPLE,
@@ -30,7 +30,7 @@ from solvent.bench.market.adversary_cases import (
 )
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.market import HOLDER
-from solvent.bench.market.harness.network import Morning, NetworkMarket, first_morning
+from solvent.bench.market.harness.network import NetworkMarket, NetworkSnapshot, initial_snapshot
 from solvent.client import Client
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.capture.compiler import build_record
@@ -90,7 +90,7 @@ class Outcome:
     @property
     def loss(self) -> int:
         """The joint loss of the adversary and its accomplices."""
-        return -sum(self.gains[name] for name in FAMILY.values())
+        return -sum(self.gains[name] for name in ADVERSARIES.values())
 
 
 # --- the task
@@ -135,20 +135,20 @@ def submit(market: NetworkMarket, bundle: Bundle, title: str, setting: Setting) 
 
 
 @dataclass(frozen=True)
-class Stage:
+class SharedSetup:
     """What all scenarios share: the snapshot, the task, and each account's earnings from an honest task."""
 
     folder: Path
     bundle: Bundle
-    morning: Morning
+    morning: NetworkSnapshot
     honest: Mapping[str, int]
 
 
-def prepare(folder: Path, setting: Setting = EXACT) -> Stage:
+def prepare(folder: Path, setting: Setting = EXACT) -> SharedSetup:
     """Settle a first task among honest workers, so that there is a model to steal and a pot to win."""
     bundle = small_bundle(folder / "bundle")
     parameters = {"blobs": {"receipts": 2}} if setting.holders else {}
-    market = NetworkMarket(folder / "morning", first_morning(PEOPLE, parameters))
+    market = NetworkMarket(folder / "morning", initial_snapshot(PEOPLE, parameters))
     if setting.holders:
         for holder in HOLDERS:
             market.join(holder, HOLDER)
@@ -162,10 +162,10 @@ def prepare(folder: Path, setting: Setting = EXACT) -> Stage:
     market.run(lambda: is_over(market, task_id))
     honest = {person: market.wealth(person) - before[person] for person in PEOPLE}
     market.leave(*list(market.workers))
-    return Stage(folder, bundle, market.dawn(), honest)
+    return SharedSetup(folder, bundle, market.dawn(), honest)
 
 
-def play(stage: Stage, case: Case) -> Outcome:
+def play(stage: SharedSetup, case: Case) -> Outcome:
     """Play one adversary's scenario. If a draw spoils it, repeat it from the same snapshot."""
     for number in range(MAX_ATTEMPTS):
         outcome = play_once(stage, case, case.title + " again" * number)
@@ -174,7 +174,7 @@ def play(stage: Stage, case: Case) -> Outcome:
     raise AssertionError(f"{case.title}: an unlikely draw spoiled the scenario {MAX_ATTEMPTS} times in a row")
 
 
-def play_once(stage: Stage, case: Case, title: str) -> Outcome | None:
+def play_once(stage: SharedSetup, case: Case, title: str) -> Outcome | None:
     """Play a scenario once. Return None if a forced error made a false alarm true, or paid the adversary a jackpot.
 
     Honest workers of the adversary's role join only after it has been drawn; the others join at once.
@@ -189,8 +189,8 @@ def play_once(stage: Stage, case: Case, title: str) -> Outcome | None:
     for role, strategy in case.friends:
         adversaries[role] = (strategy, "")
     for role, (strategy, silent_at) in adversaries.items():
-        friend = FAMILY[SOLVER] if strategy == "accomplice" else ""
-        market.join(FAMILY[role], role, strategy, silent_at, friend)
+        friend = ADVERSARIES[SOLVER] if strategy == "accomplice" else ""
+        market.join(ADVERSARIES[role], role, strategy, silent_at, friend)
 
     waiting = {role: HONEST_PEOPLE[role] for role in (SOLVER, VERIFIER) if role in adversaries}
     if VERIFIER in waiting:  # a task that wants more verifiers than the adversary does not begin without them
@@ -209,7 +209,7 @@ def play_once(stage: Stage, case: Case, title: str) -> Outcome | None:
     forced = {
         event.verifier for _, event in market.history() if isinstance(event, jackpot.WitnessExposed) and event.forced
     }
-    if case.strategy == "false-alarm" and account(FAMILY[VERIFIER]) in forced:
+    if case.strategy == "false-alarm" and account(ADVERSARIES[VERIFIER]) in forced:
         return None
     if case.role == WHISTLEBLOWER and forced:
         return None
@@ -220,7 +220,7 @@ def play_once(stage: Stage, case: Case, title: str) -> Outcome | None:
 def is_drawn(market: NetworkMarket, task_id: bytes, role: str, profiles_it: bool) -> bool:
     """Return whether the adversary was drawn: as a profiler if ``profiles_it``, otherwise for a later stage."""
     is_profiled = tasks.require_task(market.state, task_id).status == tasks.PROFILING
-    return is_profiled == profiles_it and workers.LOCKS.contains(market.state, (account(FAMILY[role]), task_id))
+    return is_profiled == profiles_it and workers.LOCKS.contains(market.state, (account(ADVERSARIES[role]), task_id))
 
 
 def is_over(market: NetworkMarket, task_id: bytes) -> bool:
@@ -268,8 +268,8 @@ class Finding(NamedTuple):
 
 def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) -> Finding:
     """Find the first event in which the adversary or an accomplice loses anything, and what led to it."""
-    adversary = account(FAMILY[case.role])
-    family = [account(person) for person in FAMILY.values()]
+    adversary = account(ADVERSARIES[case.role])
+    family = [account(person) for person in ADVERSARIES.values()]
     suspects = (adversary, *family)
     history = list(market.history())
     conviction = next((block for who in suspects for block, event in history if costs(event, who)), None)
@@ -370,3 +370,4 @@ def sum_up(pairs: Iterable[tuple[str, int]]) -> dict[str, int]:
 TELLINGS = MAX_ATTEMPTS
 tell = play_once
 has_place = is_drawn
+Stage = SharedSetup

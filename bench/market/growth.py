@@ -21,7 +21,7 @@ from solvent.bench.report import Progress, Report, Table
 from solvent.ml.adversaries.cheats import Forger, stay
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.codec import replace
@@ -42,7 +42,7 @@ CANCELLED, FALSE = 3, 5
 SUBMITTER, LIAR, SOLVER, VERIFIERS = "//Submitter", "//Mallory", "//Solver", ("//Verifier0", "//Verifier1")
 FORTUNE, PRICE = 1_000_000 * TOKEN, 10**5
 """Every account's balance, and the price of a unit of gas. Nobody runs out of balance or bond."""
-LEAST_SHOWN = 1_000
+MIN_SHOWN_BYTES = 1_000
 """Bytes from which a pallet gets a row in the table."""
 
 
@@ -53,7 +53,7 @@ class Size(NamedTuple):
     bytes: int
 
 
-def lie_now_and_then(session: Session, materials: Materials) -> Iterator[Tensors]:
+def lie_now_and_then(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
     """Yield untrained checkpoints for one task of each round, and none for the others."""
     if materials.spec.seed % ROUND == FALSE:
         yield from stay(session, materials)
@@ -152,7 +152,7 @@ def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
         rows = tuple(
             (name, *(f"{sizes_at[mark][name].entries:,} / {sizes_at[mark][name].bytes / 1000:,.1f}" for mark in marks))
             for name, size in sizes_at[marks[-1]].items()
-            if size.bytes >= LEAST_SHOWN
+            if size.bytes >= MIN_SHOWN_BYTES
         )
         columns = ("pallet", *(f">block {mark:,}" for mark in marks))
         tables.append(Table(f"Entries / kB of the state, runtime version {version}", columns, rows))
@@ -160,3 +160,7 @@ def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
         f"A task every {PERIOD} blocks; ended tasks are pruned after {RETENTION:,} blocks, a hundredth of a week.",
     )
     return Report("growth", figures, tuple(tables), remarks)
+
+
+LEAST_SHOWN = MIN_SHOWN_BYTES
+"""The name in releases up to 0.4.0."""

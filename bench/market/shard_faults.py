@@ -47,7 +47,7 @@ def build():
 """
 
 
-class Stage(Protocol):
+class ShardMarket(Protocol):
     """The market on which a training is played."""
 
     @property
@@ -83,7 +83,7 @@ FAULTS = {
 class Play:
     """A training in four shards of which Mallory has one. Mutable."""
 
-    stage: Stage
+    stage: ShardMarket
     workload: Run
     tale: Fault
     hers: bytes = b""
@@ -95,7 +95,7 @@ class Play:
 
     def run(self) -> bytes:
         """Play to the end, and return the id of the last merge."""
-        cast(InTurns, self.workload.client).turn = self.turn
+        cast(TurnTakingClient, self.workload.client).turn = self.turn
         self._invite(0)
         for event in self.workload.rounds():
             if MERGED not in event.round.tasks:
@@ -160,7 +160,7 @@ class Play:
         )
 
 
-class InTurns:
+class TurnTakingClient:
     """A harness's connection as a `Run` needs it: while the run waits for a block, the others take a ``turn``."""
 
     url = "in-process"
@@ -178,14 +178,14 @@ class InTurns:
             raise RpcFailed(METHOD_NOT_FOUND, f"no method {method}")
         return self.connection.read(system.NONCES, from_ss58(params[0])) or 0
 
-    def subscribe(self, method: str) -> InTurns:
+    def subscribe(self, method: str) -> TurnTakingClient:
         return self
 
     def next_within(self, seconds: float) -> None:
         self.turn()
         raise WaitTimedOut("the turn is over")
 
-    def __enter__(self) -> InTurns:
+    def __enter__(self) -> TurnTakingClient:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -203,7 +203,7 @@ def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Fault, req
         return Bundle.open(shutil.copytree(whole.folder, folder))
 
     plan = Shards(4, ROUNDS, "mean", quorum=4 if tale.begins else 3)
-    run = Run.create(submitter, cast(Any, InTurns(client)), copy, plan, request, "play")
+    run = Run.create(submitter, cast(Any, TurnTakingClient(client)), copy, plan, request, "play")
     run.patience = 0.0
     run.start(3 * run.quote.total)
     return run
@@ -212,3 +212,5 @@ def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Fault, req
 # The names in releases up to 0.4.0.
 Tale = Fault
 TALES = FAULTS
+Stage = ShardMarket
+InTurns = TurnTakingClient

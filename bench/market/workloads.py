@@ -16,8 +16,8 @@ from unittest import mock
 from solvent.amounts import format_amount
 from solvent.bench.market.harness.accounts import seed
 from solvent.bench.market.harness.market import BOND
-from solvent.bench.market.harness.network import NetworkMarket, first_morning
-from solvent.bench.market.harness.node_line import NodeLine
+from solvent.bench.market.harness.network import NetworkMarket, initial_snapshot
+from solvent.bench.market.harness.node_line import NodeConnection
 from solvent.bench.market.shard_faults import FAULTS, HONEST, MALLORY, SOURCE, SUBMITTER, VERIFIERS, Play, make_workload
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads
@@ -33,10 +33,10 @@ PARAMETERS = {"market": dict.fromkeys(WINDOWS, 100), "disputes": {"clock_blocks"
 
 
 class SimulatedStage:
-    """A market among validators in virtual time, as a `Stage`. Mutable."""
+    """A market among validators in virtual time, as a `ShardMarket`. Mutable."""
 
     def __init__(self, folder: Path) -> None:
-        self.market = NetworkMarket(folder, first_morning((SUBMITTER, MALLORY, *HONEST, *VERIFIERS), PARAMETERS))
+        self.market = NetworkMarket(folder, initial_snapshot((SUBMITTER, MALLORY, *HONEST, *VERIFIERS), PARAMETERS))
         for name in VERIFIERS:
             self.market.join(name, "verifier")
 
@@ -58,7 +58,7 @@ class SimulatedStage:
         self.market.run(lambda: self.market.machines[0].ledger.head != head)
 
 
-class Ending(NamedTuple):
+class FaultOutcome(NamedTuple):
     """A scenario's result: the number of ``merges``, whether the model rests only on settled proofs, the scalar
     ``operation`` at which Mallory was refuted, if any, and the units that she has ``lost``."""
 
@@ -68,19 +68,19 @@ class Ending(NamedTuple):
     lost: int
 
 
-def play_tales(folder: Path, progress: Progress = silent) -> dict[str, Ending]:
+def play_faults(folder: Path, progress: Progress = silent) -> dict[str, FaultOutcome]:
     """Play each fault scenario on its own network. The submitter's files also stay in ``folder``."""
     (folder / "model.py").write_text(SOURCE)
     whole, endings = capture(folder / "model.py", folder / "whole", shards=4), {}
     for title, tale in FAULTS.items():
         progress(title)
         stage = SimulatedStage(folder / title / "people")
-        line = NodeLine(stage.market, stage.market.machines[0])
+        line = NodeConnection(stage.market, stage.market.machines[0])
         with mock.patch.dict(os.environ, XDG_DATA_HOME=str(folder / title)):
             play = Play(stage, make_workload(line, seed(SUBMITTER), whole, tale), tale)
             merged, verdict = play.run(), play.verdict()
         operation = verdict.evidence.opcode if verdict else ""
-        endings[title] = Ending(len(play.rounds), play.is_proven(merged), operation, play.lost())
+        endings[title] = FaultOutcome(len(play.rounds), play.is_proven(merged), operation, play.lost())
     return endings
 
 
@@ -90,7 +90,7 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     if quick:
         return report
     with tempfile.TemporaryDirectory() as folder:
-        endings = play_tales(Path(folder), progress)
+        endings = play_faults(Path(folder), progress)
     rows = tuple(
         (
             title,
@@ -104,3 +104,8 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     table = Table("two rounds of four shards", ("", ">merges", "model proven", "decided at", ">stake lost"), rows)
     figures = report.figures | {"tales": {title: ending._asdict() for title, ending in endings.items()}}
     return replace(report, figures=figures, tables=(*report.tables, table))
+
+
+# The names in releases up to 0.4.0.
+play_tales = play_faults
+Ending = FaultOutcome

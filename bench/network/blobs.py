@@ -26,7 +26,7 @@ from solvent.bench.network.relay import Link, relaying
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.cli.node.testnet import arguments_of, write_network
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import timestamp
@@ -61,7 +61,7 @@ def running_pair() -> Iterator[Pair]:
     """Two validators that have finalized a block. Raises `ClusterError`."""
     ports = [(reserve_port(), reserve_port()) for _ in range(3)]
     link = Link()
-    with tempfile.TemporaryDirectory(prefix="solvent-bench-") as name, Family(Path(name) / "logs") as family:
+    with tempfile.TemporaryDirectory(prefix="solvent-bench-") as name, ChildProcesses(Path(name) / "logs") as family:
         first, second, _ = write_network(Path(name), ports)
         with (
             relaying(first.port, link) as peer_port,
@@ -76,7 +76,7 @@ def running_pair() -> Iterator[Pair]:
             yield Pair(holder, fetcher, distant.url, link)
 
 
-def _wait_for_finality(client: Client, family: Family) -> None:
+def _wait_for_finality(client: Client, family: ChildProcesses) -> None:
     deadline = time.monotonic() + START_SECONDS
     while time.monotonic() < deadline:
         for child in family.dead():

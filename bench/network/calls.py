@@ -20,7 +20,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Child, Family
+from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
 from solvent.ml.submitter import Submitter
 from solvent.runtime.errors import SolventError
@@ -60,7 +60,7 @@ def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]
     metrics = reserve_port()  # a node does not report the port of its metrics
     options = ("--base-path", str(folder / "chain"), "--rpc-port", "0", "--prometheus-port", str(metrics))
     with (
-        Family(folder / "logs") as family,
+        ChildProcesses(folder / "logs") as family,
         Client(family.start("node", "node", "--chain", "dev", *options).wait_for_url(), patience=120.0) as client,
     ):
         url = client.url
@@ -95,7 +95,7 @@ def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]
     }
 
 
-def _start(family: Family, role: str, url: str, folder: Path, executable: Path | None) -> Child:
+def _start(family: ChildProcesses, role: str, url: str, folder: Path, executable: Path | None) -> Child:
     options = ("--suri", f"//{role.title()}", "--url", url, "--capacity", "64", "--work-dir", str(folder / "workers"))
     if executable is None:
         return family.start(role, "worker", role, *options)

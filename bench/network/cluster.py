@@ -12,7 +12,7 @@ NODES = (*VALIDATORS, FULL)
 
 
 @dataclass(frozen=True)
-class Sight:
+class ChainView:
     """A node's view: its finalized height, and the hashes of its chain at the requested heights."""
 
     finalized: int
@@ -32,7 +32,7 @@ class Cluster(Protocol):
     poll_seconds: float
     """The time between two polls of all nodes. Polling must not take the CPU from nodes that start."""
 
-    def look(self, node: str, heights: Sequence[int]) -> Sight | None:
+    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
         """Return a node's current view; None if it does not respond within a second."""
 
     def stop(self, node: str) -> None:
@@ -55,3 +55,7 @@ class Cluster(Protocol):
 
     def mend(self, node: str) -> None:
         """Reconnect a node to the network."""
+
+
+Sight = ChainView
+"""The name in releases up to 0.4.0."""

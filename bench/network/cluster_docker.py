@@ -14,7 +14,7 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import Any
 
-from solvent.bench.network.cluster import FULL, NODES, ClusterError, Sight
+from solvent.bench.network.cluster import FULL, NODES, ChainView, ClusterError
 from solvent.bench.report import Progress
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -28,7 +28,7 @@ def call(method, *params):
 final = call("chain_getHeader", call("chain_getFinalizedHead"))
 print(json.dumps([int(final["number"], 16), call("chain_getBlockHash", json.loads(sys.argv[1]))]))
 """
-"""Run inside a node's container: what `Sight` holds, as JSON. The standard library alone loads fast enough."""
+"""Run inside a node's container: what `ChainView` holds, as JSON. The standard library alone loads fast enough."""
 
 CALL = """
 import json, sys, urllib.request
@@ -103,14 +103,14 @@ class ContainerCluster:
         self.addresses = {node: str(network["ipv4_address"]) for node, network in networks.items()}
         self.containers = {node: compose("ps", "--all", "--quiet", node).strip() for node in NODES}
 
-    def look(self, node: str, heights: Sequence[int]) -> Sight | None:
+    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
         try:
             inside = ("exec", self.containers[node], "python", "-S", "-c", PROBE, json.dumps(list(heights)))
             number, hashes = json.loads(docker(*inside, timeout=3.0))
         except ClusterError:
             return None
         known = {height: hash_ for height, hash_ in zip(heights, hashes, strict=True) if hash_ is not None}
-        return Sight(number, known)
+        return ChainView(number, known)
 
     def stop(self, node: str) -> None:
         compose("stop", node)

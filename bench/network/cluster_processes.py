@@ -19,10 +19,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from solvent.bench.network.cluster import NODES, VALIDATORS, ClusterError, Sight
+from solvent.bench.network.cluster import NODES, VALIDATORS, ChainView, ClusterError
 from solvent.cli.node.testnet import arguments_of, write_network
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
 from solvent.runtime.genesis import canonical_json
 
@@ -62,7 +62,7 @@ class ProcessCluster:
 
     kind = "processes"
 
-    def __init__(self, folder: Path, family: Family, isolated: bool, balances: dict[str, str]) -> None:
+    def __init__(self, folder: Path, family: ChildProcesses, isolated: bool, balances: dict[str, str]) -> None:
         self.can_cut = isolated
         self.poll_seconds = 0.1
         self.folder, self.family = folder, family
@@ -80,14 +80,14 @@ class ProcessCluster:
         for client in self.clients.values():
             client.close()
 
-    def look(self, node: str, heights: Sequence[int]) -> Sight | None:
+    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
         try:
             client = self.clients[node]
             hashes = client.call("chain_getBlockHash", list(heights))
             known = {
                 height: block_hash for height, block_hash in zip(heights, hashes, strict=True) if block_hash is not None
             }
-            return Sight(client.finalized_number(), known)
+            return ChainView(client.finalized_number(), known)
         except ClientError:
             return None
 
@@ -158,7 +158,7 @@ def running_processes(isolated: bool, balances: dict[str, str] | None = None) ->
     """
     with (
         tempfile.TemporaryDirectory(prefix="solvent-bench-", ignore_cleanup_errors=True) as folder,
-        Family(Path(folder) / "logs") as family,
+        ChildProcesses(Path(folder) / "logs") as family,
     ):
         cluster = ProcessCluster(Path(folder), family, isolated, balances or {})
         try:

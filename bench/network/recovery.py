@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from solvent.bench.network.cluster import FULL, NODES, Cluster, Sight
+from solvent.bench.network.cluster import FULL, NODES, ChainView, Cluster
 from solvent.bench.network.cluster_docker import running_containers
 from solvent.bench.network.cluster_processes import can_isolate, move_into_own_network, running_processes
 from solvent.bench.report import Progress, Report, Table, silent
@@ -64,7 +64,7 @@ def plan(quick: bool, can_cut: bool) -> list[Fault]:
     return [fault for fault in faults if can_cut or fault.kind != "disconnect"]
 
 
-def hurt(cluster: Cluster, fault: Fault) -> None:
+def inject_fault(cluster: Cluster, fault: Fault) -> None:
     """Begin a fault."""
     actions = {
         "stop": cluster.stop,
@@ -107,7 +107,7 @@ class Observer:
         self.finalized |= seen
         return seen
 
-    def _compare(self, node: str, sight: Sight) -> None:
+    def _compare(self, node: str, sight: ChainView) -> None:
         """Count the contradictions of what was final before."""
         if sight.finalized < self.finalized.get(node, 0):
             self.contradictions.add((node, sight.finalized))
@@ -141,12 +141,12 @@ class Observer:
         return answering, None
 
 
-def suffer(cluster: Cluster, observer: Observer, fault: Fault) -> Outcome:
+def measure_recovery(cluster: Cluster, observer: Observer, fault: Fault) -> Outcome:
     """Inject a fault, wait, repair it, and measure the recovery."""
     before = len(observer.contradictions)
     observer.look()
     observer.remember()
-    hurt(cluster, fault)
+    inject_fault(cluster, fault)
     ends = time.monotonic() + fault.outage
     while time.monotonic() < ends:
         observer.look()
@@ -166,7 +166,7 @@ def run(quick: bool = False, progress: Progress = silent, docker: bool = False) 
         outcomes = [Outcome(Fault("healthy", (), 0.0), *observer.until_advanced(), 0)]
         for fault in plan(quick, cluster.can_cut):
             progress(f"{fault.kind} {describe(fault.nodes)} for {fault.outage:.0f} s")
-            outcomes.append(suffer(cluster, observer, fault))
+            outcomes.append(measure_recovery(cluster, observer, fault))
             took = outcomes[-1].seconds
             progress(f"  {'finality did not come back' if took is None else f'{took:.1f} s to recover'}")
         remarks.append(f"{max(observer.finalized.values())} blocks were final at the end.")
@@ -233,3 +233,8 @@ def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Rep
         "cluster": kind,
     }
     return Report("recovery", figures, (table,), remarks)
+
+
+# The names in releases up to 0.4.0.
+hurt = inject_fault
+suffer = measure_recovery

@@ -26,7 +26,7 @@ RIDGE = 0.1
 
 
 @dataclass(frozen=True)
-class Seen:
+class AttackerView:
     """The attacker's input: the uploaded numbers and classes of all samples, and its own samples."""
 
     uploaded: np.ndarray
@@ -46,7 +46,7 @@ class Guesses:
     guesses: dict[tuple[str, int], np.ndarray]
 
 
-def read_features(seen: Seen, first_part: Callable[[np.ndarray], np.ndarray]) -> np.ndarray:
+def read_features(seen: AttackerView, first_part: Callable[[np.ndarray], np.ndarray]) -> np.ndarray:
     """Invert features by kernel ridge regression, trained on similar samples through the model's public first part."""
     pairs = np.concatenate([seen.similar, seen.known])
     features = first_part(pairs)
@@ -63,7 +63,7 @@ def read_features(seen: Seen, first_part: Callable[[np.ndarray], np.ndarray]) ->
     return np.asarray(mean + kernel(seen.uploaded) @ weights)
 
 
-def read_mapped(seen: Seen) -> np.ndarray:
+def read_mapped(seen: AttackerView) -> np.ndarray:
     """Rotate the mapped samples to match similar ones class by class, and known ones exactly."""
     uploaded_mean, uploaded_axes = _directions(seen.uploaded)
     similar_mean, similar_axes = _directions(seen.similar)
@@ -94,7 +94,7 @@ def _directions(samples: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     return mean, vectors[:, ::-1][:, :DIRECTIONS]
 
 
-def _fit_known(seen: Seen, guess: np.ndarray) -> np.ndarray:
+def _fit_known(seen: AttackerView, guess: np.ndarray) -> np.ndarray:
     """Fit a guess to the known samples. An orthogonal map reveals every sample's dot product with each known one:
     change the guess as little as that takes, most where similar samples vary most."""
     known = seen.known
@@ -112,3 +112,7 @@ def recovered(samples: np.ndarray, guess: np.ndarray, similar: np.ndarray) -> fl
     """Return how much of the samples' deviation from their mean a guess recovers: 1 for all, 0 for nothing."""
     missed = ((samples - guess) ** 2).sum()
     return max(0.0, 1 - float(missed / ((samples - similar.mean(0)) ** 2).sum()))
+
+
+Seen = AttackerView
+"""The name in releases up to 0.4.0."""

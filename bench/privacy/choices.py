@@ -16,11 +16,11 @@ import numpy as np
 import torch
 from torch import nn
 
-from solvent.bench.privacy.attacks import Guesses, Seen, read_features, read_mapped, recovered
+from solvent.bench.privacy.attacks import AttackerView, Guesses, read_features, read_mapped, recovered
 from solvent.bench.privacy.sample_sets import SampleSet, open_kinds
 from solvent.bench.report import Progress, Report, Table
-from solvent.ml.capture.passes.features import keep_at_home
-from solvent.ml.capture.passes.local_layers import Rest
+from solvent.ml.capture.passes.features import extract_features_locally
+from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.secret_map import map_samples
 from solvent.ml.capture.trace.objective import find_objective
 from solvent.ml.privacy.encryption import HEADER_BYTES, seal, unseal
@@ -68,14 +68,14 @@ def score(model: nn.Module, data: Dataset) -> float:
         return float((model(torch.from_numpy(x)).argmax(1).numpy() == y).mean())
 
 
-def upload(kind: SampleSet, choice: str, seed: int, public: nn.Sequential) -> Rest:
+def upload(kind: SampleSet, choice: str, seed: int, public: nn.Sequential) -> RemoteTraining:
     """Return what the network receives, for a model whose locally run first layer is public."""
     model, loss = build(kind, seed), nn.CrossEntropyLoss()
     objective, data = find_objective(model, loss, ["x", "y"]), kind.share_out(seed)
     if choice == "mapped":
         return map_samples(model, loss, objective, data)
     model[0] = deepcopy(public[0])
-    return keep_at_home(model, loss, objective, data, 2)
+    return extract_features_locally(model, loss, objective, data, 2)
 
 
 def compare(kind: SampleSet, seed: int, public: nn.Sequential) -> dict[tuple[str, str], float]:
@@ -104,7 +104,7 @@ def read(kind: SampleSet, public: nn.Sequential) -> Guesses:
             see_sealed(kind) if choice == CHOSEN else upload(kind, choice, 0, public).train.fields.values()
         )
         for known in KNOWN:
-            seen = Seen(uploaded, classes, *kind.similar, own[:known])
+            seen = AttackerView(uploaded, classes, *kind.similar, own[:known])
             guess = read_features(seen, first_part) if choice == "features" else read_mapped(seen)
             guesses[choice, known] = guess[max(KNOWN) :]
     return Guesses(kind, own[max(KNOWN) :], guesses)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.bench.plot_style import open_picture, save_picture, style
+from solvent.bench.plot_style import open_figure, save_figure, style
 from solvent.bench.privacy.attacks import Guesses
 
 SHOWN = 8
@@ -20,7 +20,7 @@ def draw(read: Guesses, path: Path) -> None:
     names = ["yours", *(f"{choice}, {known} known" for choice, known in read.guesses)]
     rows = [read.samples[:SHOWN], *(guess[:SHOWN] for guess in read.guesses.values())]
     low, high = np.quantile(rows[0], (0.02, 0.98))
-    figure, ((panel,),) = open_picture(1, 1, 6.6, 0.48 * len(rows))
+    figure, ((panel,),) = open_figure(1, 1, 6.6, 0.48 * len(rows))
     figure.get_layout_engine().set(w_pad=0.45)  # the viewer's font may be wider
     with style():
         for row, samples in enumerate(rows):
@@ -33,4 +33,4 @@ def draw(read: Guesses, path: Path) -> None:
         panel.tick_params(length=0)
         for spine in panel.spines.values():
             spine.set_visible(False)
-    save_picture(figure, path)
+    save_figure(figure, path)

@@ -17,7 +17,7 @@ import torch
 from solvent.bench.report import Progress, Report, Table
 from solvent.bench.tolerance.distances import INTERVAL, TASKS
 from solvent.bench.tolerance.subject import Subject, counting, towards
-from solvent.ml.tolerant.magnitudes import Ruler, measure_path, to_float
+from solvent.ml.tolerant.magnitudes import MagnitudeMeter, measure_path, to_float
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.replay import State, replay
 from solvent.ml.training.tensors import Tensors
@@ -28,13 +28,13 @@ PLACES = (1, 5, 10, 15)
 """Segments in which a cheat leaps."""
 
 
-class Course:
+class LeapTraining:
     """The training of one task. Mutable: it holds a runner."""
 
     def __init__(self, subject: Subject) -> None:
         self.subject = subject
         self.runner = TorchRunner(subject.train, subject.job, subject.inputs, "fp32")
-        self.ruler = Ruler(subject.train, subject.exact.executor.backend)
+        self.ruler = MagnitudeMeter(subject.train, subject.exact.executor.backend)
         self.states = [subject.start, *self.train(subject.start, 1)]
 
     def train(self, start: State, first: int) -> list[Tensors]:
@@ -70,7 +70,7 @@ def run(quick: bool, progress: Progress) -> Report:
     figures: dict[str, Any] = {}
     for name, path in list(TASKS.items())[: 1 if quick else None]:
         progress(name)
-        figures[name] = Course(Subject(name, path, INTERVAL, segments)).measure(places)
+        figures[name] = LeapTraining(Subject(name, path, INTERVAL, segments)).measure(places)
     rows = tuple(
         (
             name,
@@ -84,3 +84,7 @@ def run(quick: bool, progress: Progress) -> Report:
     where = ", ".join(map(str, places))
     remark = f"{segments} segments of {INTERVAL} steps; leaps in segments {where}. Rank 1 is audited by every verifier."
     return Report("leaps", {"tasks": figures}, (Table("Rank of a leap by its size", columns, rows),), (remark,))
+
+
+Course = LeapTraining
+"""The name in releases up to 0.4.0."""

@@ -32,7 +32,7 @@ LONG = 3 * INTERVAL
 
 
 @dataclass(frozen=True)
-class Course:
+class NoiseCase:
     """A task, the steps of its segments, and those of them (from 1 on) whose noise is measured."""
 
     task: str
@@ -41,12 +41,12 @@ class Course:
 
 
 COURSES = (
-    Course("MLP", INTERVAL, (1, 2, 3, 5, 10, 20, 30, 60, 100, 150)),
-    Course("LeNet", INTERVAL, (1, 2, 3, 5, 10, 20, 30, 60, 100, 150)),
-    Course("CNN, batch norm", INTERVAL, (1, 2, 3, 5, 8, 11, 15, 30, 60)),
-    Course("GPT", INTERVAL, (1, 2, 3, 5, 8, 12, 20, 40)),
-    Course("MLP", LONG, (1, 2, 3, 6, 10, 20)),
-    Course("LeNet", LONG, (1, 2, 3, 6, 10, 20)),
+    NoiseCase("MLP", INTERVAL, (1, 2, 3, 5, 10, 20, 30, 60, 100, 150)),
+    NoiseCase("LeNet", INTERVAL, (1, 2, 3, 5, 10, 20, 30, 60, 100, 150)),
+    NoiseCase("CNN, batch norm", INTERVAL, (1, 2, 3, 5, 8, 11, 15, 30, 60)),
+    NoiseCase("GPT", INTERVAL, (1, 2, 3, 5, 8, 12, 20, 40)),
+    NoiseCase("MLP", LONG, (1, 2, 3, 6, 10, 20)),
+    NoiseCase("LeNet", LONG, (1, 2, 3, 6, 10, 20)),
 )
 """As long as the examples train, or longer."""
 
@@ -62,7 +62,7 @@ class Noise:
     profiles: int
 
 
-def measure(course: Course, path: Path, seed: int) -> Iterator[Noise]:
+def measure(course: NoiseCase, path: Path, seed: int) -> Iterator[Noise]:
     """Train a task exactly, and measure its noise on the way."""
     subject = Subject(course.task, path, course.interval, max(course.marks), seed)
     meters = {precision: Meter(subject.exact, precision, MAX_REPLAYS) for precision in TAU}
@@ -116,7 +116,7 @@ def summarise(noises: Sequence[Noise]) -> dict[str, Any]:
 
 def run(quick: bool, progress: Progress) -> Report:
     """Measure every task; a quick run takes one, from one start, and few segments."""
-    courses, seeds = ((Course("MLP", INTERVAL, (1, 3)),), (1,)) if quick else (COURSES, SEEDS)
+    courses, seeds = ((NoiseCase("MLP", INTERVAL, (1, 3)),), (1,)) if quick else (COURSES, SEEDS)
     figures: dict[str, Any] = {}
     rows = []
     for course in courses:
@@ -144,3 +144,7 @@ def run(quick: bool, progress: Progress) -> Report:
     title = "Median distance of noisy replays from the exact one, relative to the tolerance"
     remark = f"{len(seeds)} initialisations, {REPLAYS} noisy replays per segment. Called fit: two profiles each."
     return Report("noise", {"tasks": figures}, (Table(title, columns, tuple(rows)),), (remark,))
+
+
+Course = NoiseCase
+"""The name in releases up to 0.4.0."""

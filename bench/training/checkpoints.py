@@ -12,7 +12,7 @@ import numpy as np
 
 from solvent.bench.process_usage import Spent, timing
 from solvent.bench.report import Table
-from solvent.ml.training.checkpoints.checkpoint_writer import Picture
+from solvent.ml.training.checkpoints.checkpoint_writer import FileImage
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.tensors import Layout, Tensors
 from solvent.runtime.crypto import derive_seed
@@ -39,7 +39,7 @@ def measure_parts(client: Blobs, node: int, folder: Path, layout: Layout) -> tup
     """Return the file's bytes, and each stage's time. ``node`` is the process of the client's node."""
     generator = np.random.default_rng(1)
     resident = {name: generator.random(shape, np.float32) for name, (_, shape) in layout.items()}
-    picture, parts = Picture(layout, ()), dict[str, Spent]()
+    picture, parts = FileImage(layout, ()), dict[str, Spent]()
     path = folder / "checkpoint.safetensors"
 
     def read(room: Tensors) -> Tensors:
@@ -59,7 +59,7 @@ def measure_parts(client: Blobs, node: int, folder: Path, layout: Layout) -> tup
     return len(picture.content), parts
 
 
-TOLD: dict[str, tuple[str, str]] = {
+TIMED_PARTS: dict[str, tuple[str, str]] = {
     "copy": ("copying the state", "paused"),
     "hashes": ("hashing state and file", "continues"),
     "file": ("writing the file", "continues"),
@@ -71,8 +71,18 @@ TOLD: dict[str, tuple[str, str]] = {
 def tabulate(size: int, parts: dict[str, Spent]) -> Table:
     """Format the stages as a table."""
     rows = tuple(
-        (TOLD[name][0], TOLD[name][1], f"{spent.wall:.2f}", f"{spent.cpu:.2f}", f"{size / spent.wall / 1e9:.2f}")
+        (
+            TIMED_PARTS[name][0],
+            TIMED_PARTS[name][1],
+            f"{spent.wall:.2f}",
+            f"{spent.cpu:.2f}",
+            f"{size / spent.wall / 1e9:.2f}",
+        )
         for name, spent in parts.items()
     )
     columns = ("part", "training", ">seconds", ">CPU seconds", ">GB/s")
     return Table(f"A checkpoint of GPT-2 small with Adam, {size / 1e9:.2f} GB", columns, rows)
+
+
+TOLD = TIMED_PARTS
+"""The name in releases up to 0.4.0."""

@@ -16,7 +16,7 @@ from solvent.bench.process_usage import Spent, timing
 from solvent.client import Client
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.keys import make_key
-from solvent.ml.training.checkpoints.checkpoint_writer import Picture
+from solvent.ml.training.checkpoints.checkpoint_writer import FileImage
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor
 from solvent.ml.training.checkpoints.store import StoredState
 from solvent.ml.training.hashing import hash_tensors, tensor_content
@@ -49,7 +49,7 @@ def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> 
     results = {}
     for kind, (is_lean, is_sealed) in KINDS.items():
         state = frozen | {name: draw.random(parameters // TRAINED, np.float32) for name in KEPT}
-        picture, parts = Picture(layout_of(state), frozen, places if is_lean else ()), dict[str, Spent]()
+        picture, parts = FileImage(layout_of(state), frozen, places if is_lean else ()), dict[str, Spent]()
         path, sealed = folder / "state", SealedBlobs(client, lambda: keys)
         picture.take(state)
         picture.hash()

@@ -17,7 +17,7 @@ from typing import Any
 from solvent.bench.report import Progress, Report, Table
 from solvent.bench.training.roles import PYTORCH, BenchFailed, Case, Usage, require_libraries
 from solvent.cli.node.workers import worker_arguments
-from solvent.cli.processes import NODE, Family
+from solvent.cli.processes import NODE, ChildProcesses
 from solvent.client import Client
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
@@ -81,7 +81,7 @@ def _refute(case: Case) -> dict[str, Any]:
     program = check_bytes(Bundle.open(case.folder / "task").record.train)
     node = next(index for index, candidate in enumerate(program.program.nodes) if candidate.op == "softmax_backward")
     lie = ("--strategy", "corrupt", "--corrupt-value", str(program.node_starts[node + 1] - 1))
-    with Family(case.folder) as family, Client(case.url, patience=120.0) as client:
+    with ChildProcesses(case.folder) as family, Client(case.url, patience=120.0) as client:
         family.start(NODE, *case.node, "--quiet")
         for role, options in (("solver", lie), ("verifier", ())):
             arguments = worker_arguments(case.folder / "chain", role, case.url)

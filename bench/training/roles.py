@@ -17,7 +17,7 @@ from solvent.bench.process_usage import list_children, peak_bytes_of, seconds_of
 from solvent.bench.report import Progress
 from solvent.cli.node.workers import WORKERS
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import NODE, Family, die_with_parent, solvent_command
+from solvent.cli.processes import NODE, ChildProcesses, die_with_parent, solvent_command
 from solvent.client import Client
 from solvent.ml.submitter.pricing.market import market_price
 from solvent.runtime.errors import SolventError
@@ -82,7 +82,7 @@ class Case:
         with Client(self.url, patience=PATIENCE) as client:
             client.head()
 
-    def await_workers(self, family: Family) -> None:
+    def await_workers(self, family: ChildProcesses) -> None:
         """Wait until the workers have registered, because the default price limit follows their asks."""
         self._await_node()
         deadline = time.monotonic() + PATIENCE
@@ -96,7 +96,7 @@ class Case:
     @contextmanager
     def developing(self, *options: str) -> Iterator[None]:
         """Run ``solvent dev --workers`` with these options, and record their usage at the end."""
-        with Family(self.folder) as family:
+        with ChildProcesses(self.folder) as family:
             inside = ("env", *(f"{name}={value}" for name, value in self.environment.items()))
             node = family.start(NODE, *self.node, "--workers", *options, inside=inside).process.pid
             self.await_workers(family)

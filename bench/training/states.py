@@ -19,7 +19,7 @@ from solvent.bench.process_usage import Spent, timing
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.checkpoints import gpt2_layout, measure_parts, tabulate
 from solvent.bench.training.frozen import measure_frozen
-from solvent.cli.processes import ANY_RPC_PORT, Family
+from solvent.cli.processes import ANY_RPC_PORT, ChildProcesses
 from solvent.client import Client
 from solvent.connection.blobs import root_of_file
 from solvent.ml.training.checkpoints.store import CheckpointStore
@@ -55,7 +55,7 @@ def measure(client: Client, node: int, parameters: int, folder: Path) -> tuple[i
     return path.stat().st_size, parts
 
 
-class Way(NamedTuple):
+class TransferCost(NamedTuple):
     """One transfer strategy's cost for a task: the bytes moved, the seconds that solver and verifiers wait after the
     last step, and the CPU seconds of moving and verifying."""
 
@@ -67,7 +67,7 @@ class Way(NamedTuple):
         return f"{self.bytes / 1e6:,.1f} MB, {self.waited:,.1f} s, {self.processor:,.1f} s"
 
 
-def compare(size: int, costs: dict[str, Spent]) -> dict[str, Way]:
+def compare(size: int, costs: dict[str, Spent]) -> dict[str, TransferCost]:
     """Return a task's cost under each transfer strategy. All states are hashed during training, so only the last one's
     hash is waited for."""
     states = SEGMENTS + 1
@@ -77,7 +77,7 @@ def compare(size: int, costs: dict[str, Spent]) -> dict[str, Way]:
         "shared disk": (1, ["send"] + ["read"] * DRAWN),
     }
     return {
-        name: Way(
+        name: TransferCost(
             moved * size,
             costs["name"].wall + sum(costs[part].wall for part in parts),
             states * costs["name"].cpu + sum(costs[part].cpu for part in parts),
@@ -87,23 +87,25 @@ def compare(size: int, costs: dict[str, Spent]) -> dict[str, Way]:
     }
 
 
-def compare_frozen(measured: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, Way]:
+def compare_frozen(measured: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, TransferCost]:
     """Return the cost of a mostly frozen task, from `measure_frozen`. CPU seconds include saving, which partial
     checkpoints also reduce. A result that release 0.1.0 can read is also uploaded as a full file."""
     ways = {}
     for kind, (size, costs) in measured.items():
         way, saving = compare(size, costs)["all" if kind == "whole, sealed" else "needed"], costs["save"]
-        ways[kind] = Way(way.bytes, way.waited + saving.wall, way.processor + (SEGMENTS + 1) * saving.cpu)
+        ways[kind] = TransferCost(way.bytes, way.waited + saving.wall, way.processor + (SEGMENTS + 1) * saving.cpu)
     (size, costs), lean = measured["whole"], ways["lean"]
     once = [costs["save"], costs["send"]]
     waited, processor = (sum(figures) for figures in zip(*once, strict=True))
-    return ways | {"lean, the result whole": Way(lean.bytes + size, lean.waited + waited, lean.processor + processor)}
+    return ways | {
+        "lean, the result whole": TransferCost(lean.bytes + size, lean.waited + waited, lean.processor + processor)
+    }
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Measure every size, on a development chain."""
     figures, rows, adapters = dict[str, Any](), [], []
-    with tempfile.TemporaryDirectory() as made, Family(Path(made) / "logs") as family:
+    with tempfile.TemporaryDirectory() as made, ChildProcesses(Path(made) / "logs") as family:
         folder = Path(made)
         child = family.start("node", "dev", "--base-path", str(folder / "chain"), *ANY_RPC_PORT, "--quiet")
         node = child.process.pid
@@ -138,3 +140,7 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
         tuple(adapters),
     )
     return Report("states", figures, (table, frozen, tabulate(whole, parts)))
+
+
+Way = TransferCost
+"""The name in releases up to 0.4.0."""

@@ -26,7 +26,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs, run_locally, time_step
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workloads.estimate import seconds_of_round, seconds_waited
-from solvent.ml.workloads.round_schedule import ALONE, Course, Scheme, plan_course
+from solvent.ml.workloads.round_schedule import ALONE, RoundSchedule, Scheme, plan_rounds
 from solvent.runtime.pallets.tasks import enough_audits
 from solvent.runtime.parameters import DEV, TESTNET
 
@@ -95,7 +95,7 @@ def measure(case: Case, shards: int, scorer: Bundle | None, folder: Path) -> tup
         state, timed = _train(scorer, SEED)
         rounds, waited = [[timed]], {name: seconds_of_round(network) for name, network in WAITS.items()}
     else:
-        course = plan_course(compile_for, folder, shards, case.rounds)
+        course = plan_rounds(compile_for, folder, shards, case.rounds)
         state, rounds = train_in_turn(course)
         scorer = scorer or course.whole
         waited = {name: seconds_waited(network, course.scheme) for name, network in WAITS.items()}
@@ -103,7 +103,7 @@ def measure(case: Case, shards: int, scorer: Bundle | None, folder: Path) -> tup
     return figures | add_up(rounds)._asdict() | waited, scorer
 
 
-def train_in_turn(course: Course) -> tuple[Tensors, list[list[Timed]]]:
+def train_in_turn(course: RoundSchedule) -> tuple[Tensors, list[list[Timed]]]:
     """Do all rounds of a training, one shard after the other. Returns the last mean, and the times round by round."""
     scheme, ends, rounds = course.scheme, list[dict[int, Tensors]](), []
     for number in scheme.numbers:
@@ -166,7 +166,7 @@ def time_round(width: int, blocks: int, folder: Path) -> dict[str, float]:
         capture(EXAMPLES / "gpt.py", folder / str(shards), shards=shards, figures=figures) for shards in (1, SHARDS)
     )
     steps = [time_step(bundle, *programs(bundle)) for bundle in (alone, shared)]
-    course = Course(shared, Scheme(SHARDS, 2, momentum=1.0), folder / "course")
+    course = RoundSchedule(shared, Scheme(SHARDS, 2, momentum=1.0), folder / "course")
     ends = dict.fromkeys(range(SHARDS), shared.blank_state())
     _, timed = _train(course.bundle(1, 0, ends, ends), SEED)
     blank = shared.blank_state()

@@ -23,7 +23,7 @@ from solvent.runtime import weights
 MARGIN = 2
 """Weights are so many times the measured percentile."""
 ACCOUNTS = 20_000
-MOST_OVERRUN = 3
+MAX_OVERRUN = 3
 """No extrinsic may take more than so many times its weight."""
 SHAPES_SHOWN = 10
 Cost = tuple[Case, int]
@@ -94,7 +94,7 @@ def run(
         target.write_text(rewrite(target.read_text(encoding="utf-8"), proposed), encoding="utf-8")
     below = sorted(name for name in entries if committed[name] < entries[name])
     lacking = [] if only else sorted(committed.keys() - entries.keys())
-    overrun = [timing.name for timing in timings if timing.cost > MOST_OVERRUN * timing.weight]
+    overrun = [timing.name for timing in timings if timing.cost > MAX_OVERRUN * timing.weight]
     figures = {
         "samples": samples,
         "tree_share_ns": share,
@@ -111,7 +111,7 @@ def run(
     remarks = (
         f"Committed below the measurement itself: {', '.join(below) or 'none'}.",
         *([f"Without a case, and so set by hand: {', '.join(lacking)}."] if lacking else []),
-        *([f"Shapes over {MOST_OVERRUN} times their weight: {'; '.join(overrun) or 'none'}."] if timings else []),
+        *([f"Shapes over {MAX_OVERRUN} times their weight: {'; '.join(overrun) or 'none'}."] if timings else []),
         *([f"Wrote {target.name}."] if target is not None else []),
     )
     tables = (_table(entries, proposed, committed), *([_shapes_table(timings)] if timings else []))

@@ -22,7 +22,7 @@ BAN_POINTS = 100
 STATUS_SECONDS = 10.0
 """How often each peer is asked what it has."""
 WARPING_STATUS_SECONDS = 3.0
-MOST_SILENCES = 3
+MAX_UNANSWERED = 3
 """Questions for its status that a new peer may leave without an answer. A node of another chain does not know them."""
 
 
@@ -73,7 +73,7 @@ class StatusPoller:
     def _on_silence(self, peer: str) -> list[Effect]:
         if peer in self._silences:
             self._silences[peer] += 1
-        if self._silences.get(peer, 0) < MOST_SILENCES:
+        if self._silences.get(peer, 0) < MAX_UNANSWERED:
             return []
         return [Leave(peer, "it did not send its status, so it may be on another chain")]
 
@@ -92,4 +92,8 @@ class StatusPoller:
 
 
 Statuses = StatusPoller
+"""The name in releases up to 0.4.0."""
+
+
+MOST_SILENCES = MAX_UNANSWERED
 """The name in releases up to 0.4.0."""

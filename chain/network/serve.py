@@ -55,14 +55,14 @@ def build_status(ledger: Ledger) -> Status:
     )
 
 
-class Catcher(Protocol):
+class CatchUpProvider(Protocol):
     """An interface that answers a peer's request for the votes of a round."""
 
     def on_catch_up_request(self, request: CatchUpRequest) -> bytes:
         """Return the answer, empty when there is none."""
 
 
-def answer(ledger: Ledger, voter: Catcher, protocol: str, data: bytes) -> bytes | None:
+def answer(ledger: Ledger, voter: CatchUpProvider, protocol: str, data: bytes) -> bytes | None:
     """Return the answer to a request of any protocol but status; None refuses it. Raises `MalformedMessage`."""
     response: Record | None = None
     if protocol == BLOCK_RANGE:
@@ -190,3 +190,7 @@ def answer_state(ledger: Ledger, request: StateRequest) -> StateResponse | None:
         complete, end = True, last
     proof = prove_range(state.get_node, first, end)
     return StateResponse(tuple(entries), proof.items, complete)
+
+
+Catcher = CatchUpProvider
+"""The name in releases up to 0.4.0."""

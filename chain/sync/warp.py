@@ -48,7 +48,7 @@ from solvent.runtime.state import State
 from solvent.runtime.voters import InvalidAuthorities
 
 PROVED = META + b"warp"
-LEAST_GAP = 512
+MIN_GAP = 512
 """Fewer blocks than this are executed sooner than a state is downloaded."""
 FRESH = 32
 """A final block is fresh enough while nobody claims one that is so much higher."""
@@ -68,7 +68,7 @@ class WarpOptions:
     """Warp sync options: the hash of a trusted block, and the minimum distance at which to warp."""
 
     checkpoint: bytes | None = None
-    least_gap: int = LEAST_GAP
+    least_gap: int = MIN_GAP
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ def plan_warp(ledger: Ledger, began: float | None, checkpoint: bytes | None, now
     assert header is not None
     clock = SlotClock(system.parameters(state).block.slot_milliseconds)
     since = clock.start_of(slot_of_header(header)) if header.number else began
-    if header.number and clock.slot_at(now) - slot_of_header(header) < LEAST_GAP:
+    if header.number and clock.slot_at(now) - slot_of_header(header) < MIN_GAP:
         return None
     if checkpoint is None:
         _require_recent(since, slashable_seconds(state), now)
@@ -371,3 +371,7 @@ class Warp:
             return
         if header.number >= self._anchor[0] and (header.number, hash_) != self._anchor:
             raise InvalidJustification(f"block {header.number} does not descend from the checkpoint")
+
+
+LEAST_GAP = MIN_GAP
+"""The name in releases up to 0.4.0."""

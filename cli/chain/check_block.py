@@ -10,7 +10,7 @@ import click
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.storage.maintenance import check_block, check_state
-from solvent.cli.chains import chain_options, describe_blocks, existing_chain, tell_of_defect
+from solvent.cli.chains import chain_options, describe_blocks, existing_chain, log_runtime_defect
 from solvent.cli.options import JSON
 from solvent.cli.output import fail, format_amount, print_json, say, with_progress_bar
 
@@ -53,7 +53,7 @@ def command(chain: str | None, base_path: Path | None, block: str, invariants: b
             layer = check_block(ledger, hash_)
             milliseconds = round((time.perf_counter() - started) * 1000, 1)
             for defect in layer.defects:
-                tell_of_defect(layer.block, defect)
+                log_runtime_defect(layer.block, defect)
             header, outcome = layer.header, layer.outcome
             documents.append(
                 {

@@ -13,7 +13,7 @@ from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.storage.archive import ArchiveError, ArchiveImport, read_archive, survey
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.store import Store
-from solvent.cli.chains import chain_options, data_of, load_chain_for, tell_of_defect
+from solvent.cli.chains import chain_options, data_of, load_chain_for, log_runtime_defect
 from solvent.cli.output import fail, progress_bar, say
 from solvent.cli.paths import UserPath
 from solvent.node.config import DEVELOPMENT_WINDOW
@@ -69,7 +69,7 @@ def import_file(ledger: Ledger, database: Database, file: Path) -> None:
                     case Commit(batch):
                         database.write(batch, sync=data.justification != b"")
                     case ReportDefect(block, defect):
-                        tell_of_defect(block, defect)
+                        log_runtime_defect(block, defect)
             advance(count)
     database.write({}, sync=True)
     if start >= head.first:

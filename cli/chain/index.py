@@ -10,7 +10,7 @@ import click
 from solvent.chain.ledger import Ledger
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.store import Store
-from solvent.cli.chains import miss_chain
+from solvent.cli.chains import fail_without_chain
 from solvent.cli.output import fail, progress_bar, say
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.rpc.index.follower import Indexes
@@ -33,7 +33,7 @@ def rebuild(base_path: Path | None, chain: str) -> None:
     """Delete the index and rebuild it from the stored blocks. The node must be stopped."""
     folder = base_path or default_base_path(chain)
     if not (folder / "db").is_dir():
-        miss_chain(folder)
+        fail_without_chain(folder)
     try:
         with Database(folder / "db", create=False) as database:
             ledger = Ledger(Store(database))

@@ -10,7 +10,7 @@ import click
 
 from solvent.chain.consensus.signing_memory import signing_memory
 from solvent.chain.storage.db import Batch, Database, DatabaseError, DatabaseLocked
-from solvent.cli.chains import PINNED, chain_options, data_of, miss_chain
+from solvent.cli.chains import PINNED, chain_options, data_of, fail_without_chain
 from solvent.cli.output import fail, say
 from solvent.cli.prompts import confirm
 from solvent.machine.sizes import measure_size
@@ -20,7 +20,7 @@ GOES_WITH_NETWORK = (PINNED, "network/peers.json")
 STAYS = ("keystore", "network", "account", "password")
 
 
-def rescue_memory(database: Path) -> Batch | None:
+def rescue_signing_history(database: Path) -> Batch | None:
     """Read a validator's signing history; None if the database is too damaged. Raises `DatabaseLocked`."""
     try:
         with Database(database, create=False) as opened:
@@ -52,9 +52,9 @@ def command(chain: str | None, base_path: Path | None, yes: bool, leave_network:
     if leave_network:
         doomed += [folder / name for name in GOES_WITH_NETWORK if (folder / name).is_file()]
     if not doomed:
-        miss_chain(folder)
+        fail_without_chain(folder)
     try:
-        memory = rescue_memory(folder / "db") if (folder / "db").is_dir() else {}
+        memory = rescue_signing_history(folder / "db") if (folder / "db").is_dir() else {}
         for path in doomed:
             say(f"Deletes  {path} ({measure_size(path) / 2**20:.1f} MiB)")
         if leave_network:
@@ -89,4 +89,8 @@ def command(chain: str | None, base_path: Path | None, yes: bool, leave_network:
 
 
 size_of = measure_size
+"""The name in releases up to 0.4.0."""
+
+
+rescue_memory = rescue_signing_history
 """The name in releases up to 0.4.0."""

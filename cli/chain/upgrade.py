@@ -22,7 +22,7 @@ from solvent.chain.runtime_upgrades.upgrade_dry_run import (
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.db_snapshot import copy_database
 from solvent.chain.storage.store import Store
-from solvent.cli.chains import chain_options, data_of, miss_chain
+from solvent.cli.chains import chain_options, data_of, fail_without_chain
 from solvent.cli.options import JSON, NODE_URL, option_with_default
 from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar
 from solvent.cli.paths import UserPath
@@ -68,19 +68,19 @@ def command(
         return
     folder = data_of(chain, base_path)
     if not (folder / "db" / "CURRENT").is_file():
-        miss_chain(folder)
+        fail_without_chain(folder)
     if keep is not None and keep.exists():
         fail(f"{keep} exists already; choose another name, or remove it first")
     try:
         if keep is not None:
-            trial = try_rules(folder, keep, blocks, is_kept=True)
-            show_trial(trial, as_json)
+            trial = dry_run_upgrade(folder, keep, blocks, is_kept=True)
+            show_dry_run(trial, as_json)
             if not as_json:
                 option = "" if trial["isReleased"] else " --draft-runtime"
                 say(f"To continue the copy under that runtime: solvent{option} dev --base-path {keep}")
             return
         with tempfile.TemporaryDirectory(prefix=".solvent-trial-", dir=folder, ignore_cleanup_errors=True) as copy:
-            show_trial(try_rules(folder, Path(copy), blocks, is_kept=False), as_json)
+            show_dry_run(dry_run_upgrade(folder, Path(copy), blocks, is_kept=False), as_json)
     except (SolventError, OSError) as error:
         fail(str(error))
 
@@ -101,7 +101,7 @@ def show_rules(rules: dict[str, Any], as_json: bool) -> None:
             say(f"Ready    {share}% of the stake")
 
 
-def try_rules(folder: Path, copy: Path, count: int, is_kept: bool) -> dict[str, Any]:
+def dry_run_upgrade(folder: Path, copy: Path, count: int, is_kept: bool) -> dict[str, Any]:
     """Copy a node's chain, and re-execute its latest blocks under the next runtime version."""
     copy_database(folder / "db", copy / "db")
     if is_kept and (folder / "blobs").is_dir():
@@ -145,7 +145,7 @@ def describe(head: int, version: int, migrated: Counter[str], trials: list[Block
     }
 
 
-def show_trial(trial: dict[str, Any], as_json: bool) -> None:
+def show_dry_run(trial: dict[str, Any], as_json: bool) -> None:
     """Print the result of a dry run."""
     if as_json:
         print_json(trial)
@@ -173,3 +173,8 @@ def show_trial(trial: dict[str, Any], as_json: bool) -> None:
 
 def _list(entries: dict[str, int]) -> str:
     return ", ".join(f"{name} ({count})" for name, count in entries.items()) or "nothing"
+
+
+# The names in releases up to 0.4.0.
+try_rules = dry_run_upgrade
+show_trial = show_dry_run

@@ -15,7 +15,7 @@ from solvent.rpc.errors import METHOD_NOT_FOUND
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 
-MOST_REFERRALS = 4
+MAX_REFERRALS = 4
 """Nodes to ask in turn, each named by the one that joined through it."""
 WAIT_SECONDS = 120.0
 POLL_SECONDS = 0.5
@@ -57,7 +57,7 @@ def request_tokens(client: Client, account: bytes) -> dict[str, Any]:
     :raises RpcFailed: The faucet refused, for example because of a limit.
     """
     first, url = client.finalized_number() + 1, client.active_url
-    for _ in range(MOST_REFERRALS):
+    for _ in range(MAX_REFERRALS):
         with Client(url) as asked:
             status = _read_status(asked)
             if status["faucet"] and asked.genesis_hash() == client.genesis_hash():
@@ -101,4 +101,8 @@ def _wait_for(client: Client, hash_: str, number: int) -> int:
 
 
 NoTokens = FaucetFailed
+"""The name in releases up to 0.4.0."""
+
+
+MOST_REFERRALS = MAX_REFERRALS
 """The name in releases up to 0.4.0."""

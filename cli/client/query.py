@@ -232,7 +232,7 @@ def show(value: Any) -> str:
 # --- the market and its history, from a node with an index
 
 
-def tell(url: str, as_json: bool, method: str, *params: Any) -> Any:
+def call_or_print_json(url: str, as_json: bool, method: str, *params: Any) -> Any:
     """Call a method and return its result; with ``--json``, print it and return None."""
     with connect(url) as client:
         answer = client.call(method, *params)
@@ -261,7 +261,7 @@ def flat(values: dict[str, Any], prefix: str = "") -> list[tuple[str, str]]:
 @reading_options
 def stats(url: str, as_json: bool) -> None:
     """Show network statistics."""
-    statistics = tell(url, as_json, "explorer_statistics")
+    statistics = call_or_print_json(url, as_json, "explorer_statistics")
     if statistics is not None:
         print_table(statistics["chain"], ("", ">"), flat(statistics))
 
@@ -271,7 +271,7 @@ def stats(url: str, as_json: bool) -> None:
 @click.argument("text")
 def search(url: str, as_json: bool, text: str) -> None:
     """Search for a block number, an address, or a hash or its prefix."""
-    matches = tell(url, as_json, "explorer_search", text)
+    matches = call_or_print_json(url, as_json, "explorer_search", text)
     if matches:
         print_table("", ("kind", "id"), [(match["kind"], match["id"]) for match in matches])
     elif matches is not None:
@@ -284,7 +284,7 @@ def search(url: str, as_json: bool, text: str) -> None:
 @option_with_default("--limit", 20, click.IntRange(1, 100), "Show at most this many entries.")
 def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
     """List the extrinsics and events that involve ACCOUNT, newest first."""
-    page = tell(url, as_json, "explorer_accountHistory", to_ss58(account), limit)
+    page = call_or_print_json(url, as_json, "explorer_accountHistory", to_ss58(account), limit)
     if page is None:
         return
     rows = []
@@ -301,7 +301,7 @@ def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
 @click.argument("dispute", type=click.IntRange(0))
 def dispute(url: str, as_json: bool, dispute: int) -> None:
     """Show the moves of dispute number DISPUTE and the operation that decided it."""
-    details = tell(url, as_json, "disputes_get", dispute)
+    details = call_or_print_json(url, as_json, "disputes_get", dispute)
     if as_json:
         return
     if details is None:
@@ -370,3 +370,7 @@ def prove(url: str, as_json: bool, genesis: bytes | None, checkpoint: bytes | No
     else:
         say(f"{to_ss58(account)}  free {format_amount(funds.free)}  held {format_amount(funds.held)}")
         say(f"proved at finalized block {head.number} 0x{at.hex()} of the network 0x{light.genesis_hash.hex()}")
+
+
+tell = call_or_print_json
+"""The name in releases up to 0.4.0."""

@@ -23,7 +23,7 @@ from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret
 from solvent.client import Client, NodeUnreachable
 from solvent.errors import InsufficientBalance
-from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.balance_checks import require_balance
 from solvent.extrinsics.sending import describe_refusal, send_and_wait
 from solvent.keys import PROXY_PREFIX, ProxySeed
 from solvent.node.keystore import write_private
@@ -63,10 +63,10 @@ class AccountSetup:
         Raises `InsufficientBalance` if one grant is not enough.
         """
         try:
-            require_means(self.client, self.account, amount, what)
+            require_balance(self.client, self.account, amount, what)
         except InsufficientBalance:
             _report(describe_grant(request_tokens(self.client, self.account)))
-            require_means(self.client, self.account, amount, what)
+            require_balance(self.client, self.account, amount, what)
 
     def send(self, pallet: str, args: Record, done: str) -> None:
         """Send a call and report it with the sentence ``done``, or exit with its error."""

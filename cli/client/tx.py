@@ -13,7 +13,7 @@ from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_a
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client, Outcome, Submitted
 from solvent.errors import InsufficientBalance, SubmissionRefused, WouldFail
-from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.balance_checks import require_balance
 from solvent.extrinsics.sending import send
 from solvent.keys import account_of
 from solvent.runtime.codec import Record
@@ -90,13 +90,13 @@ class Sending:
             self._refuse(error.failure, self._find_shortage(client, spent) if error.failure.code == TOO_POOR else "")
         except SubmissionRefused as error:
             if error.reason == "unaffordable":
-                require_means(client, self.account, spent + self.tip, "this call")
+                require_balance(client, self.account, spent + self.tip, "this call")
             raise
 
     def _find_shortage(self, client: Client, spent: int) -> str:
         """Describe the missing amount and where to send it. Empty if ``spent`` is unknown."""
         try:
-            require_means(client, self.account, spent + self.tip, "this call")
+            require_balance(client, self.account, spent + self.tip, "this call")
         except InsufficientBalance as error:
             return f"balances.{TOO_POOR}: {error}" if spent else ""
         return ""

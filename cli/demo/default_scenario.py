@@ -11,7 +11,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from solvent.cli.demo.environment import CHEAT, SOLVER, SUBMITTER, ScenarioFailed, Stage, account, worker_record
+from solvent.cli.demo.environment import (
+    CHEAT,
+    SOLVER,
+    SUBMITTER,
+    DemoEnvironment,
+    ScenarioFailed,
+    account,
+    worker_record,
+)
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
 from solvent.client import Client
 from solvent.ml.submitter.engine.snapshots import Snapshot, follow, take_snapshot
@@ -35,7 +43,7 @@ TASK_SECONDS = 1800.0
 
 
 @dataclass(frozen=True)
-class Act:
+class FinishedTask:
     """A finished task: its record, its id, its audits, the test accuracy, and where the model lies."""
 
     name: bytes
@@ -45,7 +53,7 @@ class Act:
     board: Board
 
 
-MOST_AUDITED = 64
+MAX_AUDITED = 64
 """Segments that a verifier may be asked to replay."""
 
 
@@ -53,7 +61,7 @@ def make_terms(bundle: Bundle, audits: int, segments: int = 10, precision: str =
     """Random salts and seeds; ``segments`` checkpoints, of which ``audits`` segments are replayed. With a ``precision``
     the task is tolerant, and its segments are as short as that takes."""
     steps = bundle.record.steps
-    interval = max(DEFAULT_TOLERANT_INTERVAL, -(-steps // MOST_AUDITED)) if precision else max(1, -(-steps // segments))
+    interval = max(DEFAULT_TOLERANT_INTERVAL, -(-steps // MAX_AUDITED)) if precision else max(1, -(-steps // segments))
     count = -(-steps // interval)
     return Terms(
         salt=secrets.token_bytes(32),
@@ -80,7 +88,9 @@ def submit(client: Client, bundle: Bundle, terms: Terms) -> tuple[bytes, TaskSpe
     return submit_bundle(client, derive_seed(SUBMITTER), bundle, spec), spec, estimate
 
 
-def watch(stage: Stage, client: Client, name: bytes, label: str, on_change: Callable[[Snapshot], None]) -> Task:
+def watch(
+    stage: DemoEnvironment, client: Client, name: bytes, label: str, on_change: Callable[[Snapshot], None]
+) -> Task:
     """Follow a task to its end with a progress bar. Raises `ScenarioFailed` unless it settles."""
     snapshot = take_snapshot(client, name)
     display = Display(stage.printer.file)
@@ -104,7 +114,7 @@ def dispute_note(client: Client, name: bytes, snapshot: Snapshot) -> str:
     return f"dispute at level {game.cursor.level}, {game.cursor.width} leaves"
 
 
-def honest_act(stage: Stage, client: Client, bundle: Bundle, name: bytes) -> Act:
+def follow_honest_task(stage: DemoEnvironment, client: Client, bundle: Bundle, name: bytes) -> FinishedTask:
     """Follow the first task: an honest solver, a verifier, and a whistleblower that confirms the proof."""
     task = watch(stage, client, name, "task 1", lambda snapshot: None)
     whistleblower = stage.family.children["whistleblower"]
@@ -116,12 +126,12 @@ def honest_act(stage: Stage, client: Client, bundle: Bundle, name: bytes) -> Act
     return finish(stage, client, bundle, name, task, "model-1.safetensors")
 
 
-def findings(stage: Stage, name: bytes) -> list[dict[str, object]]:
+def findings(stage: DemoEnvironment, name: bytes) -> list[dict[str, object]]:
     """Return the whistleblower's findings about a task."""
     return [finding for finding in stage.events("whistleblower", "finding") if finding["task"] == name.hex()]
 
 
-def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, DisputeRecord]:
+def run_cheated_task(stage: DemoEnvironment, client: Client, bundle: Bundle) -> tuple[FinishedTask, DisputeRecord]:
     """Run the second task: the corrupt solver is drawn and caught, and an honest one finishes it."""
     stage.family.stop("solver")
     paused = worker_record(client, SOLVER, workers.SOLVER)
@@ -146,7 +156,7 @@ def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, Disp
     return finish(stage, client, bundle, name, task, "model-2.safetensors"), record
 
 
-def require_caught(stage: Stage, task: Task, decided: list[DisputeRecord]) -> DisputeRecord:
+def require_caught(stage: DemoEnvironment, task: Task, decided: list[DisputeRecord]) -> DisputeRecord:
     """Return the dispute that the cheat lost in a scalar operation.
 
     :raises ScenarioFailed: unless the chain shows the verdict, the slash, the reward and the honest second attempt.
@@ -168,7 +178,7 @@ def require_caught(stage: Stage, task: Task, decided: list[DisputeRecord]) -> Di
     return record
 
 
-def finish(stage: Stage, client: Client, bundle: Bundle, name: bytes, task: Task, model: str) -> Act:
+def finish(stage: DemoEnvironment, client: Client, bundle: Bundle, name: bytes, task: Task, model: str) -> FinishedTask:
     """Fetch the settled model and score it."""
     path = stage.output / model
     accuracy = fetch_result(client, name, bundle, path, threads=2).accuracy
@@ -179,4 +189,11 @@ def finish(stage: Stage, client: Client, bundle: Bundle, name: bytes, task: Task
         raise ScenarioFailed("no audit of the settled proof passed", stage.family.children["verifier"])
     if not any(payment.role == workers.VERIFIER for payment in task.payments):
         raise ScenarioFailed("the verifier was not paid", stage.family.children["verifier"])
-    return Act(name, task, accuracy, path, board)
+    return FinishedTask(name, task, accuracy, path, board)
+
+
+# The names in releases up to 0.4.0.
+Act = FinishedTask
+honest_act = follow_honest_task
+cheated_act = run_cheated_task
+MOST_AUDITED = MAX_AUDITED

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from solvent.cli.output import Printer
-from solvent.cli.processes import ANY_RPC_PORT, INTERRUPTED, NODE, Child, Family
+from solvent.cli.processes import ANY_RPC_PORT, INTERRUPTED, NODE, Child, ChildProcesses
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.errors import SolventError
@@ -41,13 +41,13 @@ def account(suri: str) -> bytes:
 
 
 @dataclass
-class Stage:
+class DemoEnvironment:
     """The running processes and the client. Mutable: children come and go, timings are collected."""
 
     folder: Path
     output: Path
     printer: Printer
-    family: Family
+    family: ChildProcesses
     url: str = ""
     """The RPC URL of the node, once it has started."""
     timings: dict[str, float] = field(default_factory=dict)
@@ -114,4 +114,8 @@ def worker_record(client: Client, suri: str, role: str) -> Worker | None:
 
 
 StoryFailed = ScenarioFailed
+"""The name in releases up to 0.4.0."""
+
+
+Stage = DemoEnvironment
 """The name in releases up to 0.4.0."""

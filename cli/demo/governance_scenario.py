@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from solvent.cli.demo.environment import CHEAT, PARTNER, SUBMITTER, ScenarioFailed, Stage, account
+from solvent.cli.demo.environment import CHEAT, PARTNER, SUBMITTER, DemoEnvironment, ScenarioFailed, account
 from solvent.cli.output import describe_failure, show_amount
 from solvent.client import Client, Outcome
 from solvent.node.config import development_genesis
@@ -33,10 +33,10 @@ WIDTH = 40
 """Letters of a vote's bar."""
 
 
-class Forum:
+class GovernanceDemo:
     """The governance scenario's chain, client and narrator."""
 
-    def __init__(self, stage: Stage, block_seconds: float) -> None:
+    def __init__(self, stage: DemoEnvironment, block_seconds: float) -> None:
         """Start a development chain whose genesis has the first council."""
         path = stage.folder / "genesis.json"
         members = [to_ss58(account(suri)) for suri in COUNCIL]
@@ -85,19 +85,19 @@ def pallet_of(args: Record) -> str:
     return type(args).__module__.split(".pallets.")[1].split(".")[0]
 
 
-def play(stage: Stage, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
+def play(stage: DemoEnvironment, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
     """Run the scenario and return its results. Raises `ScenarioFailed` unless the chain shows every step."""
-    forum = Forum(stage, block_seconds)
+    forum = GovernanceDemo(stage, block_seconds)
     stage.printer.narrate(
         "Token holders govern this chain. Alice, Bob and Charlie are its first council. A block comes every "
         f"{block_seconds:g} seconds, to keep votes short. {stage.url}/#/governance shows them."
     )
     stage.lap("setup")
     with forum.client:
-        return tell(forum)
+        return run_steps(forum)
 
 
-def tell(forum: Forum) -> dict[str, Any]:
+def run_steps(forum: GovernanceDemo) -> dict[str, Any]:
     """Run the scenario's five steps and return their results."""
     stage = forum.stage
     before = propose_lower_fees(forum)
@@ -117,12 +117,12 @@ def tell(forum: Forum) -> dict[str, Any]:
     }
 
 
-def transfer_fee(forum: Forum) -> int:
+def transfer_fee(forum: GovernanceDemo) -> int:
     """Return the fee for a transfer of one token."""
     return forum.do(SUBMITTER, balances.Transfer(account(PARTNER), TOKEN)).fee
 
 
-def propose_lower_fees(forum: Forum) -> int:
+def propose_lower_fees(forum: GovernanceDemo) -> int:
     """Have Alice propose to halve the fees. Returns the fee of a transfer before that."""
     forum.stage.printer.heading("1. A proposal")
     fee = transfer_fee(forum)
@@ -136,7 +136,7 @@ def propose_lower_fees(forum: Forum) -> int:
     return fee
 
 
-def pay_for_work(forum: Forum) -> None:
+def pay_for_work(forum: GovernanceDemo) -> None:
     """Have the council approve Dave's request for a treasury payment, and wait for its first part."""
     forum.stage.printer.heading("2. A treasury payment")
     forum.do(SUBMITTER, balances.Transfer(treasury.ACCOUNT, GIFT))
@@ -151,7 +151,7 @@ def pay_for_work(forum: Forum) -> None:
     forum.say(f"The treasury has paid Dave {show_amount(int(forum.payment()['paid']))}.")
 
 
-def vote_on_fees(forum: Forum) -> int:
+def vote_on_fees(forum: GovernanceDemo) -> int:
     """Vote on the fee proposal. Returns the referendum's number."""
     forum.stage.printer.heading("3. A referendum")
     forum.until("the proposal is put to the vote", lambda: forum.client.read(democracy.RUNNING))
@@ -183,7 +183,7 @@ def draw_bar(vote: dict[str, Any]) -> str:
     return f"{''.join(letters)}  {share} yes\n{needed} is needed at a turnout of {turnout}."
 
 
-def change_rules(forum: Forum) -> dict[str, int]:
+def change_rules(forum: GovernanceDemo) -> dict[str, int]:
     """Fast-track a referendum on the rehearsal runtime version, and wait for the upgrade."""
     forum.stage.printer.heading("4. A runtime upgrade")
     before = forum.client.read(system.RUNTIME_VERSION)
@@ -206,7 +206,7 @@ def change_rules(forum: Forum) -> dict[str, int]:
     return {"before": before, "after": forum.client.read(system.RUNTIME_VERSION)}
 
 
-def see_fees_fall(forum: Forum, number: int, before: int) -> int:
+def see_fees_fall(forum: GovernanceDemo, number: int, before: int) -> int:
     """Wait until the vote is enacted and a transfer costs half, and return that fee."""
     forum.stage.printer.heading("5. The lower fees take effect")
     forum.until(f"the vote in referendum {number} ends", lambda: forum.referendum(number)["status"] != "voting")
@@ -221,3 +221,8 @@ def see_fees_fall(forum: Forum, number: int, before: int) -> int:
     forum.until("the treasury has paid the rest", lambda: forum.payment()["status"] == "paid")
     forum.say(f"Dave has received all {show_amount(int(forum.payment()['paid']))}.")
     return after
+
+
+# The names in releases up to 0.4.0.
+Forum = GovernanceDemo
+tell = run_steps

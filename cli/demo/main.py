@@ -20,15 +20,15 @@ from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_le
 from solvent.cli.options import option_with_default
 from solvent.cli.output import Printer, Styled, print_json, print_table, show_amount
 from solvent.cli.paths import UserPath
-from solvent.cli.processes import INTERRUPTED, ROOT, Family, interrupt
+from solvent.cli.processes import INTERRUPTED, ROOT, ChildProcesses, interrupt
 from solvent.cli.task.report import print_payments, task_document
 from solvent.client import Client
 from solvent.runtime.dispute.records import Reason
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
-    from solvent.cli.demo.default_scenario import Act
-    from solvent.cli.demo.environment import Stage
+    from solvent.cli.demo.default_scenario import FinishedTask
+    from solvent.cli.demo.environment import DemoEnvironment
     from solvent.cli.demo.misbehaviour_scenarios import Actor
 
 EXAMPLE = ROOT / "solvent" / "examples" / "mnist.py"
@@ -91,8 +91,8 @@ def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, kee
     try:
         if story != VOTED:
             require_writable(output)
-        with workplace(keep) as folder:
-            document = tell(printer, folder, output, story, steps, stay, keep is not None)
+        with open_demo_folder(keep) as folder:
+            document = run_scenario(printer, folder, output, story, steps, stay, keep is not None)
     except SolventError as error:
         report_failure(printer, error, as_json)
         sys.exit(1)
@@ -122,7 +122,7 @@ def require_writable(output: Path) -> None:
 
 
 @contextmanager
-def workplace(keep: Path | None) -> Iterator[Path]:
+def open_demo_folder(keep: Path | None) -> Iterator[Path]:
     """Return the folder that everything happens in; a temporary one unless it is to be kept."""
     if keep is not None:
         keep.mkdir(parents=True, exist_ok=True)
@@ -142,18 +142,22 @@ def report_failure(printer: Printer, error: SolventError, as_json: bool) -> None
         print_json({"ok": False, "error": str(error), "log": log})
 
 
-def tell(
+def run_scenario(
     printer: Printer, folder: Path, output: Path, story: str, steps: int, stay: bool, kept: bool
 ) -> dict[str, Any]:
     """Run a scenario and return its JSON document. Raises `SolventError` if a step fails."""
-    from solvent.cli.demo.environment import Stage
+    from solvent.cli.demo.environment import DemoEnvironment
 
-    with Family(folder / "logs") as family:
-        stage = Stage(folder, output, printer, family)
+    with ChildProcesses(folder / "logs") as family:
+        stage = DemoEnvironment(folder, output, printer, family)
         if story == VOTED:
-            document, place = tell_votes(stage)
+            document, place = run_governance_scenario(stage)
         else:
-            document, place = tell_cheat(stage, steps) if story == CHEATED else tell_tale(stage, story, steps)
+            document, place = (
+                run_default_scenario(stage, steps)
+                if story == CHEATED
+                else run_misbehaviour_scenario(stage, story, steps)
+            )
         if document["tasks"]:
             write_certificate(stage, bytes.fromhex(document["tasks"][-1]["id"].removeprefix("0x")))
         stage.timings["total"] = time.monotonic() - stage.began
@@ -170,7 +174,7 @@ def tell(
     return document
 
 
-def write_certificate(stage: Stage, name: bytes) -> None:
+def write_certificate(stage: DemoEnvironment, name: bytes) -> None:
     """Write a task's model with its certificate."""
     from solvent.ml.submitter.inputs.task_files import open_compiled
     from solvent.ml.submitter.outputs.results import fetch_trained
@@ -182,7 +186,7 @@ def write_certificate(stage: Stage, name: bytes) -> None:
         write_model_folder(client, name, trained.state, trained.bundle, folder, discards_earlier=True)
 
 
-def check_certificate(stage: Stage, genesis: str) -> dict[str, Any]:
+def check_certificate(stage: DemoEnvironment, genesis: str) -> dict[str, Any]:
     """Verify the certificate as `solvent verify` does, print the result, and return it as JSON."""
     from solvent.certificates import verify_folder
     from solvent.cli import verify
@@ -205,9 +209,9 @@ def wait_for_visitor(printer: Printer, url: str, place: str) -> None:
             time.sleep(3600)
 
 
-def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
+def run_default_scenario(stage: DemoEnvironment, steps: int) -> tuple[dict[str, Any], str]:
     """Run the default scenario. Returns the JSON document's members and the explorer page to open."""
-    from solvent.cli.demo.default_scenario import cheated_act, honest_act, make_terms, submit
+    from solvent.cli.demo.default_scenario import follow_honest_task, make_terms, run_cheated_task, submit
     from solvent.cli.demo.misbehaviour_scenarios import HONEST_SOLVER, HONEST_VERIFIER, WATCHER
 
     client, bundle = prepare(stage, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
@@ -219,34 +223,34 @@ def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
         f"{show_amount(estimate.escrow, 'up')} in escrow, at most {show_amount(estimate.solver_fee, 'up')} of it for "
         f"the solver and {show_amount(estimate.verifier_fee, 'up')} for the verifier."
     )
-    first = honest_act(stage, client, bundle, name)
+    first = follow_honest_task(stage, client, bundle, name)
     stage.lap("honest_task")
-    show_act(stage, first)
+    show_finished_task(stage, first)
     stage.printer.heading("2. A solver that cheats")
-    second, record = cheated_act(stage, client, bundle)
+    second, record = run_cheated_task(stage, client, bundle)
     stage.lap("cheated_task")
     show_dispute(stage, record)
-    show_act(stage, second)
+    show_finished_task(stage, second)
     return build_document(stage, client, (first, second), record), f"dispute/{record.number}"
 
 
-def tell_tale(stage: Stage, story: str, steps: int) -> tuple[dict[str, Any], str]:
+def run_misbehaviour_scenario(stage: DemoEnvironment, story: str, steps: int) -> tuple[dict[str, Any], str]:
     """Run a single-task scenario. Returns the JSON document's members and the explorer page to open."""
-    from solvent.cli.demo.misbehaviour_scenarios import TALES, node_options, play
+    from solvent.cli.demo.misbehaviour_scenarios import SCENARIOS, node_options, play
 
-    tale = TALES[story]
+    tale = SCENARIOS[story]
     client, bundle = prepare(stage, steps, tale.cast, node_options(stage.folder, tale))
     act, chronicle = play(stage, client, bundle, tale)
     stage.lap("task")
     record = choose_dispute(read_disputes(client, act.name))
     if record is not None:
         show_dispute(stage, record)
-    show_act(stage, act)
+    show_finished_task(stage, act)
     document = build_document(stage, client, (act,), record)
     return {**document, "events": chronicle.entries}, f"task/0x{act.name.hex()}"
 
 
-def tell_votes(stage: Stage) -> tuple[dict[str, Any], str]:
+def run_governance_scenario(stage: DemoEnvironment) -> tuple[dict[str, Any], str]:
     """Run the governance scenario. Returns the JSON document's members and the explorer page to open."""
     from solvent.cli.demo.governance_scenario import play
 
@@ -267,7 +271,9 @@ def choose_dispute(records: Sequence[DisputeRecord]) -> DisputeRecord | None:
     return timed_out
 
 
-def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()) -> tuple[Client, Any]:
+def prepare(
+    stage: DemoEnvironment, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()
+) -> tuple[Client, Any]:
     """Start the chain with ``options`` and the initial workers, while the model is compiled."""
     from solvent.ml.submitter.inputs.task_files import capture
 
@@ -287,7 +293,7 @@ def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[s
     return client, bundle
 
 
-def show_act(stage: Stage, act: Act) -> None:
+def show_finished_task(stage: DemoEnvironment, act: FinishedTask) -> None:
     """Print how a task ended."""
     from solvent.cli.demo.default_scenario import findings
     from solvent.cli.demo.environment import NAMES
@@ -309,7 +315,7 @@ def show_act(stage: Stage, act: Act) -> None:
     )
 
 
-def show_dispute(stage: Stage, record: DisputeRecord) -> None:
+def show_dispute(stage: DemoEnvironment, record: DisputeRecord) -> None:
     """Print a dispute's moves and the scalar operation that decided it."""
     from solvent.cli.demo.environment import NAMES
 
@@ -339,7 +345,9 @@ def read_chain(client: Client) -> dict[str, Any]:
     }
 
 
-def build_document(stage: Stage, client: Client, acts: tuple[Act, ...], record: DisputeRecord | None) -> dict[str, Any]:
+def build_document(
+    stage: DemoEnvironment, client: Client, acts: tuple[FinishedTask, ...], record: DisputeRecord | None
+) -> dict[str, Any]:
     """Return the JSON members that every scenario has. ``dispute`` is null if nothing was disputed."""
     from solvent.cli.demo.default_scenario import findings
     from solvent.cli.demo.environment import NAMES
@@ -358,3 +366,12 @@ def build_document(stage: Stage, client: Client, acts: tuple[Act, ...], record: 
 
 NoOutput = OutputNotWritable
 """The name in releases up to 0.4.0."""
+
+
+# The names in releases up to 0.4.0.
+workplace = open_demo_folder
+tell = run_scenario
+tell_cheat = run_default_scenario
+tell_tale = run_misbehaviour_scenario
+tell_votes = run_governance_scenario
+show_act = show_finished_task

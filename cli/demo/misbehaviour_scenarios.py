@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from solvent.cli.demo.default_scenario import Act, finish, make_terms, submit, watch
+from solvent.cli.demo.default_scenario import FinishedTask, finish, make_terms, submit, watch
 from solvent.cli.demo.environment import (
     CHEAT,
     NAMES,
@@ -21,8 +21,8 @@ from solvent.cli.demo.environment import (
     SUBMITTER,
     VERIFIER,
     WHISTLEBLOWER,
+    DemoEnvironment,
     ScenarioFailed,
-    Stage,
     account,
 )
 from solvent.cli.output import Styled, show_amount
@@ -95,7 +95,7 @@ class Scenario:
 
 HONEST_SOLVER, HONEST_VERIFIER = Actor("solver", "solver", SOLVER), Actor("verifier", "verifier", VERIFIER)
 WATCHER = Actor("whistleblower", "whistleblower", WHISTLEBLOWER)
-TALES = {
+SCENARIOS = {
     "jackpot": Scenario(
         "Everybody is honest. But on this chain every verifier, instead of one in twenty, must post a false witness "
         "once. This forced error gives whistleblowers something to find, and the jackpot pays for it.",
@@ -167,7 +167,7 @@ def node_options(folder: Path, tale: Scenario) -> tuple[str, ...]:
 class TimelineNarrator:
     """Narrates a task's timeline as it grows. Mutable."""
 
-    def __init__(self, stage: Stage, client: Client, task: bytes) -> None:
+    def __init__(self, stage: DemoEnvironment, client: Client, task: bytes) -> None:
         self.entries: list[dict[str, Any]] = []
         self._stage = stage
         self._client = client
@@ -180,7 +180,7 @@ class TimelineNarrator:
             self.entries.append(entry)
             line = LINES.get(f"{entry['pallet']}.{entry['name']}")
             if line is not None and entry["fields"].get("winners") != []:
-                text = line.format_map({name: tell_field(name, value) for name, value in entry["fields"].items()})
+                text = line.format_map({name: format_field(name, value) for name, value in entry["fields"].items()})
                 self._stage.printer.narrate((Styled(f"block {int(entry['block'], 16):>4}", "dim"), f"  {text}"))
 
     def holds(self, event: str, fields: Mapping[str, Any]) -> bool:
@@ -198,11 +198,11 @@ def _account_json(value: Any) -> Any:
     return to_ss58(account(value)) if isinstance(value, str) and value.startswith("//") else value
 
 
-def tell_field(name: str, value: Any) -> str:
+def format_field(name: str, value: Any) -> str:
     """Format an event's field for the narration."""
     known = {to_ss58(key): who for key, who in NAMES.items()}
     if isinstance(value, list):
-        return tell_range(value) or ", ".join(tell_field(name, item) for item in value) or "none"
+        return format_range(value) or ", ".join(format_field(name, item) for item in value) or "none"
     if isinstance(value, bool):
         return "Yes" if value else "No"
     if name in ("distance", "threshold"):
@@ -212,7 +212,7 @@ def tell_field(name: str, value: Any) -> str:
     return known.get(str(value), str(value).replace("_", " "))
 
 
-def tell_range(values: list[Any]) -> str:
+def format_range(values: list[Any]) -> str:
     """Format consecutive numbers as "first to last". Returns an empty string for other lists."""
     if len(values) < 3 or not all(isinstance(value, str) and value.isdecimal() for value in values):
         return ""
@@ -221,7 +221,9 @@ def tell_range(values: list[Any]) -> str:
     return f"{first} to {last}" if [int(value) for value in values] == list(range(first, last + 1)) else ""
 
 
-def play(stage: Stage, client: Client, bundle: Bundle, tale: Scenario) -> tuple[Act, TimelineNarrator]:
+def play(
+    stage: DemoEnvironment, client: Client, bundle: Bundle, tale: Scenario
+) -> tuple[FinishedTask, TimelineNarrator]:
     """Run a scenario to its end. Raises `ScenarioFailed` unless the chain shows all of its required events."""
     stage.printer.narrate(tale.opening)
     fill_pot(client)
@@ -262,3 +264,6 @@ def is_taken(cast: Sequence[Actor], role: str, snapshot: Snapshot) -> bool:
 # The names in releases up to 0.4.0.
 Tale = Scenario
 Chronicle = TimelineNarrator
+TALES = SCENARIOS
+tell_field = format_field
+tell_range = format_range

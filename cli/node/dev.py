@@ -19,7 +19,7 @@ from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, wo
 from solvent.cli.options import option_with_default
 from solvent.cli.output import Styled, fail, format_amount, say
 from solvent.cli.paths import UserPath, default_base_path
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.cli.service import Service
 from solvent.machine.resources import count_cores
 from solvent.node.config import (
@@ -122,7 +122,7 @@ def command(
     run_development(load_chain(chain), base_path, temporary, quiet, serving, options["block_time"], threads)
 
 
-def start_workers(family: Family, folder: Path, url: str, log_format: str, threads: int) -> None:
+def start_workers(family: ChildProcesses, folder: Path, url: str, log_format: str, threads: int) -> None:
     """Start one worker of each role. They work one after another, so each may use all ``threads``."""
     shared = ["--threads", str(threads), "--log-format", log_format]
     for role in WORKERS:
@@ -144,7 +144,7 @@ def run_development(
     if serving.faucet is None and genesis.get("preset") == "dev":
         serving = replace(serving, faucet=DEVELOPMENT_SECRETS["faucet"])
     configure_logging(serving.log_format)
-    with base_path_of(base_path, temporary, str(genesis["id"])) as folder, Family(None) as family:
+    with base_path_of(base_path, temporary, str(genesis["id"])) as folder, ChildProcesses(None) as family:
         try:
             require_development_genesis(genesis)
             validate_startable(genesis)

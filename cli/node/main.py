@@ -13,7 +13,7 @@ import click
 from solvent.chain.ledger import Ledger
 from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
 from solvent.cli.chains import CHAIN_HELP, load_chain, load_chain_for, pin_genesis
-from solvent.cli.checks import tell
+from solvent.cli.checks import print_checks
 from solvent.cli.node.dev import base_path_of, run_development
 from solvent.cli.node.invitation import Invitation, load_invited
 from solvent.cli.node.joining import Joining, joining_options
@@ -166,7 +166,7 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
         raise click.UsageError("a development chain has no network, so there is nothing to check")
     validate_startable(genesis)
     folder = base_path or default_base_path(default_folder)
-    tell(check_node(joining, genesis, folder), "solvent node", as_json)
+    print_checks(check_node(joining, genesis, folder), "solvent node", as_json)
 
 
 def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:

@@ -25,7 +25,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import build_genesis
 from solvent.runtime.pallets import session, system
 
-LEAST_DISK = 5 * 2**30
+MIN_DISK_BYTES = 5 * 2**30
 """Bytes that a node's chain and index may need in their first months, excluding blobs."""
 
 
@@ -88,12 +88,12 @@ def _check_disk(folder: Path, blobs: int) -> Check:
     if not os.access(there, os.W_OK | os.X_OK):
         return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --base-path")
     free, used = shutil.disk_usage(there).free, measure_size(folder / "blobs")
-    needed, gib = LEAST_DISK + max(blobs - used, 0), 2**30
+    needed, gib = MIN_DISK_BYTES + max(blobs - used, 0), 2**30
     summary = f"{free / gib:,.0f} GiB are free at {there}, and the node may use {needed / gib:,.0f} GiB"
     if free >= needed:
         return Check("disk", summary)
-    if free > LEAST_DISK + gib:
-        advice = f"limit blob storage with --blob-capacity {(free + used - LEAST_DISK) // gib}GiB"
+    if free > MIN_DISK_BYTES + gib:
+        advice = f"limit blob storage with --blob-capacity {(free + used - MIN_DISK_BYTES) // gib}GiB"
         if blobs == BLOB_CAPACITY:  # nobody asked for that much, and few nodes ever use it
             return Check("disk", f"{summary}; to be safe, {advice}", is_known=False)
         return Check("disk", summary, advice)
@@ -143,3 +143,7 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
         yield Check("port", f"peers cannot reach port {port}", "open it in the firewall, and forward it in the router")
     else:
         yield Check("port", f"no peer could test whether port {port} is reachable", is_known=False)
+
+
+LEAST_DISK = MIN_DISK_BYTES
+"""The name in releases up to 0.4.0."""

@@ -11,7 +11,7 @@ import click
 
 from solvent.cli.options import option_with_default
 from solvent.cli.output import BLOCK_HASH
-from solvent.node.config import LEAST_WINDOW
+from solvent.node.config import MIN_WINDOW
 
 ARCHIVE = "archive"
 
@@ -22,10 +22,10 @@ class Window(click.ParamType[int | str]):
     name = f"N|{ARCHIVE}"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | str:
-        if value == ARCHIVE or (isinstance(value, int) and value >= LEAST_WINDOW):
+        if value == ARCHIVE or (isinstance(value, int) and value >= MIN_WINDOW):
             return value  # type: ignore[no-any-return]
-        if not str(value).isdecimal() or int(value) < LEAST_WINDOW:
-            self.fail(f"{value!r} is neither {ARCHIVE} nor a number of blocks of at least {LEAST_WINDOW}", param, ctx)
+        if not str(value).isdecimal() or int(value) < MIN_WINDOW:
+            self.fail(f"{value!r} is neither {ARCHIVE} nor a number of blocks of at least {MIN_WINDOW}", param, ctx)
         return int(value)
 
 

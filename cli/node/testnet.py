@@ -24,7 +24,7 @@ from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath
-from solvent.cli.processes import INTERRUPTED, Family, interrupt
+from solvent.cli.processes import INTERRUPTED, ChildProcesses, interrupt
 from solvent.cli.service import outlive_log_reader
 from solvent.client import Client, ClientError
 from solvent.node.keystore import Keystore, read_password, write_private
@@ -333,7 +333,7 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
     previous = {number: signal.signal(number, _interrupt_once) for number in get_stop_signals()}
     clients = {member.name: Client(member.url, patience=0.0) for member in members}
     try:
-        with Family(folder / "logs") as family, ExitStack() as stack:
+        with ChildProcesses(folder / "logs") as family, ExitStack() as stack:
             stack.callback(_stop_workers, family)
             for member in members:
                 family.start(member.name, *arguments_of(folder, member, members))
@@ -364,7 +364,7 @@ def _interrupt_once(number: int, frame: FrameType | None) -> None:
     interrupt(number, frame)
 
 
-def _stop_workers(family: Family) -> None:
+def _stop_workers(family: ChildProcesses) -> None:
     """Stop the workers while the nodes still make blocks, so that they can leave the draw."""
     roles = WORKERS.keys() & family.children.keys()
     for role in roles:
@@ -389,13 +389,13 @@ def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) 
     say("Ctrl-C stops everything.", "")
 
 
-def _fail_if_any_died(family: Family) -> None:
+def _fail_if_any_died(family: ChildProcesses) -> None:
     for child in family.dead():
         family.stop_all()
         fail(f"{child.name} exited unexpectedly:\n{child.tail()}")
 
 
-def _wait_until_all_answer(clients: dict[str, Client], family: Family) -> None:
+def _wait_until_all_answer(clients: dict[str, Client], family: ChildProcesses) -> None:
     deadline = time.monotonic() + START_SECONDS
     waiting = dict(clients)
     while waiting:

@@ -22,7 +22,7 @@ from solvent.cli.options import NODE_URL, Decorator, combine
 from solvent.cli.output import ACCOUNT, AMOUNT, fail
 from solvent.cli.paths import UserPath
 from solvent.cli.suri import SURI_HELP
-from solvent.cli.url_options import take_reach, url_options
+from solvent.cli.url_options import take_url_policy, url_options
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.machine.directories import expand_home
@@ -189,7 +189,7 @@ def take(kind: type[Value], options: dict[str, Any], **others: Any) -> Value:
 def take_request(options: dict[str, Any], file: Path | str) -> Request:
     """Build the request for ``file``, and remove its options from ``options``."""
     folder_url = file if isinstance(file, str) else ""  # `SourceType` leaves only a URL as text
-    hosting = take(Hosting, options, folder=folder_url, reach=take_reach(options))
+    hosting = take(Hosting, options, folder=folder_url, reach=take_url_policy(options))
     start = take(Start, options)
     return take(Request, options, start=start, hosting=hosting)
 

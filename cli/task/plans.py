@@ -26,10 +26,10 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
-    from solvent.ml.workloads.round_schedule import Course
+    from solvent.ml.workloads.round_schedule import RoundSchedule
 
 
-def _find_course(run: Run) -> Course | None:
+def _find_course(run: Run) -> RoundSchedule | None:
     """Return the round schedule of a data-parallel run; None for any other run."""
     from solvent.ml.workloads.shards import ShardBuilder
 
@@ -86,9 +86,9 @@ def _print_stages(run: Run) -> None:
     print_table("", ["stage", ">tasks per stage", ">maximum fee per task"], rows)
 
 
-def _show_shards(run: Run, course: Course, allowlist: tuple[bytes, ...] | None) -> None:
+def _show_shards(run: Run, course: RoundSchedule, allowlist: tuple[bytes, ...] | None) -> None:
     """Print how a data-parallel run is divided, and its likely cost and duration with today's solvers."""
-    from solvent.ml.workloads.estimate import look_ahead
+    from solvent.ml.workloads.estimate import forecast_training
 
     scheme = course.scheme
     record = course.whole.record
@@ -100,7 +100,7 @@ def _show_shards(run: Run, course: Course, allowlist: tuple[bytes, ...] | None) 
         f"of their own samples, and are merged {scheme.rounds} times {merge}. --rounds and --merge change that."
     )
     offers = [prices[0].offer for prices in run.quote.rounds]
-    solvers, fee, seconds, single_seconds = look_ahead(run.client, course, offers, allowlist)
+    solvers, fee, seconds, single_seconds = forecast_training(run.client, course, offers, allowlist)
     if fee is None or seconds is None or single_seconds is None:
         say("No solver can take these tasks now. Training starts when one can.")
         return
@@ -164,7 +164,7 @@ def show_result(run: Run, out: Path, curves: Curves, as_json: bool) -> None:
         say(f"{RunFinished(best.task, journal.paid, journal.fees)} Wrote the model to {out}.")
 
 
-def _round_document(run: Run, course: Course, number: int) -> dict[str, Any]:
+def _round_document(run: Run, course: RoundSchedule, number: int) -> dict[str, Any]:
     finished_round = run.journal.rounds[number]
     entries = run.journal.get_round(number)
     task_ids = [entries[shard].task for shard in sorted(entries, key=int)]

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.checks import tell
+from solvent.cli.checks import print_checks
 from solvent.cli.worker.cluster import require_cluster_options
 
 
@@ -47,7 +47,7 @@ def _check_of(role: click.Command, work_dir: Callable[[], Path]) -> click.Comman
 
         require_cluster_options(options)
         checks = check_worker(str(role.name), options, options["work_dir"] or work_dir())
-        tell(checks, f"solvent worker {role.name}", as_json)
+        print_checks(checks, f"solvent worker {role.name}", as_json)
 
     params = [copy(param) for param in role.params]
     for param in params:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from solvent.cli.output import format_amount
-from solvent.cli.worker.status import free_at, read_standings
+from solvent.cli.worker.status import free_at, read_eligibilities
 from solvent.client import Client
 from solvent.extrinsics.sending import describe_refusal, send_and_wait
 from solvent.runtime.codec import Record
@@ -22,7 +22,7 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
 
     Call it again later to finish.
     """
-    for standing in read_standings(client, account):
+    for standing in read_eligibilities(client, account):
         worker = standing.worker
         role = standing.worker.role
         if any(chunk.release <= standing.clock for chunk in standing.leaving):
@@ -37,7 +37,7 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
             )
         elif worker.bond:
             yield from _call(client, seed, workers.Unbond(role, worker.bond), f"unbonded the {role}'s bond")
-    for standing in read_standings(client, account):
+    for standing in read_eligibilities(client, account):
         for chunk in standing.leaving:
             if chunk.release > standing.clock:
                 yield (

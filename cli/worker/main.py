@@ -19,7 +19,7 @@ from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
 from solvent.cli.paths import UserPath
 from solvent.cli.service import Service, get_log_stream
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.cli.url_options import take_reach, url_options
+from solvent.cli.url_options import take_url_policy, url_options
 from solvent.cli.worker.check import build_check
 from solvent.cli.worker.cluster import open_cluster, require_cluster_options
 from solvent.cli.worker.config import read_config
@@ -448,7 +448,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         cluster = open_cluster(options, f"{role}/{account}", journal)
         with claim_folder(folder), cluster.running() if cluster else nullcontext():
             client = CachingClient(Client(options["url"]))
-            reach = take_reach(options)
+            reach = take_url_policy(options)
             session = Session(
                 client,
                 seed,

@@ -18,7 +18,7 @@ from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
 from solvent.client import Client, ClientError, NodeUnreachable
 from solvent.errors import BadArgument, InsufficientBalance, ProxyFailed
-from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.balance_checks import require_balance
 from solvent.keys import account_of
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import measure_size
@@ -32,9 +32,9 @@ from solvent.runtime.releases.versions import advise, describe_version, draft_ve
 GIB = 2**30
 LATEST_TASKS = 20
 """The number of recent tasks whose price limits are compared with ``--price``."""
-LEAST_DISK = GIB
+MIN_DISK_BYTES = GIB
 """A task's data and checkpoints are seldom less."""
-LEAST_MEMORY = GIB
+MIN_MEMORY_BYTES = GIB
 """What a worker needs for itself and a small task."""
 OLDEST_SECONDS = 60.0
 """A best block older than this suggests a wrong clock or a stalled network."""
@@ -154,7 +154,7 @@ def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
             return Check("money", f"a bond of {format_amount(bond)} is too small", f"set --bond to {least} or more")
         bond = max(bond - known.bond, 0) if known else bond
     try:
-        require_means(client, account, bond, what)
+        require_balance(client, account, bond, what)
     except InsufficientBalance as error:
         return refused("money", error)
     return Check("money", f"the balance covers {what} and fees")
@@ -162,11 +162,11 @@ def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
 
 def _check_place(client: Client, role: str, account: bytes | None, options: dict[str, Any]) -> Iterator[Check]:
     """Check that the role has a free slot, and that the other role has a worker: a task needs both."""
-    from solvent.ml.workers.registration import Offer, OfferNotPossible, require_place
+    from solvent.ml.workers.registration import Offer, OfferNotPossible, require_registrable
 
     try:
         if account not in (client.read(workers.ROSTER, role) or ()):
-            require_place(client, role, Offer(options["price"], options["bond"], options["capacity"]))
+            require_registrable(client, role, Offer(options["price"], options["bond"], options["capacity"]))
     except OfferNotPossible as error:
         yield refused("role", error)
     (other,) = set(workers.ROLES) - {role}
@@ -203,12 +203,12 @@ def _check_disk(folder: Path, limit: int) -> Check:
         return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --work-dir")
     free = shutil.disk_usage(there).free + measure_size(folder)
     summary = f"{free / GIB:,.0f} GiB are free at {there}"
-    if limit < LEAST_DISK:
+    if limit < MIN_DISK_BYTES:
         return Check("disk", f"{summary}, but few tasks fit into --max-disk {limit / 2**20:,.0f}MiB", is_known=False)
     if free >= limit:
         return Check("disk", summary)
     summary += f", and the worker may use {limit / GIB:,.0f} GiB"
-    if free < 2 * LEAST_DISK:
+    if free < 2 * MIN_DISK_BYTES:
         return Check("disk", summary, "free some space, or choose another disk with --work-dir")
     return Check("disk", f"{summary}: it takes only tasks that fit into the space that is free at startup")
 
@@ -221,7 +221,7 @@ def _check_memory(limit: int | None) -> Check:
     wanted = limit or default_memory()
     summary = f"{free / GIB:,.1f} GiB are free, and the worker may use {wanted / GIB:,.1f} GiB"
     least = f"--max-memory {max(free * 3 // 4 // 2**20, 1)}MiB"
-    if limit is None and LEAST_MEMORY <= free < wanted:  # other programs always take some
+    if limit is None and MIN_MEMORY_BYTES <= free < wanted:  # other programs always take some
         return Check("memory", f"{summary}; if other programs keep the rest, set {least}", is_known=False)
     return Check("memory", summary, "" if free >= wanted else f"set {least}, so that it declines tasks that do not fit")
 
@@ -260,3 +260,8 @@ def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterat
         yield Check("speed", f"{summary}, {speed / gas_per_second:,.0f} times what deadlines assume")
     else:
         yield Check("speed", summary)
+
+
+# The names in releases up to 0.4.0.
+LEAST_DISK = MIN_DISK_BYTES
+LEAST_MEMORY = MIN_MEMORY_BYTES

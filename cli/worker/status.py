@@ -11,20 +11,20 @@ from solvent.cli.output import format_amount, print_table, say, show_amount
 from solvent.cli.worker.obstacles import list_fines, print_fines, print_processes
 from solvent.client import Client
 from solvent.errors import InsufficientBalance, RpcFailed
-from solvent.extrinsics.balance_checks import require_means
-from solvent.rpc.views.eligibility import Standing
+from solvent.extrinsics.balance_checks import require_balance
+from solvent.rpc.views.eligibility import Eligibility
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 
 
-def free_at(standing: Standing, chunk: Chunk) -> str:
+def free_at(standing: Eligibility, chunk: Chunk) -> str:
     """Return when a bond can be withdrawn, as a local date."""
     seconds = standing.free_after(chunk)
     return "now" if not seconds else datetime.fromtimestamp(time.time() + seconds).strftime("%Y-%m-%d %H:%M")
 
 
-def read_standings(client: Client, account: bytes) -> list[Standing]:
+def read_eligibilities(client: Client, account: bytes) -> list[Eligibility]:
     """Read the account's standing in each of its roles."""
     eligibilities, network, clock = [], client.read(system.PARAMETERS), client.read(system.CLOCK)
     for role in workers.ROLES:
@@ -34,7 +34,7 @@ def read_standings(client: Client, account: bytes) -> list[Standing]:
             leaving = client.read(workers.UNBONDING, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
             terms, paused = (client.read(item, (account, role)) for item in (workers.TERMS, workers.PAUSED))
-            eligibilities.append(Standing(worker, rules, leaving, network, clock, terms, paused is not None))
+            eligibilities.append(Eligibility(worker, rules, leaving, network, clock, terms, paused is not None))
     return eligibilities
 
 
@@ -50,13 +50,13 @@ def _kept(takings: dict[str, str] | None) -> str | None:
     return None if takings is None else str(int(takings["earned"]) - int(takings["slashed"]) - int(takings["fees"]))
 
 
-def _find_shortage(client: Client, account: bytes, standings: list[Standing]) -> str | None:
+def _find_shortage(client: Client, account: bytes, standings: list[Eligibility]) -> str | None:
     """Describe the balance that is missing to register or to continue, if any."""
     try:
         if standings:
-            require_means(client, account)
+            require_balance(client, account)
         else:
-            require_means(client, account, client.read(system.PARAMETERS).market.minimum_bond, "the minimum --bond")
+            require_balance(client, account, client.read(system.PARAMETERS).market.minimum_bond, "the minimum --bond")
     except InsufficientBalance as error:
         return str(error)
     return None
@@ -73,7 +73,7 @@ def _find_pause(worker: Worker, processes: Sequence[dict[str, Any]]) -> str:
 def status_document(client: Client, account: bytes, processes: Sequence[dict[str, Any]] = ()) -> dict[str, Any]:
     """Return a worker's status as JSON. ``processes`` are those of `read_processes`."""
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
-    told, standings = _ask_node(client, account), read_standings(client, account)
+    told, standings = _ask_node(client, account), read_eligibilities(client, account)
     reasons = {role["role"]: {entry["reason"]: entry["tasks"] for entry in role["passedBy"]} for role in told["roles"]}
     return {
         "account": to_ss58(account),
@@ -136,3 +136,7 @@ def print_status(document: dict[str, Any]) -> None:
             say(f"{amount} of its bond can be withdrawn from {chunk['free']}: run `solvent worker leave` then.")
     print_processes(document["processes"])
     print_fines(document["fines"])
+
+
+read_standings = read_eligibilities
+"""The name in releases up to 0.4.0."""

@@ -18,14 +18,14 @@ from solvent.ml.adversaries.leaps import HARDLY, MisstatingTracer, leap
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.adversaries.strategies import GARBLING, HONEST, SILENT
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner
-from solvent.ml.tolerant.magnitudes import Ruler
+from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.codec import replace
 from solvent.runtime.drawing import derive_number
@@ -62,7 +62,7 @@ class Corrupt(SolverStrategy):
     step: int | None = None
     value: int | None = None
 
-    def training_runner(self, materials: Materials) -> StepRunner:
+    def training_runner(self, materials: TaskInputs) -> StepRunner:
         steps = materials.spec.steps
         step = self.step if self.step is not None else min(steps - 1, steps // 2 + steps // 8)
         return FaultyRunner(materials.trainer, materials.spec.first_step + step, self.value)
@@ -91,19 +91,19 @@ class MiscountingRunner(FaultyRunner):
 class FalseStart(SolverStrategy):
     """Gets one multiplication of the initial state wrong, for example in a merge, and trains from there."""
 
-    def prepare(self, session: Session, materials: Materials) -> None:
+    def prepare(self, session: Session, materials: TaskInputs) -> None:
         first = materials.spec.first_step
         if first not in materials.store.roots():
             job = segment_job(materials.spec, (), 0)
             materials.store.save(first, replay(self.runner(materials, 0), job, materials.start()))
 
-    def runner(self, materials: Materials, segment: int) -> StepRunner:
+    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
         return materials.trainer if segment else MiscountingRunner(materials.initializer)
 
 
 # --- other inputs
 
-Mislead = Callable[[Materials], Materials]
+Mislead = Callable[[TaskInputs], TaskInputs]
 """The materials that a solver uses instead."""
 
 
@@ -113,12 +113,12 @@ class Misled(SolverStrategy):
 
     mislead: Mislead
 
-    def training_runner(self, materials: Materials) -> StepRunner:
+    def training_runner(self, materials: TaskInputs) -> StepRunner:
         runner = self.mislead(materials).trainer
         runner.inputs = materials.inputs
         return runner
 
-    def tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
+    def tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
         return MisreadingTracer(self.runner(materials, segment), job, start, self.mislead(materials).inputs.scalars)
 
 
@@ -135,13 +135,13 @@ class MisreadingTracer(ExecutorTracer):
         return super().load(step, address)
 
 
-def reorder(materials: Materials) -> Materials:
+def reorder(materials: TaskInputs) -> TaskInputs:
     """Return the materials with the samples in another order."""
     data = replace(materials.spec.data, order_seed=hash_tagged(b"solvent:cheat", materials.task))
     return dataclasses.replace(materials, spec=replace(materials.spec, data=data))
 
 
-def change_rate(materials: Materials, factor: float, only_once: bool = False) -> Materials:
+def change_rate(materials: TaskInputs, factor: float, only_once: bool = False) -> TaskInputs:
     """Scale the learning rate, which is the first step scalar, in all steps or only in the middle one."""
     table = materials.inputs.scalars.copy()
     middle = materials.spec.steps // 2
@@ -151,7 +151,7 @@ def change_rate(materials: Materials, factor: float, only_once: bool = False) ->
 
 # --- invented checkpoints
 
-Path = Callable[[Session, Materials], Iterator[Tensors]]
+Path = Callable[[Session, TaskInputs], Iterator[Tensors]]
 """Yields the state at each checkpoint, deterministically. It may stop early; honest training resumes from there."""
 
 
@@ -161,13 +161,13 @@ class Forger(SolverStrategy):
 
     path: Path
 
-    def prepare(self, session: Session, materials: Materials) -> None:
+    def prepare(self, session: Session, materials: TaskInputs) -> None:
         steps, known = checkpoint_steps(materials.spec), materials.store.roots()
         for step, state in zip(steps, self.path(session, materials), strict=False):
             if step not in known:
                 materials.store.save(step, state)
 
-    def runner(self, materials: Materials, segment: int) -> StepRunner:
+    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
         return EndingRunner(materials.runner(segment), materials.store, ends_after=1 if segment else 0)
 
 
@@ -175,10 +175,10 @@ class Forger(SolverStrategy):
 class Understated(Forger):
     """Claims that the first segment of a tolerant task barely moved the state."""
 
-    def magnitudes(self, materials: Materials, moved: tuple[int, ...]) -> tuple[int, ...]:
+    def magnitudes(self, materials: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
         return (HARDLY, *moved[1:])
 
-    def measurement(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+    def measurement(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         return MisstatingTracer(ruler, job, state, magnitude)
 
 
@@ -231,12 +231,12 @@ def jumping_states(
         yield state
 
 
-def train_segment(materials: Materials, state: Tensors, segment: int) -> Tensors:
+def train_segment(materials: TaskInputs, state: Tensors, segment: int) -> Tensors:
     """Train one segment honestly, from any state."""
     return replay(materials.trainer, segment_job(materials.spec, (PADDING[0],) * (segment + 1), segment), state)
 
 
-def steal(session: Session, materials: Materials) -> list[Tensors]:
+def steal(session: Session, materials: TaskInputs) -> list[Tensors]:
     """Fetch the checkpoints of the latest settled task with the same program. Raises `NothingToSteal`."""
     listed = session.chain.items(tasks.TASKS)
     candidates = [(task.since, name, task) for name, task in listed if task.status == SETTLED]
@@ -249,26 +249,26 @@ def steal(session: Session, materials: Materials) -> list[Tensors]:
     return [fetch_state(session.chain, state, materials.layout, materials.find) for state in manifest.states]
 
 
-def _segments(materials: Materials) -> int:
+def _segments(materials: TaskInputs) -> int:
     """Count the training segments."""
     return len(checkpoint_steps(materials.spec)) - 1
 
 
-def stay(session: Session, materials: Materials) -> Iterator[Tensors]:
+def stay(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
     """Repeat the initial state at every checkpoint."""
     start = initial_state(materials)
     for _ in checkpoint_steps(materials.spec):
         yield start
 
 
-def jump(session: Session, materials: Materials, every: int = 0) -> Iterator[Tensors]:
+def jump(session: Session, materials: TaskInputs, every: int = 0) -> Iterator[Tensors]:
     """Jump towards a stolen model, training one in ``every`` segments."""
     final, segments = steal(session, materials)[-1], _segments(materials)
     honest = range(1, segments, every) if every else ()
     yield from jumping_states(initial_state(materials), final, segments, honest, partial(train_segment, materials))
 
 
-def creep(session: Session, materials: Materials) -> Iterator[Tensors]:
+def creep(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
     """Move towards a stolen model in tiny steps, then jump to it in the last segment."""
     start, final = initial_state(materials), steal(session, materials)[-1]
     for segment in range(_segments(materials)):
@@ -276,14 +276,14 @@ def creep(session: Session, materials: Materials) -> Iterator[Tensors]:
     yield final
 
 
-def repeat(session: Session, materials: Materials) -> Iterator[Tensors]:
+def repeat(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
     """Copy another task's checkpoints, repeating the last one if that task was shorter."""
     states = steal(session, materials)
     for number in range(_segments(materials) + 1):
         yield states[min(number, len(states) - 1)]
 
 
-def start_elsewhere(session: Session, materials: Materials) -> Iterator[Tensors]:
+def start_elsewhere(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
     """Start from the weights of another seed or, for a continued task, from half of what its base learned."""
     if materials.init_program is None:
         start = initial_state(materials)
@@ -293,7 +293,7 @@ def start_elsewhere(session: Session, materials: Materials) -> Iterator[Tensors]
     yield initial_state(dataclasses.replace(materials, spec=spec))
 
 
-def skip(session: Session, materials: Materials) -> Iterator[Tensors]:
+def skip(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
     """Train every segment but one."""
     state, segments = initial_state(materials), _segments(materials)
     skipped = 1 + derive_number(hash_tagged(b"solvent:cheat", session.seed + materials.task), b"skip", segments)

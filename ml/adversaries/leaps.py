@@ -13,12 +13,12 @@ import numpy as np
 
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.dispute.tracer import Buffer, ElementRun
-from solvent.ml.tolerant.magnitudes import Ruler
+from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import State
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.opcodes import Registers
@@ -31,7 +31,7 @@ HARDLY = int(np.float32(1e-6).view(np.uint32))
 """The magnitude that a solver claims for an understated leap, as f32 bits."""
 
 
-def leap(session: Session, materials: Materials) -> Iterator[Tensors]:
+def leap(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
     """Collapse the model in the first segment. The training after it is correct, and could be cut short."""
     start = initial_state(materials)
     yield start
@@ -41,7 +41,7 @@ def leap(session: Session, materials: Materials) -> Iterator[Tensors]:
 class MisstatingTracer(ExecutorTracer):
     """Measures correctly, except that the last operation returns what the solver has ``stated``."""
 
-    def __init__(self, ruler: Ruler, job: Job, state: State, stated: int) -> None:
+    def __init__(self, ruler: MagnitudeMeter, job: Job, state: State, stated: int) -> None:
         super().__init__(ruler.runner, job, state)
         self._said = stated
         self._end = np.array([stated], np.uint32).view(np.float32)

@@ -8,11 +8,11 @@ from solvent.client import BlobFailed
 from solvent.connection.blobs import root_of_file
 from solvent.ml.adversaries.strategies import become
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.tolerant.magnitudes import Ruler
+from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks import Task
@@ -27,26 +27,26 @@ class SolverStrategy:
     delivers = True
     """Whether it answers demands for checkpoints."""
 
-    def prepare(self, session: Session, materials: Materials) -> None:
+    def prepare(self, session: Session, materials: TaskInputs) -> None:
         """Run before training, which then resumes from the last checkpoint on disk, whatever wrote it."""
 
-    def training_runner(self, materials: Materials) -> StepRunner:
+    def training_runner(self, materials: TaskInputs) -> StepRunner:
         """Return the runner of the training steps."""
         return materials.trainer
 
-    def runner(self, materials: Materials, segment: int) -> StepRunner:
+    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
         """Return the runner that replays a segment in a dispute."""
         return self.training_runner(materials) if segment else materials.initializer
 
-    def tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
+    def tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
         """Return the tracer that answers a dispute about a segment."""
         return ExecutorTracer(self.runner(materials, segment), job, start)
 
-    def magnitudes(self, materials: Materials, moved: tuple[int, ...]) -> tuple[int, ...]:
+    def magnitudes(self, materials: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
         """Return the magnitudes to claim for a tolerant task's segments, given the true ones."""
         return moved
 
-    def measurement(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+    def measurement(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         """Return the tracer that answers a dispute about a segment's claimed ``magnitude``."""
         return ExecutorTracer(ruler.runner, job, state)
 
@@ -60,27 +60,27 @@ class DeviantSolver(Solver):
 
     strategy: SolverStrategy
 
-    def _training_runner(self, materials: Materials) -> StepRunner:
+    def _training_runner(self, materials: TaskInputs) -> StepRunner:
         self.strategy.prepare(self.session, materials)
         return self.strategy.training_runner(materials)
 
-    def _measure(self, materials: Materials) -> tuple[int, ...]:
+    def _measure(self, materials: TaskInputs) -> tuple[int, ...]:
         return self.strategy.magnitudes(materials, super()._measure(materials))
 
-    def _tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
+    def _tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
         return self.strategy.tracer(materials, segment, job, start)
 
-    def _magnitude_tracer(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+    def _magnitude_tracer(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         return self.strategy.measurement(ruler, job, state, magnitude)
 
     def _shared(self, name: bytes) -> Blobs:
-        return super()._shared(name) if self.strategy.shares else Nowhere()
+        return super()._shared(name) if self.strategy.shares else UnsharedBlobs()
 
     def _serve_states(self, names: list[bytes]) -> None:
         if self.strategy.shares:
             super()._serve_states(names)
 
-    def _share_start(self, materials: Materials) -> None:
+    def _share_start(self, materials: TaskInputs) -> None:
         if self.strategy.shares:
             super()._share_start(materials)
 
@@ -88,7 +88,7 @@ class DeviantSolver(Solver):
         return self.strategy.delivers and super()._deliver(name, task)
 
 
-class Nowhere(Blobs):
+class UnsharedBlobs(Blobs):
     """A blob store that shares nothing."""
 
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = None) -> bytes:
@@ -96,3 +96,7 @@ class Nowhere(Blobs):
 
     def get_blob(self, root: bytes, max_bytes: int = 0) -> bytes:
         raise BlobFailed(404, f"blob {root.hex()} is deliberately withheld")
+
+
+Nowhere = UnsharedBlobs
+"""The name in releases up to 0.4.0."""

@@ -14,7 +14,7 @@ from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.noise_profiles import Profiler
 from solvent.ml.workers.audit.tolerance_reports import Reporter
 from solvent.ml.workers.audit.witnesses import Witness, secret_of
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import profiles, proofs, reports, tasks
 from solvent.runtime.pallets.profiles import Profile
@@ -155,7 +155,7 @@ def invent_report(
     return reports.Submit(name, secret, segment, start, claimed, claimed, (claimed,) * replays, figures)
 
 
-def erring_runner(materials: Materials, segment: int, bit: int = 26) -> StepRunner:
+def erring_runner(materials: TaskInputs, segment: int, bit: int = 26) -> StepRunner:
     """Return a runner that flips one bit in the first training step.
 
     Use an exponent's ``bit`` (23 to 30) where a tolerance would accept an error in the mantissa.

@@ -7,7 +7,7 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import reduce
 
-from solvent.ml.capture.passes.fusion import BROADCASTING, Draft, Line, Operand, fuse
+from solvent.ml.capture.passes.fusion import BROADCASTING, Draft, FusedKernel, Operand, fuse
 from solvent.ml.exact.views import View, covers
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import ProgramError, SolventError
@@ -62,7 +62,7 @@ class LineWriter:
 
     def __init__(self, builder: Builder) -> None:
         self._builder = builder
-        self._line = Line([])
+        self._line = FusedKernel([])
 
     def read(self, ref: Ref) -> Operand:
         """Add a tensor as a broadcasting operand."""

@@ -24,27 +24,27 @@ from solvent.ml.capture.hyperparameters import describe_hyperparameters
 from solvent.ml.capture.init.base_models import find_repository
 from solvent.ml.capture.optim.accumulation import MicroSteps, without_accumulation
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
-from solvent.ml.capture.passes.features import keep_at_home
+from solvent.ml.capture.passes.features import extract_features_locally
 from solvent.ml.capture.passes.int8 import check_int8, describe_saving, with_int8
-from solvent.ml.capture.passes.local_layers import Rest
+from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
 from solvent.ml.capture.reloading import check_reloading
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
-from solvent.ml.capture.threads import leaving_room
+from solvent.ml.capture.threads import using_idle_cores
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
-from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
+from solvent.ml.capture.trace.eager import Trainable, Training, restoring_state
 from solvent.ml.capture.trace.eager_step import Loop, as_loop
 from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
 from solvent.ml.capture.trace.step_arguments import find_parts
-from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
+from solvent.ml.capture.trace.wrappers import disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.comparison import Compared, compare_training, comparing_once
-from solvent.ml.capture.validate.model_checks import describe_dropped, find_surprises, validate_built
+from solvent.ml.capture.validate.model_checks import describe_dropped, find_suspicious_settings, validate_built
 from solvent.ml.capture.validate.reference_loop import compare_recording
-from solvent.ml.capture.validate.reference_step import AsGiven
+from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.capture.validate.short_batches import describe_shorter, list_shorter
 from solvent.ml.progress import stage
@@ -59,8 +59,8 @@ from solvent.ml.training.bundle import (
     save_comparison,
     save_data_note,
     save_format,
-    save_home,
     save_hyperparameters,
+    save_local_tensors,
     save_repository,
 )
 from solvent.ml.training.datasets.data import Dataset, data_root_of
@@ -106,8 +106,8 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
     with ExitStack() as stack:
         if isinstance(trainer, Supervised):
             stack.enter_context(on_cpu(trainer.model, trainer.loss))
-        seen = stack.enter_context(seeing_through())
-        stack.enter_context(leaving_room())
+        seen = stack.enter_context(disabling_wrappers())
+        stack.enter_context(using_idle_cores())
         objects = trainer.parts if isinstance(trainer, CustomStep) else (trainer.model, trainer.optimizer)
         has_weights = stack.enter_context(as_float32(objects, seen))
         capture = _Capture(config, batch_size, evaluation_batch if has_weights else NO_EVALUATION, has_weights)
@@ -130,7 +130,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             compared = comparing_once(record, scalars, start, config.source_file, compare)
         notes = [
             batches,
-            *find_surprises(training, train, config.arrangement.recording if config.arrangement else None),
+            *find_suspicious_settings(training, train, config.arrangement.recording if config.arrangement else None),
             capture.dropped,
             describe_saving(captured, final) if config.int8 else "",
             compared.note,
@@ -148,7 +148,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         save_hyperparameters(folder, describe_hyperparameters(config, training) if shards == 1 else {})
         save_bundle(folder, record, train.fields, test.fields, scalars, start)
         if capture.local:
-            save_home(folder, capture.home)
+            save_local_tensors(folder, capture.home)
         save_comparison(folder, compared.steps, " ".join(filter(None, notes)), padding)
         save_repository(folder, find_repository(objects))
         save_data_note(folder, config.train.note)
@@ -167,7 +167,7 @@ class _Capture:
     """Whether PyTorch has accepted some whole samples."""
     dropped: str = ""
     """A note on the fields that the training does not use."""
-    local: list[Rest] = field(default_factory=list)
+    local: list[RemoteTraining] = field(default_factory=list)
     """Mutable: one entry for each part of the model that was taken out to run locally."""
 
     @property
@@ -197,7 +197,9 @@ class _Capture:
             self.dropped = describe_dropped(config, objective.fields)
             self.takes_samples = self.has_weights and check_samples(training, train, self.batch_size)
         if config.features is not None:
-            self.local.append(keep_at_home(model, objective.loss, objective, (train, test), config.features))
+            self.local.append(
+                extract_features_locally(model, objective.loss, objective, (train, test), config.features)
+            )
             objective, train, test = self.local[-1].objective, self.local[-1].train, self.local[-1].test
         if config.mapped:
             with stage("mapping the samples"):
@@ -206,7 +208,7 @@ class _Capture:
         with stage("reading the schedule"):
             rates, momenta = learning_rates(config.learning_rates, config.steps), config.momenta
             if trainer.schedulers:
-                with putting_back(training):
+                with restoring_state(training):
                     rates, momenta = read_schedule(trainer.schedulers, optimizer, config.steps, config.interval)
         with stage("tracing"):
             return self._trace(replace(training, objective=objective, rates=rates, momenta=momenta), train, test)
@@ -235,7 +237,7 @@ class _Capture:
     def _capture(
         self, training: Training, train: Dataset, batch_size: int, evaluation_batch: int, steps: MicroSteps | None
     ) -> CapturedTask:
-        with putting_back(training):
+        with restoring_state(training):
             return capture_task(
                 training.model,
                 training.objective,
@@ -285,7 +287,7 @@ class _Capture:
             if fits(whole.train):
                 return loop, whole, train, test
         self.batch_size = size
-        with putting_back(loop):
+        with restoring_state(loop):
             evaluation = evaluation_program(loop, train.layout, self.evaluation_batch)
         return training, replace(split, evaluation=evaluation), train, test
 
@@ -308,7 +310,7 @@ class _Capture:
     def _compare_batches(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
         """Compare the program with PyTorch, or the same model's program for a shorter batch if memory requires it."""
         shorter = list_shorter(check_program(captured.train), train, self.batch_size) if self.takes_samples else ()
-        note, reference_step = "", AsGiven.of(self.config, training)
+        note, reference_step = "", ReferenceStep.of(self.config, training)
         for rows, short in shorter:
             again = _Capture(self.config, rows, NO_EVALUATION)
             with suppress(UnsupportedOperator, ObjectiveError), stage("tracing a shorter batch"):  # or it needs all
@@ -325,7 +327,7 @@ class _Capture:
         return Compared(steps, note if steps else NOT_COMPARED)
 
     def _trace_loop(self, loop: Loop, train: Dataset) -> CapturedTask:
-        with putting_back(loop):
+        with restoring_state(loop):
             captured = capture_loop(
                 loop,
                 train.layout,

@@ -53,7 +53,7 @@ class CustomStep:
 
 
 @dataclass(frozen=True)
-class Given:
+class OriginalData:
     """The user's training ``data`` as it was passed, and of a recorded loader also its ``seed`` and the ``loss``."""
 
     data: Any = None
@@ -100,7 +100,7 @@ class TrainingConfig:
     """``int8`` multiplies in block-scaled int8 in the linear layers where that is faster (docs/int8.md)."""
     compare: bool = True
     """Whether a few steps of the program are compared with PyTorch."""
-    given: Given | None = None
+    given: OriginalData | None = None
     """What the comparison reads by itself, instead of ``train``."""
     source_file: str | None = None
     """The file with the user's code. While it is unchanged, the comparison with PyTorch is not repeated."""
@@ -148,3 +148,7 @@ def clip_norm(bound: Any) -> float | None:
     if bound is None or (isinstance(bound, int | float) and not isinstance(bound, bool) and bound > 0):
         return bound
     raise TaskFileError(f"CLIP_NORM must be a positive number, got {bound!r}")
+
+
+Given = OriginalData
+"""The name in releases up to 0.4.0."""

@@ -20,7 +20,7 @@ from solvent.ml.capture.frontends.overrides import choosing_options, parse_overr
 from solvent.ml.capture.init.provenance import forget_origins
 from solvent.ml.capture.process import fail, report_to_parent, warn, warn_parent
 from solvent.ml.capture.task_file import from_settings, from_task_file
-from solvent.ml.capture.trace.wrappers import seeing_through
+from solvent.ml.capture.trace.wrappers import disabling_wrappers
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
 from solvent.moved import forward
@@ -53,7 +53,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
     on_warning = on_warning or partial(warn, str(path))
-    with seeing_through(), choosing_options(options):
+    with disabling_wrappers(), choosing_options(options):
         if path.suffix in SUFFIXES:
             config = from_archive(path, on_warning, settings or Settings(), steps, batch_size)
         elif settings is not None:
@@ -77,7 +77,7 @@ def capture_names(
     read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
 ) -> None:
     """Write the bundle of a task file's settings, as `from_settings` reads them. Raises as `capture_file` does."""
-    with seeing_through():
+    with disabling_wrappers():
         compile_task(from_settings(names, beside, steps, batch_size, read_built), folder, shards)
 
 

@@ -24,11 +24,11 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.builder import Builder, Ref, Shape, UnsupportedOperator
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
-from solvent.ml.capture.init.initializers import UnsupportedInitialiser, find_beginning
+from solvent.ml.capture.init.initializers import UnsupportedInitialiser, plan_init
 from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_accumulators
 from solvent.ml.capture.optim.initial_state import get_moment
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
-from solvent.ml.capture.trace.functional_call import holding, with_tensors
+from solvent.ml.capture.trace.functional_call import substituting_tensors, with_tensors
 from solvent.ml.capture.trace.lazy_weights import (
     as_state_array,
     find_stored,
@@ -211,7 +211,7 @@ def _train_program(
         for name in trained:
             for hook in (parameters[name]._backward_hooks or {}).values():
                 state[name].register_hook(hook)  # type: ignore[no-untyped-call]
-        with holding(model, state):  # for the loss too, which may have a penalty on weights
+        with substituting_tensors(model, state):  # for the loss too, which may have a penalty on weights
             value = objective.compute(model, _named(batch, values))
         gradients = torch.autograd.grad(value, [state[name] for name in trained], allow_unused=True)
         gradient_of = dict(zip(trained, gradients, strict=True))
@@ -312,7 +312,7 @@ def init_program(
         if train
         else ()
     )
-    beginning = find_beginning(model, tensors, initial, frozen)
+    beginning = plan_init(model, tensors, initial, frozen)
     brought = {name: tensors[name] for name in beginning.brought}
     moments = {name: moment for name in settings.buffers() if (moment := get_moment(name)) is not None}
     builder = Builder([KEY, *state_inputs(brought, {name: tuple(moment.shape) for name, moment in moments.items()})])

@@ -19,7 +19,7 @@ from solvent.ml.capture.config import (
     DEFAULT_BATCH_SIZE,
     DEFAULT_STEPS,
     CustomStep,
-    Given,
+    OriginalData,
     Supervised,
     TrainingConfig,
     validate_sizes,
@@ -33,10 +33,10 @@ from solvent.ml.capture.frontends.settings import TaskFile
 from solvent.ml.capture.frontends.trainers.task_files import find_built_loop, from_loop, may_build_trainer
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.optim.schedules import Interval, choose_interval
-from solvent.ml.capture.threads import leaving_room
-from solvent.ml.capture.trace.source_lines import noting_birthplaces
+from solvent.ml.capture.threads import using_idle_cores
+from solvent.ml.capture.trace.source_lines import recording_layer_lines
 from solvent.ml.capture.trace.step_arguments import find_all
-from solvent.ml.capture.trace.wrappers import seeing_through, unwrap, widen
+from solvent.ml.capture.trace.wrappers import disabling_wrappers, unwrap, widen
 from solvent.ml.capture.validate.model_checks import _has_weights, validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.released_loaders import as_released, count_released
@@ -65,7 +65,7 @@ def from_task_file(
     file's own; ``is_released`` is as in `from_settings`, and ``for_verification`` as in `from_loop`. Raises
     `TaskFileError`, and whatever the file raises."""
     constants = {**(constants or {}), **({"STEPS": steps} if steps else {})}
-    with stage(f"running {path.name}"), seeing_through():
+    with stage(f"running {path.name}"), disabling_wrappers():
         namespace = run_with(path, constants) if constants else runpy.run_path(str(path))
     file = TaskFile(namespace, warn, has_steps=bool(steps))
     if not callable(file.names.get("build")):
@@ -85,7 +85,7 @@ def _from_trainer(
     names = file.names
     with stage("loading the data"):
         data = call_source(names.get("DATA"))
-    with stage("building the model"), seeing_through(), leaving_room():
+    with stage("building the model"), disabling_wrappers(), using_idle_cores():
         built = run_build(names["build"])
     names |= {"build": lambda: built, **({"DATA": lambda: data} if callable(names.get("DATA")) else {})}
     loop = find_built_loop(built, data, steps or names.get("STEPS"), None if steps else names.get("EPOCHS"))
@@ -123,9 +123,9 @@ def from_settings(
     the loader's samples are shuffled instead of recorded, as release 0.2.0 did, and not compared with PyTorch."""
     with stage("loading the data"):
         source = call_source(names.get("DATA", "mnist"))
-        batch_size = batch_size or (whole_number(names, "BATCH_SIZE", 1) if "BATCH_SIZE" in names else None)
-        epochs = whole_number(names, "EPOCHS", 1) if not steps and "EPOCHS" in names else None
-        steps = None if epochs else steps or whole_number(names, "STEPS", DEFAULT_STEPS)
+        batch_size = batch_size or (read_positive_integer(names, "BATCH_SIZE", 1) if "BATCH_SIZE" in names else None)
+        epochs = read_positive_integer(names, "EPOCHS", 1) if not steps and "EPOCHS" in names else None
+        steps = None if epochs else steps or read_positive_integer(names, "STEPS", DEFAULT_STEPS)
         if is_released:
             batch_size = batch_size or find_batch_size(source)
             source = _read_as_released(source)
@@ -138,15 +138,15 @@ def from_settings(
             steps = steps or (epochs or 0) * epoch
             validate_sizes(steps, batch_size, len(train))  # before a large model is built
             train = train if "DATA" in names else replace(train, note=NO_DATA)
-            originals = Given(split_source(source)[0])
+            originals = OriginalData(split_source(source)[0])
             configure = partial(
                 TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size, given=originals
             )
     interval = read_interval(names, steps, epoch)
-    with stage("building the model"), seeing_through(), leaving_room():
+    with stage("building the model"), disabling_wrappers(), using_idle_cores():
         built = run_build(names["build"])
     names = read_built(built, fields) if read_built else names
-    with seeing_through():
+    with disabling_wrappers():
         trainer = CustomStep(names["step"], built) if "step" in names else _as_supervised(built)
     return configure(
         trainer=trainer,
@@ -183,7 +183,7 @@ def read_interval(names: Mapping[str, Any], steps: int, epoch: int) -> Interval:
     return choose_interval(names.get("SCHEDULE_INTERVAL"), names.get("EPOCHS", 0), steps, epoch)
 
 
-def whole_number(names: Mapping[str, Any], name: str, default: int) -> int:
+def read_positive_integer(names: Mapping[str, Any], name: str, default: int) -> int:
     """Read a setting that is a positive integer."""
     value = names.get(name, default)
     if not isinstance(value, int) or isinstance(value, bool) or value < 1:
@@ -199,7 +199,7 @@ def is_set(names: Mapping[str, Any], name: str) -> bool:
 
 def run_build(build: Callable[[], Any]) -> Any:
     """Call ``build``, recording where its tensors and layers come from. Accelerate's wrappers are removed."""
-    with noting_birthplaces(), noting_origins():
+    with recording_layer_lines(), noting_origins():
         built = build()
     if type(built) in (tuple, list):
         return type(built)(map(unwrap_prepared, built))
@@ -243,3 +243,7 @@ def _describe_parts(parts: tuple[Any, ...]) -> str:
         )
     type_names = ", ".join(type(part).__name__ for part in parts if part is not None)
     return f"build() returned ({type_names}); it must return (model, loss, optimizer[, schedulers])"
+
+
+whole_number = read_positive_integer
+"""The name in releases up to 0.4.0."""

@@ -12,7 +12,7 @@ from solvent.machine.resources import count_cores
 
 
 @contextmanager
-def leaving_room() -> Iterator[None]:
+def using_idle_cores() -> Iterator[None]:
     """Limit PyTorch to the idle cores, and at least one.
 
     Its threads spin while they wait for each other: on shared cores, two take three times as long as one.
@@ -23,3 +23,7 @@ def leaving_room() -> Iterator[None]:
         yield
     finally:
         torch.set_num_threads(before)
+
+
+leaving_room = using_idle_cores
+"""The name in releases up to 0.4.0."""

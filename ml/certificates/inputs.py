@@ -21,7 +21,7 @@ from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, initialise
 from solvent.ml.submitter.inputs.task_files import capture, open_task
 from solvent.ml.submitter.outputs.results import SCORED
-from solvent.ml.training.bundle import Bundle, stays_at_home
+from solvent.ml.training.bundle import Bundle, describe_local_part
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.precision.half_programs import Formats
@@ -161,7 +161,11 @@ def load_samples(path: Path, data: DataSource) -> Tensors:
         raise InvalidCertificate(f"the data is not what the task was trained on: {error}") from None
     with stage("hashing the samples", data.sample_count, "samples") as advance:
         root = data_root_of(samples, data.fields, advance)
-    local = "; the submitter preprocessed it locally, so pass its compiled folder" if stays_at_home(data.fields) else ""
+    local = (
+        "; the submitter preprocessed it locally, so pass its compiled folder"
+        if describe_local_part(data.fields)
+        else ""
+    )
     require(root == data.root, f"the data is not what the task was trained on: its root is {show_hash(root)}{local}")
     return samples
 

@@ -13,7 +13,7 @@ from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.precision.half_programs import Formats
 from solvent.ml.workloads.merging import merge_program
-from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, Course, plan_course
+from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, RoundSchedule, plan_rounds
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 
@@ -35,7 +35,7 @@ def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Form
     for name, sizes in (("resized", (steps, batch_size)), ("as-written", (None, None))):
         compile_shard = partial(_compile_shard, file, sizes, halves)
         with suppress(InvalidRequest, CaptureFailed):
-            course = plan_course(compile_shard, scratch / name, shards, round_count, MOMENTUM if is_alone else MEAN)
+            course = plan_rounds(compile_shard, scratch / name, shards, round_count, MOMENTUM if is_alone else MEAN)
             return _match_rounds(certified, course, rounds)
     return {}
 
@@ -54,7 +54,7 @@ def _list_rounds(certified: Certified) -> list[list[SettledTask]]:
     return rounds
 
 
-def _match_rounds(certified: Certified, course: Course, rounds: list[list[SettledTask]]) -> dict[bytes, Bundle]:
+def _match_rounds(certified: Certified, course: RoundSchedule, rounds: list[list[SettledTask]]) -> dict[bytes, Bundle]:
     places, bundles = dict[bytes, tuple[int, int]](), dict[bytes, Bundle]()
     for number, tasks in enumerate(rounds[:-1]):
         built = [course.bundle(number, shard) for shard in course.scheme.shards_of(number)]

@@ -30,7 +30,7 @@ from solvent.ml.exact.cuda.driver import CudaError
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.masks import leave_out_masked
-from solvent.ml.exact.placement import place_compactly, place_openly
+from solvent.ml.exact.placement import place_compactly, place_separately
 from solvent.ml.exact.scheduling import Piece, Stage, Unrolled, unroll
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import CheckedProgram
@@ -195,7 +195,7 @@ class Executor:
 
     def _opened(self) -> _Run:
         if self._open is None:
-            placement = place_openly(self.checked, self._instructions)
+            placement = place_separately(self.checked, self._instructions)
             self._open = _Run(self.checked, placement, self.backend)
         return self._open
 

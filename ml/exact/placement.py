@@ -49,7 +49,7 @@ class _FreeList:
         self.holes = joined
 
 
-def place_openly(checked: CheckedProgram, instructions: list[Instruction]) -> Placement:
+def place_separately(checked: CheckedProgram, instructions: list[Instruction]) -> Placement:
     """Give every value its own buffer."""
     placement = Placement([0] * len(checked.values))
     for value, tensor in enumerate(checked.values):
@@ -199,3 +199,7 @@ class _Compact:
 
 def _copy(checked: CheckedProgram, source: int, target: int) -> Instruction:
     return build_copy(checked.values[min(source, target)].bytes, source, target)
+
+
+place_openly = place_separately
+"""The name in releases up to 0.4.0."""

@@ -14,7 +14,7 @@ import numpy as np
 from solvent.ml.exact.backend import DTYPES, Array, Backend, Instruction, KernelMismatch, Machine, Placement
 from solvent.ml.exact.definition import apply_once, compute_outputs
 from solvent.ml.exact.instructions import ELEMENT_OPERATORS, build_instruction
-from solvent.ml.exact.placement import place_openly
+from solvent.ml.exact.placement import place_separately
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.opcodes import OPCODES
 from solvent.runtime.vm.operator_base import Example
@@ -301,7 +301,7 @@ def operation_examples(first: int = 0) -> Iterator[tuple[str, Example]]:
 
 def compute_node(backend: Backend, checked: CheckedProgram, inputs: Sequence[Array]) -> list[Array]:
     """Return the outputs of a program of one node (`apply_once`) as a backend's kernel computes them."""
-    machine = backend.open(place_openly(checked, [build_instruction(checked, 0)]), checked.values)
+    machine = backend.open(place_separately(checked, [build_instruction(checked, 0)]), checked.values)
     for value, array in enumerate(inputs):
         machine.write(value, array)
     machine.run(0, 1, 3)

@@ -18,7 +18,7 @@ from solvent.ml.privacy.keys import Keys
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.tensors import ArtifactError
 
-MOST_BYTES = 2**40
+MAX_BYTES = 2**40
 
 
 class PlainBlobs(Protocol):
@@ -71,12 +71,12 @@ class SealedBlobs:
                     return
         raise ArtifactError(f"{path} does not encrypt to blob {named.hex()} under any of the task's {len(keys)} keys")
 
-    def get_blob(self, root: bytes, max_bytes: int = MOST_BYTES) -> bytes:
+    def get_blob(self, root: bytes, max_bytes: int = MAX_BYTES) -> bytes:
         """Return a blob's plain bytes. It may be unencrypted: step scalars are public."""
         data = self.blobs.get_blob(root, sealed_size(max_bytes))
         return b"".join(unseal(self.find_keys(), data)) if is_sealed(data) else data
 
-    def save_blob(self, root: bytes, path: Path, max_bytes: int = MOST_BYTES) -> None:
+    def save_blob(self, root: bytes, path: Path, max_bytes: int = MAX_BYTES) -> None:
         """Write the plain bytes of a blob to a file."""
         sealed = path.with_name(f".{path.name}.sealed")
         try:
@@ -87,3 +87,7 @@ class SealedBlobs:
                 sealed.replace(path)
         finally:
             sealed.unlink(missing_ok=True)
+
+
+MOST_BYTES = MAX_BYTES
+"""The name in releases up to 0.4.0."""

@@ -78,7 +78,7 @@ def open_blob(data: bytes | Path, key: bytes) -> bytes | bytearray:
     return content
 
 
-def fetch_elsewhere(
+def fetch_omitted(
     blobs: PlainBlobs, sealed: Sequence[Item], have: Callable[[], Tensors], wanted: Sequence[Elsewhere]
 ) -> Tensors:
     """Fetch the tensors that a result's state file omits. Raises `ArtifactError` or `BlobFailed`.
@@ -135,3 +135,7 @@ def _is_there(blobs: PlainBlobs, root: bytes) -> bool:
     except BlobFailed as error:
         return error.status == TOO_LARGE
     return True
+
+
+fetch_elsewhere = fetch_omitted
+"""The name in releases up to 0.4.0."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from solvent.ml.training.datasets.data import DataMalformed, DataMissing
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -167,7 +167,7 @@ def _stack(sources: Sequence[Source], convert: Callable[[Image], Array]) -> Arra
         return pixels.transpose(2, 0, 1) if pixels.ndim == 3 else pixels
 
     first = read(sources[0])
-    images = room_for((len(sources), *first.shape), first.dtype)
+    images = allocate_array((len(sources), *first.shape), first.dtype)
     for row, source in enumerate(sources):
         pixels = read(source)
         if pixels.shape != first.shape:

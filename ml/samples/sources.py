@@ -46,14 +46,14 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
         )
     train, test = _split(source, target)
     if is_stored(train) and (test is None or is_stored(test)):
-        return agreeing(*hugging_face.read_splits(train, test, target))
+        return require_same_fields(*hugging_face.read_splits(train, test, target))
     if tables.is_frame(train) and not is_hugging_face(train):
         held_out = None if test is None else tables.frame_columns(test, target)
-        return agreeing(*tables.build_parts(tables.frame_columns(train, target), held_out, target))
+        return require_same_fields(*tables.build_parts(tables.frame_columns(train, target), held_out, target))
     if isinstance(test, DataLoader) and test.collate_fn is not default_collate and not has_fixed_samples(test):
         train, test = as_released(train, test)  # the held-out samples may be padded to several lengths
     lacks_test = test is None or (isinstance(test, Mapping) and not test)
-    return agreeing(as_dataset(train), None if lacks_test else as_dataset(test))
+    return require_same_fields(as_dataset(train), None if lacks_test else as_dataset(test))
 
 
 def _as_pair(source: Any) -> Any:
@@ -156,7 +156,7 @@ def _has_splits(source: Mapping[str, Any]) -> bool:
     return tables.is_frame(train) or not _is_array(train)
 
 
-def agreeing(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:
+def require_same_fields(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:
     """Check that both splits have the same fields. A missing test set becomes an empty one."""
     if test is None or not len(test):
         return train, Dataset({name: array[:0] for name, array in train.fields.items()})
@@ -171,3 +171,7 @@ def agreeing(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:
             f"the training samples have {mine}, but the test samples have {others}; give both the same fields"
         )
     return train, test
+
+
+agreeing = require_same_fields
+"""The name in releases up to 0.4.0."""

@@ -21,7 +21,7 @@ from solvent.ml.samples.table_format import NUMBER
 from solvent.ml.samples.text_tables import Columns, read_text
 from solvent.ml.training.datasets.data import DataMalformed, DataMissing, Dataset
 from solvent.ml.training.datasets.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 from solvent.runtime.vm.check import MAX_NAME
 
 Array = np.ndarray
@@ -227,7 +227,7 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
         )
     fields = {name: narrow(name, column) for name, column in lists.items()}
     if plain_columns:
-        features = room_for((len(columns[layout.target]), len(plain_columns)), np.float32)
+        features = allocate_array((len(columns[layout.target]), len(plain_columns)), np.float32)
         numbers = []
         for name, column in plain_columns.items():
             refuse_missing(name, column)

@@ -26,7 +26,7 @@ from solvent.ml.samples.hugging_face import is_stored, read_fields
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sample_fields import Array, as_array, field_names, parts_of
 from solvent.ml.training.datasets.errors import DataMalformed
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 
 READ_AGAIN, READINGS, PATIENCE = 16, 40, 2.0
 """The samples, repeats and time limit in seconds of the check for random augmentation, which may be rare."""
@@ -125,7 +125,7 @@ def _read_each(data: Any) -> dict[str, Array]:
     """Fill one array per field, sample by sample. The first sample sets the shapes and dtypes."""
     if not hasattr(data, "__len__") or not len(data):
         raise DataMalformed(f"{type(data).__name__} has no samples, or no length: define __len__")
-    fields = {name: room_for((len(data), *part.shape), part.dtype) for name, part in parts_of(data[0]).items()}
+    fields = {name: allocate_array((len(data), *part.shape), part.dtype) for name, part in parts_of(data[0]).items()}
     for row in range(len(data)):
         parts = parts_of(data[row])
         if parts.keys() != fields.keys():

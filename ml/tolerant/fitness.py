@@ -28,7 +28,7 @@ class TooLate(SolventError):
     """The training ends before the segment begins."""
 
 
-class Opinion(NamedTuple):
+class SegmentVerdict(NamedTuple):
     """The chain's verdict on a segment: on this machine's error, and on the task's rounding noise.
 
     The noise of the first segment decides whether the task may be trained at all (`solvent.runtime.vm.noise`).
@@ -40,7 +40,7 @@ class Opinion(NamedTuple):
 
 def judge_segment(
     bundle: Bundle, tolerances: Mapping[str, int], first: int, steps: int, threads: int, device: str
-) -> dict[str, Opinion]:
+) -> dict[str, SegmentVerdict]:
     """Judge the ``steps`` after the ``first`` ones as the chain would, at each precision in ``tolerances``.
 
     Tolerances are in parts per 10^9. The earlier steps are trained exactly. Raises `TooLate`, `DeviceMissing`, or
@@ -58,10 +58,14 @@ def judge_segment(
     job = replace(whole, first_step=first, steps=min(steps, whole.steps - first))
     tensors, columns = len(train.state), 2 + len(NOISES)
 
-    def judge(precision: str, tau_max: int) -> Opinion:
+    def judge(precision: str, tau_max: int) -> SegmentVerdict:
         claimed = replay(TorchRunner(train, job, inputs, precision, device), job, start)
         figures = Meter(exact, precision, len(NOISES)).measure(job, start, claimed, NOISES).figures
         audited, profiled = (choose_columns(figures, columns, chosen) for chosen in ((0, 1, 2, 3), (0, 2, 3, 4)))
-        return Opinion(judge_figures(audited, tensors, 2, tau_max), judge_noise(profiled, tensors, 2, tau_max))
+        return SegmentVerdict(judge_figures(audited, tensors, 2, tau_max), judge_noise(profiled, tensors, 2, tau_max))
 
     return {precision: judge(precision, tau_max) for precision, tau_max in tolerances.items()}
+
+
+Opinion = SegmentVerdict
+"""The name in releases up to 0.4.0."""

@@ -20,7 +20,7 @@ from solvent.runtime.vm.tolerance import MAGNITUDE, comparison_job, magnitude_pr
 _NOTHING = Inputs({}, np.zeros((0, 0), "<f4"))
 
 
-class Ruler:
+class MagnitudeMeter:
     """Measures the segments of one task. Mutable: ``runner``, which runs the measurement, holds buffers."""
 
     def __init__(self, training: CheckedProgram, backend: Backend) -> None:
@@ -40,7 +40,7 @@ class Ruler:
         return int(result.state[MAGNITUDE].view(np.uint32)[0])
 
 
-def measure_path(ruler: Ruler, states: Iterable[State]) -> tuple[int, ...]:
+def measure_path(ruler: MagnitudeMeter, states: Iterable[State]) -> tuple[int, ...]:
     """Return the magnitudes of the segments between consecutive checkpoints, holding at most two at once."""
     return tuple(ruler.measure(start, end) for start, end in pairwise(states))
 
@@ -48,3 +48,7 @@ def measure_path(ruler: Ruler, states: Iterable[State]) -> tuple[int, ...]:
 def to_float(magnitude: int) -> float:
     """Convert a magnitude's f32 bits to a float."""
     return float(np.uint32(magnitude).view(np.float32))
+
+
+Ruler = MagnitudeMeter
+"""The name in releases up to 0.4.0."""

@@ -36,7 +36,7 @@ TF32_DROPPED = 13
 """Mantissa bits of an f32 that tensor cores do not read in tf32."""
 TENSOR_CORES = 8
 """The compute capability of the first GPUs (Ampere) whose tensor cores support tf32 and bf16."""
-_CARD = threading.Lock()
+_GPU_LOCK = threading.Lock()
 """Held during a GPU step: tf32 is a process-wide setting, and a worker may train at several precisions at once."""
 
 
@@ -119,7 +119,7 @@ class TorchRunner:
             yield
             return
         try:
-            with _CARD:
+            with _GPU_LOCK:
                 _use_tensor_cores(self.precision == "tf32")
                 yield
         except RuntimeError as error:

@@ -51,11 +51,11 @@ from solvent.runtime.vm.check import CheckedProgram, check_program, decode_progr
 from solvent.runtime.vm.job import DataSource, Field
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
-HOME_FILE, FORMAT_FILE = "home.safetensors", "format.txt"
+LOCAL_TENSORS_FILE, FORMAT_FILE = "home.safetensors", "format.txt"
 MAP = "map of "
-"""In `HOME_FILE`, the prefix of a map's name. The name of the weights that read mapped samples follows."""
+"""In `LOCAL_TENSORS_FILE`, the prefix of a map's name. The name of the weights that read mapped samples follows."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"
-AT_HOME = {
+LOCAL_PARTS = {
     MAPPED_FIELD: "reads mapped samples, and the map is",
     FEATURES_FIELD: "starts with layers that ran locally, whose weights are",
 }
@@ -318,7 +318,7 @@ class Bundle:
     @property
     def home(self) -> Tensors:
         """Return the tensors that stay local: the weights of ``FEATURES``, or the matrix of ``MAPPED``."""
-        path = self.folder / HOME_FILE
+        path = self.folder / LOCAL_TENSORS_FILE
         return parse_tensors(path.read_bytes()) if path.is_file() else {}
 
     def complete(self, trained: Mapping[str, np.ndarray]) -> Tensors:
@@ -335,12 +335,12 @@ class Bundle:
     @property
     def is_whole(self) -> bool:
         """Whether the local tensors, if any, are present. A folder that was read from a URL lacks them."""
-        return not stays_at_home(self.record.fields) or (self.folder / HOME_FILE).is_file()
+        return not describe_local_part(self.record.fields) or (self.folder / LOCAL_TENSORS_FILE).is_file()
 
     def require_whole(self) -> None:
         """Raise `ArtifactError` if the local tensors are missing."""
         if not self.is_whole:
-            require_nothing_at_home(self.record.fields)
+            require_no_local_part(self.record.fields)
 
     def accuracy(self, state: Mapping[str, np.ndarray], threads: int = 1) -> float | None:
         """Return the fraction of test samples, or of their positions, that the model classifies correctly.
@@ -466,23 +466,23 @@ def save_hyperparameters(folder: Path, hyperparameters: Mapping[str, str]) -> No
     write_atomically(folder / HYPERPARAMETERS_FILE, json.dumps(hyperparameters).encode())
 
 
-def stays_at_home(fields: Iterable[Field]) -> str:
+def describe_local_part(fields: Iterable[Field]) -> str:
     """Describe what a model lacks without its local tensors; empty if it has none."""
-    return next((AT_HOME[field.name] for field in fields if field.name in AT_HOME), "")
+    return next((LOCAL_PARTS[field.name] for field in fields if field.name in LOCAL_PARTS), "")
 
 
-def require_nothing_at_home(fields: Iterable[Field]) -> None:
+def require_no_local_part(fields: Iterable[Field]) -> None:
     """Raise `ArtifactError` if a model needs local tensors to be complete."""
-    if missing := stays_at_home(fields):
+    if missing := describe_local_part(fields):
         raise ArtifactError(
-            f"this model {missing} in {HOME_FILE} in the compiled task's folder on the submitter's machine: run the "
-            "command there, and pass that folder with --bundle"
+            f"this model {missing} in {LOCAL_TENSORS_FILE} in the compiled task's folder on the submitter's machine: "
+            "run the command there, and pass that folder with --bundle"
         )
 
 
-def save_home(folder: Path, weights: Mapping[str, np.ndarray]) -> None:
+def save_local_tensors(folder: Path, weights: Mapping[str, np.ndarray]) -> None:
     """Save the local tensors in a bundle, readable only by its owner. The local part may have no weights."""
-    write_atomically(folder / HOME_FILE, encode_tensors(weights), PRIVATE)
+    write_atomically(folder / LOCAL_TENSORS_FILE, encode_tensors(weights), PRIVATE)
 
 
 def save_comparison(folder: Path, steps: int, note: str = "", padding: float = 0) -> None:
@@ -524,3 +524,11 @@ def predict(
         for name, field in start_tensors.items():
             batch[name][:rows] = field[first : first + rows]
         yield executor.run_step(state, job, 0, batch, ()).metrics["logits"][:rows]
+
+
+# The names in releases up to 0.4.0.
+stays_at_home = describe_local_part
+require_nothing_at_home = require_no_local_part
+save_home = save_local_tensors
+HOME_FILE = LOCAL_TENSORS_FILE
+AT_HOME = LOCAL_PARTS

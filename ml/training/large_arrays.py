@@ -23,7 +23,7 @@ MAPPED_PAGES_COUNT = threading.Event()
 must, and paging out every batch would only slow training down."""
 
 
-def room_for(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
+def allocate_array(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
     """Allocate an array to be filled. A large one is backed by a temporary file, which is deleted with it."""
     size = element_count(shape) * np.dtype(dtype).itemsize
     if size < LARGE:
@@ -88,3 +88,7 @@ class GrowingArray:
         if not self._file.tell():
             return np.empty(0, self.dtype)
         return np.frombuffer(mmap.mmap(self._file.fileno(), 0, access=mmap.ACCESS_READ), self.dtype)
+
+
+room_for = allocate_array
+"""The name in releases up to 0.4.0."""

@@ -159,7 +159,7 @@ def local_job(bundle: Bundle, train: CheckedProgram, seed: int) -> tuple[Job, Jo
 
 
 @dataclass(frozen=True)
-class Course:
+class StepRange:
     """The steps of a bundle's schedule to run, and their start state.
 
     The state is the init program's input, or the initial state itself if there is no init program.
@@ -171,7 +171,7 @@ class Course:
 
 
 def run_locally(
-    bundle: Bundle, seed: int, threads: int, on_step: OnStep, device: str = "cpu", course: Course | None = None
+    bundle: Bundle, seed: int, threads: int, on_step: OnStep, device: str = "cpu", course: StepRange | None = None
 ) -> tuple[bytes, Tensors]:
     """Initialise and train, or resume from a state. Returns the final state's root, and the state."""
     train = check_program(decode_program(bundle.record.train))
@@ -186,3 +186,7 @@ def run_locally(
         state = Executor(init, backend=backend).run_step(state, job, 0, {}, inputs.scalars(0)).state
     state = run_segment(Executor(train, backend=backend), inputs, state, on_step)
     return compute_state_root(state), state
+
+
+Course = StepRange
+"""The name in releases up to 0.4.0."""

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from solvent.connection.blobs import root_of_file
 from solvent.errors import BlobFailed
-from solvent.ml.training.checkpoints.partial_checkpoints import Find, find_nothing, read_hashed, read_state
+from solvent.ml.training.checkpoints.partial_checkpoints import Find, read_hashed, read_state, refuse_omitted
 from solvent.ml.training.checkpoints.store import (
     MAX_MANIFEST_BYTES,
     CheckpointStore,
@@ -37,7 +37,7 @@ class Blobs(Protocol):
     def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
 
 
-LEAN = "lean:"
+PARTIAL_PREFIX = "lean:"
 """In a manifest's ``url``, the prefix of the root of a second manifest, which lists partial checkpoints."""
 INTERIM = b"interim:"
 """The salt prefix of an intermediate task. Only its submitter continues from it, and reads partial checkpoints."""
@@ -48,7 +48,7 @@ Name = Callable[[Path, bytes | None], bytes]
 """name(a file, its root if that is known): the root of the blob that it would be."""
 
 
-def name_plainly(path: Path, root: bytes | None) -> bytes:
+def plain_blob_root(path: Path, root: bytes | None) -> bytes:
     """Return the blob root of an unencrypted file."""
     return root or root_of_file(path)
 
@@ -107,15 +107,15 @@ def read_manifest(blobs: Blobs, root: bytes) -> Manifest:
     return decode_manifest(blobs.get_blob(root, max_bytes=MAX_MANIFEST_BYTES))
 
 
-def find_lean(blobs: Blobs, manifest: Manifest) -> Manifest:
+def find_partial_manifest(blobs: Blobs, manifest: Manifest) -> Manifest:
     """Return the manifest of partial checkpoints that ``manifest`` names, or else ``manifest`` itself."""
-    named = re.fullmatch(f"{LEAN}([0-9a-f]{{64}})", manifest.url)
+    named = re.fullmatch(f"{PARTIAL_PREFIX}([0-9a-f]{{64}})", manifest.url)
     return read_manifest(blobs, bytes.fromhex(named[1])) if named else manifest
 
 
 def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, checkpoints: Sequence[bytes]) -> Manifest:
     """Read a proof's manifest, preferring partial checkpoints, and check it against the registered roots."""
-    manifest = find_lean(blobs, read_manifest(blobs, root))
+    manifest = find_partial_manifest(blobs, read_manifest(blobs, root))
     listed = [(state.step, state.root) for state in manifest.states]
     registered = list(zip(checkpoint_steps(spec), checkpoints, strict=True))
     if manifest.task != task or listed != registered:
@@ -123,14 +123,14 @@ def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, check
     return manifest
 
 
-def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout, find: Find = find_nothing) -> Tensors:
+def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout, find: Find = refuse_omitted) -> Tensors:
     """Fetch one checkpoint's state and check it against its root. ``find`` gives what its file leaves out."""
     data = blobs.get_blob(stored.blob, max_bytes=file_limit(layout))
     return read_state(data, stored.root, find, layout)
 
 
 def fetch_hashed(
-    blobs: Blobs, root: bytes, task: bytes, final: bytes, find: Find = find_nothing, layout: Layout | None = None
+    blobs: Blobs, root: bytes, task: bytes, final: bytes, find: Find = refuse_omitted, layout: Layout | None = None
 ) -> tuple[Tensors, dict[str, bytes]]:
     """Fetch a task's final state, which its manifest lists last, with the root of each tensor.
 
@@ -138,9 +138,9 @@ def fetch_hashed(
     the partial checkpoint or its omitted tensors are gone, the full file is requested.
     """
     manifest = read_manifest(blobs, root)
-    if manifest.url.startswith(LEAN):
+    if manifest.url.startswith(PARTIAL_PREFIX):
         with suppress(BlobFailed, ArtifactError):
-            return _fetch_last(blobs, find_lean(blobs, manifest), task, final, find, layout)
+            return _fetch_last(blobs, find_partial_manifest(blobs, manifest), task, final, find, layout)
     return _fetch_last(blobs, manifest, task, final, find, layout)
 
 
@@ -152,3 +152,9 @@ def _fetch_last(
         raise ArtifactError(f"the manifest does not end in {final.hex()}, the final state of task {task.hex()}")
     most = last.size if layout is None else file_limit(layout)
     return read_hashed(blobs.get_blob(last.blob, max_bytes=most), final, find, layout)
+
+
+# The names in releases up to 0.4.0.
+name_plainly = plain_blob_root
+find_lean = find_partial_manifest
+LEAN = PARTIAL_PREFIX

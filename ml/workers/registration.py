@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
 from solvent.errors import InsufficientBalance, SubmissionRefused
-from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.common.compute import Supply
 from solvent.ml.workers.common.jobs import ThreadedJobs
@@ -121,7 +121,7 @@ def _pause_without_hardware(session: Session, supply: Supply, record: Worker | N
 
 def _register(session: Session, role: str, offer: Offer, limits: Sequence[workers.SetLimits]) -> None:
     _require_bond(session, offer.bond, offer.bond)
-    require_place(session.chain, role, offer)
+    require_registrable(session.chain, role, offer)
     register = workers.Register(role, offer.bond, offer.price, offer.capacity)
     session.call_all("workers", (register, *limits))
     session.journal.event("registered", account=session.address, bond=offer.bond, price=offer.price)
@@ -234,7 +234,7 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
             f"--bond {format_amount(bond)} is above the proxy's cap of {format_amount(proxy.cap)}: lower it, or let "
             "the account's owner bond with `solvent proxy add --bond`"
         )
-    require_means(session.chain, session.account, more, "the bond")
+    require_balance(session.chain, session.account, more, "the bond")
 
 
 def _can_raise(session: Session, record: Worker, offer: Offer) -> bool:
@@ -255,7 +255,7 @@ def _require_capacity(chain: Chain, offer: Offer) -> None:
         raise OfferNotPossible(f"--capacity {offer.capacity} is too large: this network allows {maximum} at most")
 
 
-def require_place(chain: Chain, role: str, offer: Offer) -> None:
+def require_registrable(chain: Chain, role: str, offer: Offer) -> None:
     """Raise `OfferNotPossible` if the chain would not register a new worker with this offer."""
     _require_capacity(chain, offer)
     accounts = chain.read(workers.ROSTER, role) or ()
@@ -273,7 +273,7 @@ def require_place(chain: Chain, role: str, offer: Offer) -> None:
         raise OfferNotPossible(f"{full}: a --bond above {format_amount(min(idle_bonds))} gets one")
 
 
-def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
+def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
     """Ensure the registration, and return the current tasks. Their reservations stay, and ended tasks are logged with
     their earnings."""
     _watch_cap(session)
@@ -340,3 +340,8 @@ def pause(session: Session, role: str) -> None:
     if record is not None and record.bond and record.capacity:
         session.call("workers", workers.SetAsk(role, record.price, 0))
         session.journal.event("paused")
+
+
+# The names in releases up to 0.4.0.
+attend = refresh_registration
+require_place = require_registrable

@@ -19,7 +19,7 @@ from solvent.client import ClientError
 from solvent.ml.dispute import Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
-from solvent.ml.tolerant.magnitudes import Ruler, to_float
+from solvent.ml.tolerant.magnitudes import MagnitudeMeter, to_float
 from solvent.ml.training.checkpoints.full_checkpoints import list_whole, put_whole
 from solvent.ml.training.checkpoints.loss_log import LOSS_FILE
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
@@ -40,10 +40,10 @@ from solvent.ml.workers.common.private_tasks import blobs_of, find_readers, nami
 from solvent.ml.workers.common.publishing import Heartbeats, Publisher
 from solvent.ml.workers.common.session import CallFailed, Session
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
-from solvent.ml.workers.common.task_inputs import Materials, fetch_materials
+from solvent.ml.workers.common.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.common.training import Trainer
-from solvent.ml.workers.registration import Offer, attend, pause
-from solvent.ml.workers.tolerant_training import CautiousLearner, TooCoarse, explain_risk
+from solvent.ml.workers.registration import Offer, pause, refresh_registration
+from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse, explain_risk
 from solvent.pacing import due_at
 from solvent.runtime.codec import replace as change
 from solvent.runtime.dispute.records import Game
@@ -83,7 +83,7 @@ class Solver(HasStrategy):
         self.states_url = states_url.rstrip("/")
         self.offer = offer
         self.shelf = LazyUploader(session, self._find_frozen)
-        self._materials: dict[bytes, Materials] = {}
+        self._materials: dict[bytes, TaskInputs] = {}
         self._players: dict[tuple[bytes, int, int], Defender] = {}
         self._untrained: dict[bytes, Task] = {}
         """Accepted tasks that may still need training, nearest deadline first."""
@@ -95,7 +95,7 @@ class Solver(HasStrategy):
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's tasks, for disputes first, and then by deadline."""
-        task_ids = attend(self.session, ROLE, self.offer)
+        task_ids = refresh_registration(self.session, ROLE, self.offer)
         self._forget(task_ids)
         own_tasks = self._read_own_tasks(task_ids)
         self.session.figures.duties |= {task_id: DUTIES.get(task.status, "") for task_id, task in own_tasks.items()}
@@ -152,7 +152,7 @@ class Solver(HasStrategy):
         """Take no new tasks. The current ones resume when the worker restarts."""
         pause(self.session, ROLE)
 
-    def materials(self, task_id: bytes, task: Task) -> Materials:
+    def materials(self, task_id: bytes, task: Task) -> TaskInputs:
         """Return the task's programs and data, fetched once."""
         if task_id not in self._materials:
             is_taken = task.status != ASSIGNED
@@ -162,7 +162,7 @@ class Solver(HasStrategy):
                     f"task {task_id.hex()} is private, and this solver serves its folder at "
                     f"{self.states_url}: omit --states-url to work on private tasks"
                 )
-            materials = fetch_materials(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
+            materials = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
             # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
             may_be_lean = materials.may_be_lean or self.shelf.takes(materials)
             self._materials[task_id] = replace(materials, may_be_lean=may_be_lean)
@@ -270,11 +270,11 @@ class Solver(HasStrategy):
 
         return send
 
-    def _training_runner(self, materials: Materials) -> StepRunner:
+    def _training_runner(self, materials: TaskInputs) -> StepRunner:
         """Return the runner for the steps after the last checkpoint on disk."""
         return materials.trainer
 
-    def _keeps(self, task_id: bytes, materials: Materials) -> bool:
+    def _keeps(self, task_id: bytes, materials: TaskInputs) -> bool:
         """Return whether the states of a task stay here until somebody needs them."""
         return self._serves(task_id) or self.shelf.takes(materials)
 
@@ -297,7 +297,7 @@ class Solver(HasStrategy):
         meter = self.auditor.reporter.meter(task_id, spec)
         try:
             torch_runner = materials.allocation.wrap(materials.learner, checkpoint_steps(spec))
-            learner = CautiousLearner(torch_runner, meter, spec, self.session.journal, materials.allocation)
+            learner = SelfCheckingRunner(torch_runner, meter, spec, self.session.journal, materials.allocation)
             return replace(trainer, runner=learner).train()
         except DeviceMissing as error:
             self.session.journal.warn("training_exactly", task=task_id.hex(), reason=str(error))
@@ -308,7 +308,7 @@ class Solver(HasStrategy):
             results.write(task_id, TRAINED_EXACTLY, b"")
             return False  # the next turn resumes from that step
 
-    def _register(self, task_id: bytes, materials: Materials, blob_roots: Mapping[int, bytes], is_kept: bool) -> None:
+    def _register(self, task_id: bytes, materials: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool) -> None:
         """Register the proof. ``blob_roots`` has the roots of its checkpoint files by step. The node should have those
         blobs, or only the last one if the others are kept here."""
         session = self.session
@@ -331,7 +331,7 @@ class Solver(HasStrategy):
         return True
 
     def _publish(
-        self, task_id: bytes, materials: Materials, blob_roots: Mapping[int, bytes], is_kept: bool
+        self, task_id: bytes, materials: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool
     ) -> tuple[Manifest, bytes]:
         """Upload what the node lacks of a proof. Return its manifest, and the blob that the chain names."""
         session = self.session
@@ -354,7 +354,7 @@ class Solver(HasStrategy):
         self._published.add(task_id)
         return manifest, blob
 
-    def _attach_losses(self, materials: Materials) -> None:
+    def _attach_losses(self, materials: TaskInputs) -> None:
         """Upload the loss of every step, and name it on chain. The proof does not wait for that, or depend on it."""
         session = self.session
         path = materials.folder / LOSS_FILE
@@ -367,11 +367,11 @@ class Solver(HasStrategy):
         except ClientError as error:
             session.journal.warn("losses_lost", task=materials.task.hex(), error=str(error))
 
-    def _share_start(self, materials: Materials) -> None:
+    def _share_start(self, materials: TaskInputs) -> None:
         if materials.start_state is not None:
             materials.start_state.share(materials.left_out)
 
-    def _list_whole(self, materials: Materials, lean: Manifest, root: bytes) -> bytes:
+    def _list_whole(self, materials: TaskInputs, lean: Manifest, root: bytes) -> bytes:
         """Upload the manifest of full checkpoints that programs of release 0.1.0 expect, and return its root.
 
         If 0.1.0 or 0.2.0 may have submitted the task, also upload the last full checkpoint, since the result must
@@ -389,11 +389,11 @@ class Solver(HasStrategy):
             put_whole(shared, seed, materials.store.path(last.step, last.root), materials.find, last.blob)
         return upload_manifest(shared, seed, whole)
 
-    def _measure(self, materials: Materials) -> tuple[int, ...]:
+    def _measure(self, materials: TaskInputs) -> tuple[int, ...]:
         """Return each segment's magnitude, for a tolerant proof."""
         store = materials.store
         roots = materials.store.roots()
-        ruler = Ruler(materials.program, materials.trainer.executor.backend)
+        ruler = MagnitudeMeter(materials.program, materials.trainer.executor.backend)
         states = (store.load(step, roots[step]) for step in checkpoint_steps(materials.spec))
         return tuple(materials.allocation.run(ruler.measure, start, end) for start, end in pairwise(states))
 
@@ -438,20 +438,20 @@ class Solver(HasStrategy):
             self._players[key] = Defender(self._tracer(materials, segment, job, start))
         return self._players[key]
 
-    def _measurer(self, materials: Materials, proof: Proof, segment: int, job: Job) -> Defender:
+    def _measurer(self, materials: TaskInputs, proof: Proof, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
         steps = checkpoint_steps(materials.spec)
-        ruler = Ruler(materials.program, materials.trainer.executor.backend)
+        ruler = MagnitudeMeter(materials.program, materials.trainer.executor.backend)
         start = materials.store.load(steps[segment - 1], proof.checkpoints[segment - 1])
         end = materials.store.load(steps[segment], proof.checkpoints[segment])
         claimed = proof.magnitudes[segment - 1]
         return Defender(self._magnitude_tracer(ruler, job, ruler.lay_out(start, end), claimed))
 
-    def _tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
+    def _tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
         """Return the replay from which a dispute about a segment is answered."""
         return ExecutorTracer(materials.runner(segment), job, start)
 
-    def _magnitude_tracer(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+    def _magnitude_tracer(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         """Return the measurement from which a dispute about a registered ``magnitude`` is answered."""
         return ExecutorTracer(ruler.runner, job, state)
 

@@ -76,7 +76,7 @@ class TooCoarse(SolventError):
         self.step = step
 
 
-class CautiousLearner:
+class SelfCheckingRunner:
     """Trains with PyTorch's kernels, and checks some of its own segments. Mutable. `advance` raises `TooCoarse`."""
 
     def __init__(
@@ -135,3 +135,7 @@ class CautiousLearner:
             raise TooCoarse(self._sure)
         self._sure = end
         return distance > threshold / NEAR
+
+
+CautiousLearner = SelfCheckingRunner
+"""The name in releases up to 0.4.0."""

@@ -21,7 +21,7 @@ from solvent.ml.workers.common.demand_costs import are_demands_too_expensive
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
-from solvent.ml.workers.registration import Offer, attend, pause
+from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.pacing import due_at
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
@@ -66,7 +66,7 @@ class Verifier(HasStrategy):
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
-        task_ids = attend(self.session, ROLE, self.offer)
+        task_ids = refresh_registration(self.session, ROLE, self.offer)
         self.auditor.forget(set(task_ids))
         self._drawn = {task_id: attempt for task_id, attempt in self._drawn.items() if task_id in task_ids}
         self.profiling.forget(set(task_ids))

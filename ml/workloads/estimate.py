@@ -17,7 +17,7 @@ from solvent.runtime.trees import hash_tagged
 if TYPE_CHECKING:
     from solvent.client import Client
     from solvent.ml.submitter.pricing.offer import Offer
-    from solvent.ml.workloads.round_schedule import Course, Scheme
+    from solvent.ml.workloads.round_schedule import RoundSchedule, Scheme
 
 LATENCY_BLOCKS = 5
 """The blocks, besides the beacon's, in which a solver is drawn, accepts and registers, and the submitter sees that."""
@@ -69,8 +69,8 @@ def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
     return maximum_cost(estimate) - estimate.solver_fee * (limit - sum(prices) // len(prices)) // limit
 
 
-def look_ahead(
-    client: Client, course: Course, offers: Sequence[Offer], among: Collection[bytes] | None = None
+def forecast_training(
+    client: Client, course: RoundSchedule, offers: Sequence[Offer], among: Collection[bytes] | None = None
 ) -> Forecast:
     """Forecast a training from its tasks, round by round and then the last merge, for all solvers or those ``among``
     some accounts. Shards without a solver of their own queue. A step is timed locally, standing in for a solver's core.
@@ -102,4 +102,8 @@ def look_ahead(
 
 
 Outlook = Forecast
+"""The name in releases up to 0.4.0."""
+
+
+look_ahead = forecast_training
 """The name in releases up to 0.4.0."""

@@ -30,7 +30,7 @@ from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.ml.workloads.merging import Mix, merge_program, merge_start, optimized, read_by_merge
-from solvent.ml.workloads.storage import Held, cut_samples, deal_samples, link_common, next_steps
+from solvent.ml.workloads.storage import InMemoryStartBundle, cut_samples, deal_samples, link_common, next_steps
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.proofs.lineage import MOST_ORIGINS
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -100,7 +100,7 @@ class Scheme:
         return (first + number * (self.shards * number + shard)) % 2**64
 
 
-class Course:
+class RoundSchedule:
     """The bundles of every round, built in a folder on demand. ``whole`` is the task compiled with a shard's batch
     size, and ``undivided`` with the full one, for the single-worker round."""
 
@@ -215,7 +215,7 @@ class Course:
             scalar_names=(),
         )
         write_atomically(folder / RECORD_FILE, encode(record))
-        return Held(folder, record, start)
+        return InMemoryStartBundle(folder, record, start)
 
     def _merge(self, layout: Layout, ends: Sequence[Ends], shard: int) -> tuple[Program, Tensors]:
         states, mix = self.order(ends, shard)
@@ -264,27 +264,27 @@ ROUNDS: Final = {MEAN: 5, MOMENTUM: 40}
 """The default number of rounds, by kind of merge. Momentum carries over from one merge to the next."""
 FEW_PASSES = 8
 """The most epochs for which merges have momentum by default."""
-LEAST_STEPS = 10
+MIN_ROUND_STEPS = 10
 """The fewest steps of a default round."""
 Compile = Callable[[Path, int], Bundle]
 """Compiles the task into a folder, with the batch size divided by a number of shards."""
 
 
-def plan_course(
+def plan_rounds(
     compile_for: Compile, folder: Path, shards: int, rounds: int | None = None, merging: Merging | None = None
-) -> Course:
+) -> RoundSchedule:
     """Plan a training in ``folder``, choosing ``merging`` and ``rounds`` if omitted. Raises `InvalidRequest`."""
     whole = compile_for(folder / WHOLE, shards)
     scheme = make_scheme(whole.record.steps, shards, rounds, merging or suited_merging(whole, shards))
     undivided = compile_for(folder / UNDIVIDED, 1) if scheme.alone else None
-    return Course(whole, scheme, folder, undivided)
+    return RoundSchedule(whole, scheme, folder, undivided)
 
 
 def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -> Scheme:
     """Divide a schedule's steps into rounds. Raises `InvalidRequest`."""
     if merging not in ROUNDS:
         raise InvalidRequest(f"`merging` is {merging!r}; it must be {MEAN} or {MOMENTUM}")
-    rounds = rounds or min(ROUNDS[merging], max(1, steps // LEAST_STEPS))
+    rounds = rounds or min(ROUNDS[merging], max(1, steps // MIN_ROUND_STEPS))
     if merging == MEAN:
         return Scheme(shards, rounds)
     if 2 * shards > MOST_ORIGINS:
@@ -308,3 +308,9 @@ def suited_merging(whole: Bundle, shards: int) -> Merging:
 def _momentum(shards: int) -> float:
     """Return a merge's momentum. More shards have smaller batches, so their mean lags further behind."""
     return 1 - 1 / shards
+
+
+# The names in releases up to 0.4.0.
+Course = RoundSchedule
+plan_course = plan_rounds
+LEAST_STEPS = MIN_ROUND_STEPS

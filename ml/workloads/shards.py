@@ -33,13 +33,13 @@ from solvent.ml.workloads.merging import merge_program, trace_ends
 from solvent.ml.workloads.round_schedule import (
     MEAN,
     MOMENTUM,
-    Course,
     Merging,
+    RoundSchedule,
     layout_of_state,
     make_scheme,
-    plan_course,
+    plan_rounds,
 )
-from solvent.ml.workloads.storage import KeptEnds, make_room
+from solvent.ml.workloads.storage import EndStateFolder, delete_samples
 from solvent.moved import forward
 from solvent.runtime import codec
 from solvent.runtime.pallets import proofs, system, tasks
@@ -95,18 +95,18 @@ def _shard_of(job: Job) -> int:
 class ShardBuilder(Builder):
     """Builds tasks that start from a merge, and keeps the merged states on disk: nodes prune them in time."""
 
-    course: Course
+    course: RoundSchedule
 
     @cached_property
     def schedules(self) -> Schedules:
         return {"": range(self.bundle.record.steps)}
 
     @cached_property
-    def _kept(self) -> KeptEnds:
+    def _kept(self) -> EndStateFolder:
         brought = Tensors()
         with suppress(ArtifactError):  # pruned from the cache after the run; nodes may still have them
             brought = self.course.brought
-        return KeptEnds(self.folder / "ends", self.course.frozen, brought)
+        return EndStateFolder(self.folder / "ends", self.course.frozen, brought)
 
     @cached_property
     def _blank(self) -> Base:
@@ -157,7 +157,7 @@ class ShardBuilder(Builder):
     def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[codec.Record]:
         if not done:
             return ()
-        make_room(bundle, kept_bundle(task) or bundle)
+        delete_samples(bundle, kept_bundle(task) or bundle)
         if self.client.read(tasks.TASKS, task).status in tasks.OVER:
             return ()
         calls = trace_ends(task, layout_of_state(bundle), *self.course.order(self._merged(job, done), _shard_of(job)))
@@ -212,6 +212,6 @@ def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, 
         )
     if (version := client.read(system.RUNTIME_VERSION)) < BROUGHT.since:
         raise InvalidRequest(f"merging shards needs runtime version {BROUGHT.since}, and this network runs {version}")
-    course = plan_course(lambda to, count: compile_for(to, count, ()), folder, plan.count, plan.rounds, plan.merging)
+    course = plan_rounds(lambda to, count: compile_for(to, count, ()), folder, plan.count, plan.rounds, plan.merging)
     plan = replace(plan, rounds=course.scheme.rounds, merging=MOMENTUM if course.scheme.momentum else MEAN)
     return ShardBuilder(plan, client, folder, request, {"": course.whole}, course)

@@ -16,7 +16,7 @@ from solvent.ml.submitter.outputs.results import Base
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import (
     DATA_FILE,
-    HOME_FILE,
+    LOCAL_TENSORS_FILE,
     RECORD_FILE,
     SCALARS_FILE,
     START_FILE,
@@ -41,7 +41,7 @@ DEALT = "dealt"
 
 
 @dataclass(frozen=True)
-class Held(Bundle):
+class InMemoryStartBundle(Bundle):
     """A bundle whose start state stays in memory, since a round's tasks share most of it."""
 
     tensors: Tensors = field(compare=False)
@@ -107,17 +107,17 @@ def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Progr
         record = replace(record, init=encode(merge))
     record = replace(record, steps=steps)
     write_atomically(folder / RECORD_FILE, encode(record))
-    return Held(folder, record, start)
+    return InMemoryStartBundle(folder, record, start)
 
 
 def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
     """Link into a folder the files that score and complete a task's model, and ``others``."""
-    at_home = [HOME_FILE] if (bundle.folder / HOME_FILE).exists() else []
+    at_home = [LOCAL_TENSORS_FILE] if (bundle.folder / LOCAL_TENSORS_FILE).exists() else []
     for name in (TEST_FILE, *at_home, *others):
         link(bundle.folder / name, folder / name)
 
 
-def make_room(bundle: Bundle, kept: Bundle) -> None:
+def delete_samples(bundle: Bundle, kept: Bundle) -> None:
     """Delete a submitted task's samples, also from its ``kept`` copy, or every shard of every round would keep them."""
     for copy in (bundle, kept):
         (copy.folder / DATA_FILE).unlink(missing_ok=True)
@@ -136,7 +136,7 @@ def link(source: Path, target: Path) -> None:
 FROZEN_FILE = "frozen"
 
 
-class KeptEnds:
+class EndStateFolder:
     """A folder of states, named by their roots in hex. Mutable.
 
     ``frozen`` names the tensors that never change. Those that the task file ``brought`` are not stored again.
@@ -177,3 +177,9 @@ class KeptEnds:
         for path in self.folder.glob("*"):
             if path.name not in (*roots, FROZEN_FILE):
                 path.unlink()
+
+
+# The names in releases up to 0.4.0.
+Held = InMemoryStartBundle
+make_room = delete_samples
+KeptEnds = EndStateFolder

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.plan import Job, Plan, Round, Schedules
 
-MOST_VARIANTS = 64
+MAX_VARIANTS = 64
 SHORT_NAMES = {"learning_rate": "lr"}
 """What PyTorch's optimizers call options that people spell out."""
 
@@ -31,8 +31,8 @@ class Sweep(Plan):
                 raise InvalidRequest(f"the values of {name} are {values!r}; give a list, such as [0.01, 0.1]")
             texts.setdefault(SHORT_NAMES.get(name, name), []).extend(map(str, values))
         object.__setattr__(self, "values", texts)
-        if not 2 <= (count := math.prod(map(len, self.values.values()))) <= MOST_VARIANTS:
-            raise InvalidRequest(f"{count} variants: 2 to {MOST_VARIANTS} can be compared")
+        if not 2 <= (count := math.prod(map(len, self.values.values()))) <= MAX_VARIANTS:
+            raise InvalidRequest(f"{count} variants: 2 to {MAX_VARIANTS} can be compared")
 
     @classmethod
     def parse(cls, choices: Sequence[str]) -> Sweep:
@@ -60,3 +60,7 @@ class Sweep(Plan):
             return []  # the leader has finished its schedule
         stops = {name: schedules[name].stop for name, step in steps.items() if step < schedules[name].stop}
         return [Job(min(steps[name] + -(-stop // rounds), stop), name, name) for name, stop in stops.items()]
+
+
+MOST_VARIANTS = MAX_VARIANTS
+"""The name in releases up to 0.4.0."""

@@ -53,7 +53,7 @@ SENDERS = 6
 """Peers that send at once."""
 PATIENCE_SECONDS, HEDGE_SECONDS = 2.0, 0.5
 """How long a peer is idle before it is asked for units that others have yet to send, before and after `Fetch.hurry`."""
-STRANGERS = 8
+MAX_DIALLED = 8
 """Nodes that are dialled when no peer holds the blob."""
 BAD_UNIT_POINTS = -50
 
@@ -215,7 +215,7 @@ class Fetch:
                         self._active.add(peer.id)
                         nursery.start_soon(self._get_from, peer.id)
                 if not self._active and self._part is None:
-                    if has_reached_out or not await self._host.reach_out(STRANGERS):
+                    if has_reached_out or not await self._host.reach_out(MAX_DIALLED):
                         return
                     has_reached_out = True
                     continue
@@ -397,3 +397,7 @@ class Fetch:
                     raise MalformedMessage(f"unit {index} does not belong to the blob")
                 yield _Unit(index, unit.data, unit_root)
                 index += 1
+
+
+STRANGERS = MAX_DIALLED
+"""The name in releases up to 0.4.0."""

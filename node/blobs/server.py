@@ -46,7 +46,7 @@ _MALFORMED_POINTS = -50
 logger = logging.getLogger("solvent.blobs")
 
 
-class Allowances:
+class BandwidthLimits:
     """Per-peer bandwidth limits: the bytes recently served to each peer. Mutable, bounded."""
 
     def __init__(self) -> None:
@@ -70,7 +70,7 @@ class BlobServer:
         self._host, self._store = host, store
         self._trees: OrderedDict[bytes, Tree] = OrderedDict()
         self._open: Counter[PeerId] = Counter()
-        self._allowances = Allowances()
+        self._allowances = BandwidthLimits()
         host.serve(f"/{BLOB_SIZE}", self._tell_size)
         host.serve_stream(f"/{BLOB_UNITS}", self._send_units)
 
@@ -146,3 +146,7 @@ class BlobServer:
         logger.error("blob %s is damaged in this node's store and was dropped", root.hex())
         self._store.remove(root)
         raise RequestRefused("damaged here")
+
+
+Allowances = BandwidthLimits
+"""The name in releases up to 0.4.0."""

@@ -29,7 +29,7 @@ STATES = 16
 logger = logging.getLogger("solvent.holder")
 
 
-class Asked(NamedTuple):
+class DemandedState(NamedTuple):
     """A demanded state of ``size`` bytes that has waited for receipts since block ``since``."""
 
     since: int
@@ -38,7 +38,7 @@ class Asked(NamedTuple):
     size: int
 
 
-def admit(asked: Sequence[Asked], room: int) -> list[bytes]:
+def admit(asked: Sequence[DemandedState], room: int) -> list[bytes]:
     """Return the placements to store now within ``room`` bytes: the oldest state, then the smallest first.
 
     Large, slow states thus cannot keep out a small one, and a stream of small ones cannot keep out a large one. All
@@ -126,12 +126,16 @@ class ValidatorHolder(BlobHolder):
             self._send("report_missing", blobs.ReportMissing(name))
 
 
-def _list_asked(state: State, names: set[bytes]) -> list[Asked]:
+def _list_asked(state: State, names: set[bytes]) -> list[DemandedState]:
     """Return those of these placements that a demand waits for."""
     asked = []
     for key, demand in disputes.DEMANDS.items(state):
         name = demand.placement
         if demand.open and name in names and (placement := blobs.PLACEMENTS.get(state, name)) is not None:
             size = sum(item.size for item in blobs.ITEMS.get(state, name) or ())
-            asked.append(Asked(placement.since, name, tasks.require_task(state, key.task).solver, size))
+            asked.append(DemandedState(placement.since, name, tasks.require_task(state, key.task).solver, size))
     return asked
+
+
+Asked = DemandedState
+"""The name in releases up to 0.4.0."""

@@ -25,7 +25,7 @@ from solvent.runtime.state import State
 from solvent.runtime.votes import SignedVote
 
 
-class Watch:
+class InvariantChecker:
     """Observes all honest machines, and fails as soon as one violates an invariant. Mutable."""
 
     def __init__(self) -> None:
@@ -134,3 +134,7 @@ def _root(ledger: Ledger, hash_: bytes) -> bytes:
     """Return the state root of a block, computed from its entries alone."""
     view = ledger.state_at(hash_)
     return merkle.update(lambda path: None, {key: view.get(key) for key in view.keys(b"")}).root
+
+
+Watch = InvariantChecker
+"""The name in releases up to 0.4.0."""

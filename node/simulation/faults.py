@@ -1,7 +1,7 @@
 """Byzantine behaviour for simulations: forged blocks, equivocating votes, and withheld responses.
 
-A `Traitor` stands between a node that follows the rules and the network. Its forgeries are sealed and signed with the
-validator's own key, so they are as good as such a validator could make them.
+A `ByzantineValidator` stands between a node that follows the rules and the network. Its forgeries are sealed and signed
+with the validator's own key, so they are as good as such a validator could make them.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ Sending = tuple[str, bytes]
 """A peer, and what it is told."""
 
 
-class Traitor:
+class ByzantineValidator:
     """The behaviour of one Byzantine validator. Mutable."""
 
     def __init__(self, fault: Fault, signer: SeedSigner, random: Random) -> None:
@@ -162,3 +162,7 @@ class Traitor:
         other = encode_message(Votes(encode(second), votes.slot))
         choices = ((data,), (other,), (data, other))
         return [(peer, message) for peer in peers for message in self._random.choice(choices)]
+
+
+Traitor = ByzantineValidator
+"""The name in releases up to 0.4.0."""

@@ -25,7 +25,7 @@ from solvent.chain.pool import Pool
 from solvent.chain.sync.warp import WarpOptions, WarpRefused
 from solvent.node.keystore import SeedSigner
 from solvent.node.simulation.disk import MemoryDatabase
-from solvent.node.simulation.faults import Traitor
+from solvent.node.simulation.faults import ByzantineValidator
 from solvent.p2p.interface import Incoming, PeerConnected, PeerDisconnected, Verdict
 from solvent.p2p.memory import Answered, Asked, Delivery, Gossip, MemoryNetwork, MemoryNode, NodeEvent
 from solvent.runtime.crypto import Verify
@@ -97,7 +97,7 @@ class Machine:
     ) -> None:
         """Create a machine, which is a validator if it has a ``signer``."""
         self.world, self.name, self.signer, self.disk = world, name, signer, disk
-        self.traitor: Traitor | None = None
+        self.traitor: ByzantineValidator | None = None
         self.banned: set[str] = set()
         self.statistics = Statistics()
         self.chain: ChainNode | None = None

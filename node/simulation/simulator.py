@@ -18,9 +18,16 @@ from solvent.chain.consensus import slots
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import PoolError
 from solvent.chain.sync.warp import WarpOptions
-from solvent.node.simulation.checks import Watch, accused_by, check_agreement, check_state, has_recovered, punished_by
+from solvent.node.simulation.checks import (
+    InvariantChecker,
+    accused_by,
+    check_agreement,
+    check_state,
+    has_recovered,
+    punished_by,
+)
 from solvent.node.simulation.disk import MemoryDatabase
-from solvent.node.simulation.faults import Traitor
+from solvent.node.simulation.faults import ByzantineValidator
 from solvent.node.simulation.genesis import USERS, session_signer, validator_genesis
 from solvent.node.simulation.machine import Machine, MachineConfig
 from solvent.node.simulation.plan import SLOT_SECONDS, Crash, Partition, Plan, draw_harsh_plan, draw_plan
@@ -73,7 +80,7 @@ class Simulation(SimulatedWorld):
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan.seed, plan.link, START)
         self.plan = plan
-        self.watch = Watch()
+        self.watch = InvariantChecker()
         self.extrinsics = 0
         self._random = Random(f"run {plan.seed}")
         self._partitions: list[Partition] = []
@@ -89,7 +96,7 @@ class Simulation(SimulatedWorld):
             disk, setup = fresh.copy(f"node{index}"), MachineConfig(genesis, signatures.verify, work_seconds)
             machine = Machine(self, f"node{index}", signer, disk, self._new_random(), setup)
             if index in plan.liars:
-                machine.traitor = Traitor(plan.liars[index], signer, self._new_random())
+                machine.traitor = ByzantineValidator(plan.liars[index], signer, self._new_random())
             self.machines.append(machine)
         for index, joiner in enumerate(plan.joiners, start=plan.count):
             disk, warp = fresh.copy(f"node{index}"), WarpOptions(least_gap=WARP_GAP) if joiner.warp else None

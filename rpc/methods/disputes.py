@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.disputes import DisputeDetailJson, DisputeSummaryJson
 from solvent.rpc.answers.storage import DemandJson
-from solvent.rpc.errors import Forgotten
+from solvent.rpc.errors import RecordPruned
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import HASH, NUMBER, one_of, optional
 from solvent.rpc.table import MethodTable
@@ -74,5 +74,5 @@ def get_dispute(node: NodeView, dispute: int) -> DisputeDetailJson | None:
     state = node.ledger.state()
     record = find_dispute(node, state, dispute)
     if record is None and dispute < disputes.OLDEST.get(state):
-        raise Forgotten(f"dispute {dispute}", "query a node whose index covers the block in which it began")
+        raise RecordPruned(f"dispute {dispute}", "query a node whose index covers the block in which it began")
     return None if record is None else descent.detail(node, indexes, state, dispute, record)

@@ -27,7 +27,7 @@ from solvent.rpc.param_types import HASH, NUMBER_OR_HASH, TEXT, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.addresses import LENGTH, accounts_from
-from solvent.rpc.views.blocks import Found, NoSuchBlock
+from solvent.rpc.views.blocks import ExecutedBlock, NoSuchBlock
 from solvent.rpc.views.pages import (
     CURSOR,
     LIMIT,
@@ -231,7 +231,7 @@ def list_blocks(node: NodeView, limit: int | None, cursor: bytes | None) -> Page
     """List the blocks of the best chain, newest first."""
     first = node.ledger.head_number if cursor is None else int.from_bytes(cursor[:8], "big") - 1
 
-    def chain() -> Iterator[tuple[bytes, Found]]:
+    def chain() -> Iterator[tuple[bytes, ExecutedBlock]]:
         for number in range(min(first, node.ledger.head_number), -1, -1):
             with suppress(NoSuchBlock):
                 yield number.to_bytes(8, "big"), blocks.at_height(node.ledger, number)

@@ -23,7 +23,7 @@ from solvent.runtime.pallets import system, timestamp
 from solvent.runtime.state import State
 
 TABLE = MethodTable()
-MOST_BEFORE = 16
+MAX_WAITING_BEFORE = 16
 """Waiting extrinsics of its signer after which one is still tried."""
 
 
@@ -99,7 +99,7 @@ def try_extrinsic(node: NodeView, extrinsic: bytes) -> DryRunJson:
         raise invalid(error) from None
     signed = decode_extrinsic(extrinsic)
     assert isinstance(signed, Extrinsic)
-    nonces = range(system.nonce(state, signed.signer), signed.nonce)[:MOST_BEFORE]
+    nonces = range(system.nonce(state, signed.signer), signed.nonce)[:MAX_WAITING_BEFORE]
     waiting = (node.pool.by_nonce(signed.signer, nonce) for nonce in nonces)
     return _try_out(node, None, extrinsic, [entry.raw for entry in waiting if entry is not None])
 
@@ -139,3 +139,7 @@ def _inherents(rules: Executive, state: State, slot: int, parent_number: int) ->
     if system.has_one_author(state):
         return rules.build_inherents(timestamp.earliest_next(state))
     return rules.build_inherents(timestamp.slot_start(state, slot), system.finalized(state, parent_number))
+
+
+MOST_BEFORE = MAX_WAITING_BEFORE
+"""The name in releases up to 0.4.0."""

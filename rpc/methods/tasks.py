@@ -17,7 +17,7 @@ from solvent.rpc.answers.tasks import (
     TaskSummaryJson,
     TimelineEntryJson,
 )
-from solvent.rpc.errors import Forgotten, InvalidParameter
+from solvent.rpc.errors import InvalidParameter, RecordPruned
 from solvent.rpc.index.rows import Heartbeat, status_prefix
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import ACCOUNT, HASH, HEX, list_of, one_of, optional
@@ -122,7 +122,7 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
     state = node.ledger.state()
     record = tasks.TASKS.get(state, task)
     if record is None:
-        pruned_tasks.require_remembered(node, task)
+        pruned_tasks.require_not_pruned(node, task)
         return None
     return {
         **task_views.detail(node, state, task, record),
@@ -144,8 +144,8 @@ def get_proof(node: NodeView, task: bytes) -> ProofJson | None:
     pruned."""
     state = node.ledger.state()
     record = tasks.TASKS.get(state, task)
-    if pruned_tasks.is_forgotten(state, task):
-        raise Forgotten(f"the proof of task {hex_of(task)}", "`tasks_get` returns the model's manifest")
+    if pruned_tasks.is_pruned(state, task):
+        raise RecordPruned(f"the proof of task {hex_of(task)}", "`tasks_get` returns the model's manifest")
     return None if record is None else task_views.proof_of(node, state, task, record)
 
 

@@ -20,7 +20,7 @@ from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index, rows_page
 from solvent.rpc.views.render import hex_of
-from solvent.rpc.views.workers import latest_reasons, render_worker, standings_of, workers_of
+from solvent.rpc.views.workers import latest_reasons, list_eligibilities, render_worker, workers_of
 from solvent.runtime import registry
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, workers
@@ -65,7 +65,7 @@ def get_standing(node: NodeView, account: bytes) -> WorkerStandingJson:
     """Return whether a worker is eligible for tasks, why it did not get the latest ones, its earnings and fees today
     and this week, and when its unbonding funds can be withdrawn."""
     state, now = node.ledger.state(), int(node.wall_time() * 1000)
-    standings = standings_of(state, account)
+    standings = list_eligibilities(state, account)
     indexes = node.indexes
     if indexes is not None:
         indexes.refresh()

@@ -48,7 +48,7 @@ class GuardedStream:
     ``held`` counts the bytes that came and were not settled yet (`settle`), and those on their way out.
     """
 
-    def __init__(self, stream: trio.SocketStream, gate: Gate) -> None:
+    def __init__(self, stream: trio.SocketStream, gate: ConnectionLimiter) -> None:
         self._stream, self._gate = stream, gate
         self.socket = stream.socket
         self.held = self._coming = 0
@@ -146,7 +146,7 @@ class GuardedStream:
         await self._stream.aclose()
 
 
-class Gate:
+class ConnectionLimiter:
     """Counts connections and calls. Mutable. ``advice`` ends the warning about refused connections."""
 
     def __init__(
@@ -239,7 +239,7 @@ def is_local(address: str) -> bool:
 
 async def serve_connections(
     listener: trio.SocketListener,
-    gate: Gate,
+    gate: ConnectionLimiter,
     handle: Callable[[GuardedStream], Awaitable[None]],
     stop: Callable[[], Awaitable[None]],
     on_stop: Callable[[], Awaitable[None]],
@@ -274,7 +274,7 @@ async def serve_connections(
         connections.start_soon(_cut_off, connections.cancel_scope, gate, grace)
 
 
-async def _cut_off(scope: trio.CancelScope, gate: Gate, grace: float) -> None:
+async def _cut_off(scope: trio.CancelScope, gate: ConnectionLimiter, grace: float) -> None:
     """Disconnect callers that block shutdown: sockets first, because a send in progress cannot be cancelled."""
     deadline = trio.current_time() + grace
     while gate.open and trio.current_time() < deadline:
@@ -282,3 +282,7 @@ async def _cut_off(scope: trio.CancelScope, gate: Gate, grace: float) -> None:
     for stream in list(gate.open):
         stream.socket.close()
     scope.cancel()
+
+
+Gate = ConnectionLimiter
+"""The name in releases up to 0.4.0."""

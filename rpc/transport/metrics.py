@@ -18,7 +18,7 @@ from starlette.routing import Route
 from solvent.chain.runtime_upgrades.schedule import readiness, upgrades_to_come
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.transport.connections import Gate
+from solvent.rpc.transport.connections import ConnectionLimiter
 from solvent.runtime.pallets import balances, session, system, workers
 from solvent.runtime.pallets.disputes import DisputeStatus
 from solvent.runtime.pallets.tasks import TaskStatus
@@ -30,7 +30,7 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 class NodeCollector:
     """Reads a node when Prometheus asks. Mutable: it remembers its counters."""
 
-    def __init__(self, node: NodeView, gate: Gate) -> None:
+    def __init__(self, node: NodeView, gate: ConnectionLimiter) -> None:
         self._node, self._gate = node, gate
         self._counted: dict[str, int] = {}
 
@@ -109,7 +109,7 @@ class NodeCollector:
             yield CounterMetricFamily(f"{PREFIX}chain_{name}", f"{what} since genesis", self._counted[name])
 
 
-class ProcessFigures(ProcessCollector):
+class ProcessMetrics(ProcessCollector):
     """Process metrics (memory, CPU time, open files) except those of `NodeCollector`: no family may appear twice."""
 
     def collect(self) -> Iterable[Metric]:
@@ -128,13 +128,17 @@ def _by(name: str, text: str, label: str, values: Iterable[tuple[str, int]]) -> 
     return family
 
 
-def build_metrics_app(node: NodeView, gate: Gate) -> Starlette:
+def build_metrics_app(node: NodeView, gate: ConnectionLimiter) -> Starlette:
     """Return the application behind the metrics port."""
     registry = CollectorRegistry()
     registry.register(NodeCollector(node, gate))
-    ProcessFigures(PREFIX.rstrip("_"), registry=registry)
+    ProcessMetrics(PREFIX.rstrip("_"), registry=registry)
 
     async def metrics(request: Request) -> Response:
         return Response(generate_latest(registry), media_type=CONTENT_TYPE)
 
     return Starlette(routes=[Route("/metrics", metrics, methods=["GET"])])
+
+
+ProcessFigures = ProcessMetrics
+"""The name in releases up to 0.4.0."""

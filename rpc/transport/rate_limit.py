@@ -18,15 +18,15 @@ from typing import NamedTuple
 from solvent.rpc.errors import RATE_LIMITED, RpcError
 
 
-class Share(NamedTuple):
+class TimeBudget(NamedTuple):
     """A time budget: a ``part`` of every second, of which ``saved`` seconds can accumulate."""
 
     part: float
     saved: float
 
 
-EVERYBODY, ONE = Share(0.1, 2.0), Share(0.025, 0.5)
-VALIDATING = Share(0.05, 2.0)
+EVERYBODY, ONE = TimeBudget(0.1, 2.0), TimeBudget(0.025, 0.5)
+VALIDATING = TimeBudget(0.05, 2.0)
 MAX_ADDRESSES = 4096
 QUERIES = ("payment_queryInfo", "state_call")
 """The methods that validate an extrinsic without submitting it."""
@@ -95,9 +95,13 @@ def _remember(addresses: dict[str, float], address: str, empty: float) -> None:
         del addresses[next(iter(addresses))]
 
 
-def _charge(share: Share, empty: float, now: float, seconds: float) -> float:
+def _charge(share: TimeBudget, empty: float, now: float, seconds: float) -> float:
     return max(empty, now - share.saved / share.part) + seconds / share.part
 
 
 Rations = DryRunLimiter
+"""The name in releases up to 0.4.0."""
+
+
+Share = TimeBudget
 """The name in releases up to 0.4.0."""

@@ -29,7 +29,7 @@ from starlette.websockets import WebSocket
 from solvent.rpc.methods.registry import TABLE
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.transport.blobs import handle_blob
-from solvent.rpc.transport.connections import Gate, GuardedStream, serve_connections
+from solvent.rpc.transport.connections import ConnectionLimiter, GuardedStream, serve_connections
 from solvent.rpc.transport.draining import STREAM, drained, is_call
 from solvent.rpc.transport.forwarding import find_client, is_forwarded, rate_key
 from solvent.rpc.transport.health import check_health
@@ -79,7 +79,7 @@ class Server:
 
     def __init__(self, node: NodeView, settings: RpcSettings) -> None:
         self.node, self.settings = node, settings
-        self.gate = Gate(settings.limits, settings.trusted_proxies)
+        self.gate = ConnectionLimiter(settings.limits, settings.trusted_proxies)
         self._rations = DryRunLimiter(trio.current_time)
         self._validations = Validations(trio.current_time)
         self._origins = Origins(settings.origins)
@@ -186,14 +186,16 @@ async def serve_rpc(
 
 
 async def serve_metrics(
-    node: NodeView, gate: Gate, listener: socket.socket, stop: Callable[[], Awaitable[None]]
+    node: NodeView, gate: ConnectionLimiter, listener: socket.socket, stop: Callable[[], Awaitable[None]]
 ) -> None:
     """Answer Prometheus on a bound socket until ``stop`` returns; ``gate`` is that of the RPC server."""
-    metrics_gate = Gate(RpcLimits(connections=8), advice="check what connects to the metrics port")
+    metrics_gate = ConnectionLimiter(RpcLimits(connections=8), advice="check what connects to the metrics port")
     await _serve(build_metrics_app(node, gate), metrics_gate, listener, stop)
 
 
-async def _serve(app: ASGIApp, gate: Gate, listener: socket.socket, stop: Callable[[], Awaitable[None]]) -> None:
+async def _serve(
+    app: ASGIApp, gate: ConnectionLimiter, listener: socket.socket, stop: Callable[[], Awaitable[None]]
+) -> None:
     config = Config()
     config.errorlog = logging.getLogger("solvent.http")
     config.include_server_header = False

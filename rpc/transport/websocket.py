@@ -21,7 +21,7 @@ from solvent.rpc.errors import TOO_MANY_SUBSCRIPTIONS, RpcError
 from solvent.rpc.methods.subscriptions import Subscription
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.table import Method, MethodTable
-from solvent.rpc.transport.connections import Gate, GuardedStream, take
+from solvent.rpc.transport.connections import ConnectionLimiter, GuardedStream, take
 from solvent.rpc.transport.draining import STREAM
 from solvent.rpc.transport.protocol import Caller, answer
 
@@ -37,7 +37,9 @@ node four fifths of its time, whatever they subscribe to."""
 class Session:
     """One WebSocket connection and its subscriptions. Mutable."""
 
-    def __init__(self, table: MethodTable, node: NodeView, gate: Gate, websocket: WebSocket, caller: Caller) -> None:
+    def __init__(
+        self, table: MethodTable, node: NodeView, gate: ConnectionLimiter, websocket: WebSocket, caller: Caller
+    ) -> None:
         self._table, self._node, self._gate, self._websocket = table, node, gate, websocket
         self._caller = replace(caller, session=self)
         self._subscriptions: dict[str, tuple[Method, Subscription[Any]]] = {}

@@ -33,7 +33,7 @@ class NoSuchBlock(UnknownBlock):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ExecutedBlock:
     """A block, what executing it gave, and its time in milliseconds (None for genesis)."""
 
     hash: bytes
@@ -47,15 +47,15 @@ class Found:
 
 
 @lru_cache(maxsize=64)
-def load(ledger: Ledger, hash_: bytes) -> Found:
+def load(ledger: Ledger, hash_: bytes) -> ExecutedBlock:
     """Load a block by its hash. Raises `NoSuchBlock`, which is not cached."""
     block, outcome = ledger.block(hash_), ledger.outcome(hash_)
     if block is None or outcome is None:
         raise NoSuchBlock(f"block {hex_of(hash_)} is unknown to this node")
-    return Found(hash_, block, outcome, block_time(block.body))
+    return ExecutedBlock(hash_, block, outcome, block_time(block.body))
 
 
-def at_height(ledger: Ledger, number: int) -> Found:
+def at_height(ledger: Ledger, number: int) -> ExecutedBlock:
     """Return the block of that height on the best chain. Raises `NoSuchBlock`."""
     hash_ = ledger.hash_at(number)
     if hash_ is None:
@@ -76,12 +76,12 @@ def moment(ledger: Ledger, number: int) -> MomentJson:
     return {"block": hex(number), "time": time_at(ledger, number)}
 
 
-def is_final(ledger: Ledger, executed: Found) -> bool:
+def is_final(ledger: Ledger, executed: ExecutedBlock) -> bool:
     """Return whether the block is finalized."""
     return executed.number <= ledger.finalized_number and ledger.store.hash_at(executed.number) == executed.hash
 
 
-def summarize(ledger: Ledger, executed: Found) -> BlockSummaryJson:
+def summarize(ledger: Ledger, executed: ExecutedBlock) -> BlockSummaryJson:
     """Render a block's summary."""
     header = executed.block.header
     slot = next((item for item in header.digest if isinstance(item, Slot)), None)
@@ -106,7 +106,7 @@ def _author_of(ledger: Ledger, key: bytes) -> bytes:
     return session.KEY_OWNERS.get(ledger.state(), key) or key
 
 
-def detail(ledger: Ledger, executed: Found) -> BlockDetailJson:
+def detail(ledger: Ledger, executed: ExecutedBlock) -> BlockDetailJson:
     """Render a block in full."""
     return {
         **summarize(ledger, executed),
@@ -120,7 +120,7 @@ def detail(ledger: Ledger, executed: Found) -> BlockDetailJson:
     }
 
 
-def event_of(executed: Found, index: int) -> EventJson:
+def event_of(executed: ExecutedBlock, index: int) -> EventJson:
     """Render one event with its position."""
     shown = render_event(index, executed.outcome.events[index])
     return {
@@ -135,7 +135,7 @@ def event_of(executed: Found, index: int) -> EventJson:
     }
 
 
-def extrinsic_of(ledger: Ledger, executed: Found, index: int) -> ExtrinsicJson:
+def extrinsic_of(ledger: Ledger, executed: ExecutedBlock, index: int) -> ExtrinsicJson:
     """Render one item of a block's body with its events."""
     receipt = executed.outcome.receipts[index]
     events = range(receipt.first_event, receipt.first_event + receipt.event_count)
@@ -146,7 +146,7 @@ def _in_list(shown: ExtrinsicJson) -> ExtrinsicJson:
     return {**shown, "arguments": shorten(shown["arguments"])}
 
 
-def list_extrinsic(ledger: Ledger, executed: Found, index: int) -> ListedExtrinsicJson:
+def list_extrinsic(ledger: Ledger, executed: ExecutedBlock, index: int) -> ListedExtrinsicJson:
     """Render one item of a block's body and its result, without its events."""
     raw, receipt = executed.block.body[index], executed.outcome.receipts[index]
     return {
@@ -175,3 +175,7 @@ def shorten(value: Any) -> Any:
 def write_out(raw: bytes) -> WrittenJson:
     """Render an encoded extrinsic, whether or not it is in a block."""
     return {**render_call(raw), "length": len(raw)}
+
+
+Found = ExecutedBlock
+"""The name in releases up to 0.4.0."""

@@ -24,7 +24,7 @@ LATE = "the draw began before this worker posted its current ask"
 
 
 @dataclass(frozen=True)
-class Standing:
+class Eligibility:
     """A worker's eligibility in one role. ``rules`` is its declared runtime version, ``terms`` are its declared limits,
     and ``is_paused`` is whether a missed acceptance has paused its ask."""
 
@@ -175,3 +175,7 @@ class Standing:
     def free_after(self, chunk: Chunk) -> float:
         """Return the seconds until a bond can be withdrawn; 0 if it can be now."""
         return max(chunk.release - self.clock, 0) * self.network.block.slot_milliseconds / 1000
+
+
+Standing = Eligibility
+"""The name in releases up to 0.4.0."""

@@ -11,7 +11,7 @@ from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.lineage import find_footings
 from solvent.runtime.state import State
 
-MOST_ORIGINS = 256
+MAX_ORIGINS = 256
 """The most tasks in one response, those with the fewest merges between first."""
 
 
@@ -20,7 +20,7 @@ def origins_of(state: State, name: bytes) -> list[OriginJson]:
     if not proofs.ORIGINS.get(state, name):
         return []
     rendered, bases, ahead = dict[bytes, OriginJson](), dict[bytes, list[bytes]](), [name]
-    while ahead and len(rendered) < MOST_ORIGINS:
+    while ahead and len(rendered) < MAX_ORIGINS:
         task_id = ahead.pop(0)
         task = tasks.TASKS.get(state, task_id)
         if task_id in rendered or task is None:
@@ -63,3 +63,7 @@ def _distances(name: bytes, bases: Mapping[bytes, Sequence[bytes]]) -> dict[byte
             if base in bases and base != name:
                 distance_of[base] = max(distance_of.get(base, 0), distance_of[task_id] + 1)
     return distance_of
+
+
+MOST_ORIGINS = MAX_ORIGINS
+"""The name in releases up to 0.4.0."""

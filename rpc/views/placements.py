@@ -11,7 +11,7 @@ from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import DemandRow, PlacementRow, demand_key, place_key, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks
-from solvent.rpc.views.blocks import Found
+from solvent.rpc.views.blocks import ExecutedBlock
 from solvent.rpc.views.render import hex_of
 from solvent.runtime import registry
 from solvent.runtime.codec import decode
@@ -82,7 +82,7 @@ def _seats(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow, liv
     return [{"holder": to_ss58(holder), "signed": True} for holder in kept]
 
 
-def _events(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow) -> Iterator[tuple[Found, int]]:
+def _events(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow) -> Iterator[tuple[ExecutedBlock, int]]:
     """Return (block, position) of the events since the placement was opened, the oldest first."""
     prefix = b"h" + name
     before = prefix + place_key(row.height, row.position - 1)

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any
 
 from solvent.rpc.answers.tasks import ResultJson
-from solvent.rpc.errors import Forgotten
+from solvent.rpc.errors import RecordPruned
 from solvent.rpc.index.rows import Heartbeat, kind_prefix, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks
@@ -23,20 +23,20 @@ from solvent.runtime.pallets.tasks import Payment, PaymentRole, Progress, Task
 from solvent.runtime.registry import decode_event
 from solvent.runtime.state import State
 
-MOST_EVENTS = 20_000
+MAX_SEARCHED_EVENTS = 20_000
 """The most events of a task that are searched for its payments."""
 
 
-def require_remembered(node: NodeView, name: bytes) -> None:
-    """Raise `Forgotten` if a task that is missing from the state was pruned."""
+def require_not_pruned(node: NodeView, name: bytes) -> None:
+    """Raise `RecordPruned` if a task that is missing from the state was pruned."""
     row = None if node.indexes is None else node.indexes.task(name)
     if row is not None:
-        raise Forgotten(
+        raise RecordPruned(
             f"task {hex_of(name)}", f"its final status was {row.status}, and `tasks_timeline` has its events"
         )
 
 
-def is_forgotten(state: State, name: bytes) -> bool:
+def is_pruned(state: State, name: bytes) -> bool:
     """Return whether a settled task has been pruned down to its result."""
     return proofs.RESULTS.contains(state, name)
 
@@ -55,7 +55,7 @@ def result_of(state: State, name: bytes, task: Task) -> ResultJson | None:
 
 def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[list[Payment], list[Payment]]:
     """Return a task's payments and slashes."""
-    if node.indexes is None or not is_forgotten(state, name):
+    if node.indexes is None or not is_pruned(state, name):
         return list(task.payments), list(task.slashes)
     paid = _events(node, name, "tasks", "Paid")
     slashed = _events(node, name, "workers", "Slashed")
@@ -67,7 +67,7 @@ def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[lis
 def cost_of(node: NodeView, state: State, name: bytes, task: Task) -> int | None:
     """Return what has left a task's escrow, less all refunds, or None if some of its payments are unknown."""
     payments: Sequence[Payment] = task.payments
-    if is_forgotten(state, name):
+    if is_pruned(state, name):
         row = None if node.indexes is None else node.indexes.task(name)
         if row is None or blocks.time_at(node.ledger, row.height) is None:
             return None
@@ -82,7 +82,7 @@ def cost_of(node: NodeView, state: State, name: bytes, task: Task) -> int | None
 def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any]:
     """Return the events of one kind about a task, in their order, as far as their blocks are kept here."""
     assert node.indexes is not None
-    for key, _ in islice(node.indexes.rows(b"t" + name, newest_first=False), MOST_EVENTS):
+    for key, _ in islice(node.indexes.rows(b"t" + name, newest_first=False), MAX_SEARCHED_EVENTS):
         if node.indexes.get(kind_prefix(pallet, kind) + key[-12:]) is None:
             continue
         height, position = place_of(key)
@@ -93,9 +93,15 @@ def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any
 def progress_of(node: NodeView, state: State, name: bytes) -> Progress | None:
     """Return the latest heartbeat of a task's solver."""
     progress = tasks.PROGRESS.get(state, name)
-    if progress is not None or node.indexes is None or not is_forgotten(state, name):
+    if progress is not None or node.indexes is None or not is_pruned(state, name):
         return progress
     for key, value in node.indexes.rows(b"g" + name):
         beat: Heartbeat = decode(value, Heartbeat)
         return Progress(beat.step, beat.loss_bits, place_of(key)[0])
     return None
+
+
+# The names in releases up to 0.4.0.
+require_remembered = require_not_pruned
+is_forgotten = is_pruned
+MOST_EVENTS = MAX_SEARCHED_EVENTS

@@ -42,7 +42,7 @@ from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SE
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 
-MOST_ANCESTORS, MOST_SUCCESSORS = 32, 25
+MAX_ANCESTORS, MAX_SUCCESSORS = 32, 25
 
 TRAINED = (PROVED, AUDITING, DISPUTED, SETTLED)
 """Statuses in which all steps are done, whatever heartbeats have told: a merge sends none, as it has no loss."""
@@ -87,11 +87,11 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
     return {
         **summarize(node, state, name, task),
         "lineage": lineage,
-        "brought": brought_by(state, bytes.fromhex(lineage[-1]["task"][2:]) if lineage else name),
+        "brought": uploaded_weights_of(state, bytes.fromhex(lineage[-1]["task"][2:]) if lineage else name),
         "spec": render_record(task.spec),
         "estimate": render_record(task.estimate) | {"assurance": assurance, "audit": None},
         "assurance": assurance,
-        "requirements": None if pruned_tasks.is_forgotten(state, name) else _requirements(state, name),
+        "requirements": None if pruned_tasks.is_pruned(state, name) else _requirements(state, name),
         "pool": cast(DrawnPoolJson, render_record(drawn)) if drawn else None,
         "shortage": _shortage(state, name, task),
         "price": str(task.price),
@@ -137,7 +137,7 @@ def lineage_of(state: State, task: Task) -> list[AncestorJson]:
     """Return the settled tasks that a task descends from, the one that it continues first."""
     ancestors: list[AncestorJson] = []
     name = task.spec.base
-    while name and len(ancestors) < MOST_ANCESTORS:
+    while name and len(ancestors) < MAX_ANCESTORS:
         base = tasks.require_task(state, name)
         ancestors.append(
             {
@@ -152,7 +152,7 @@ def lineage_of(state: State, task: Task) -> list[AncestorJson]:
     return ancestors
 
 
-def brought_by(state: State, name: bytes) -> BroughtJson | None:
+def uploaded_weights_of(state: State, name: bytes) -> BroughtJson | None:
     """Return the weights that a task's submitter uploaded, if any."""
     spec = tasks.require_task(state, name).spec
     if spec.start == EMPTY_STATE_ROOT or spec.base:
@@ -170,7 +170,7 @@ def brought_by(state: State, name: bytes) -> BroughtJson | None:
 def successors_of(node: NodeView, name: bytes) -> list[HashJson]:
     """Return the latest tasks that continue one; none without an index."""
     rows = node.indexes.rows(b"v" + name) if node.indexes is not None else ()
-    return [hex_of(successor) for _, successor in islice(rows, MOST_SUCCESSORS)]
+    return [hex_of(successor) for _, successor in islice(rows, MAX_SUCCESSORS)]
 
 
 def profile_of(state: State, name: bytes, task: Task) -> ProfileJson | None:
@@ -334,3 +334,9 @@ def _render_program(data: bytes) -> ProgramJson:
         "state": [{"name": named.name, "value": named.value} for named in checked.program.state],
         "metrics": [{"name": named.name, "value": named.value} for named in checked.program.metrics],
     }
+
+
+# The names in releases up to 0.4.0.
+brought_by = uploaded_weights_of
+MOST_ANCESTORS = MAX_ANCESTORS
+MOST_SUCCESSORS = MAX_SUCCESSORS

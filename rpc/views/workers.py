@@ -7,7 +7,7 @@ from itertools import islice
 
 from solvent.rpc.answers.explorer import WorkerJson
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.views.eligibility import LATEST_TASKS, Standing
+from solvent.rpc.views.eligibility import LATEST_TASKS, Eligibility
 from solvent.rpc.views.pages import require_index
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58
@@ -44,7 +44,7 @@ def workers_of(node: NodeView, account: bytes) -> list[WorkerJson]:
     return [render_worker(node, state, worker) for worker in records if worker is not None]
 
 
-def standings_of(state: State, account: bytes) -> list[Standing]:
+def list_eligibilities(state: State, account: bytes) -> list[Eligibility]:
     """Return an account's eligibility in each of its worker roles."""
     network, clock, eligibilities = system.parameters(state), system.CLOCK.get(state), []
     for role in workers.ROLES:
@@ -54,11 +54,11 @@ def standings_of(state: State, account: bytes) -> list[Standing]:
             leaving = workers.UNBONDING.get(state, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
             agreed = workers.TERMS.get(state, (account, role)), workers.PAUSED.contains(state, (account, role))
-            eligibilities.append(Standing(worker, rules, leaving, network, clock, *agreed))
+            eligibilities.append(Eligibility(worker, rules, leaving, network, clock, *agreed))
     return eligibilities
 
 
-def latest_reasons(node: NodeView, state: State, standing: Standing) -> Counter[str]:
+def latest_reasons(node: NodeView, state: State, standing: Eligibility) -> Counter[str]:
     """Return why a worker did not get the latest tasks, with a count per reason; empty without an index."""
     reasons: Counter[str] = Counter()
     if node.indexes is not None:
@@ -66,3 +66,7 @@ def latest_reasons(node: NodeView, state: State, standing: Standing) -> Counter[
             if reason := standing.passed_by(state, name):
                 reasons[reason] += 1
     return reasons
+
+
+standings_of = list_eligibilities
+"""The name in releases up to 0.4.0."""

@@ -18,7 +18,7 @@ from typing import IO
 from solvent.connection.endpoint import logger
 from solvent.errors import ClientError, NodeUnreachable
 
-SMALL_BYTES, MOST_BLOBS = 64 * 1024, 1024
+SMALL_BYTES, MAX_BLOBS = 64 * 1024, 1024
 HELD_FILES, HELD_BYTES = 128, 4 * 1024**3
 RETRY_SECONDS = 5.0
 
@@ -60,7 +60,7 @@ class Uploads:
             open_uploads = [kept for kept in self._uploads.values() if kept.file is not None]
             while len(open_uploads) > HELD_FILES or sum(kept.size for kept in open_uploads) > HELD_BYTES:
                 open_uploads.pop(0).release()
-            if len(self._uploads) > MOST_BLOBS:
+            if len(self._uploads) > MAX_BLOBS:
                 self._uploads.pop(next(iter(self._uploads))).release()
 
     def republish(self) -> None:
@@ -118,3 +118,7 @@ def _hold(data: bytes | Path, seed: bytes) -> _Upload:
     file.write(data)
     file.flush()
     return _Upload(seed, size, None, file)
+
+
+MOST_BLOBS = MAX_BLOBS
+"""The name in releases up to 0.4.0."""

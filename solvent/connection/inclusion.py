@@ -12,9 +12,9 @@ from solvent.outcomes import Outcome, bytes_of_hex, read_outcome
 from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header, header_hash
 
-MOST_PARENTS, MOST_BLOCKS = 4096, 32
+MAX_CACHED_PARENTS, MAX_CACHED_BLOCKS = 4096, 32
 """How many blocks' parents, and how many blocks' receipts, are kept."""
-MOST_HEIGHTS = 1000
+MAX_HEIGHTS_PER_CALL = 1000
 """Heights in one call."""
 UNKNOWN_BLOCK = -32001
 
@@ -26,7 +26,7 @@ class Blocks:
         self._call = call
         self._parents: dict[bytes, bytes] = {}
         self._linking, self._reading = threading.Lock(), threading.Lock()
-        self._events = lru_cache(MOST_BLOCKS)(lambda block: call("chain_getBlockEvents", "0x" + block.hex()))
+        self._events = lru_cache(MAX_CACHED_BLOCKS)(lambda block: call("chain_getBlockEvents", "0x" + block.hex()))
 
     def __contains__(self, block: bytes) -> bool:
         return block in self._parents
@@ -38,7 +38,7 @@ class Blocks:
     def _link(self, block: bytes, parent: bytes) -> None:
         with self._linking:
             self._parents[block] = parent
-            if len(self._parents) > MOST_PARENTS:
+            if len(self._parents) > MAX_CACHED_PARENTS:
                 del self._parents[next(iter(self._parents))]
 
     def chain(self, first: int, best: Header) -> list[bytes]:
@@ -48,7 +48,7 @@ class Blocks:
         with self._reading, due_at(NOW):
             while hashes and (missing := best.number - first + 1 - len(hashes)):
                 if (parent := self._parents.get(hashes[-1])) is None:
-                    heights = range(max(first, first + missing + 1 - MOST_HEIGHTS), first + missing + 1)
+                    heights = range(max(first, first + missing + 1 - MAX_HEIGHTS_PER_CALL), first + missing + 1)
                     *older, last = self._call("chain_getBlockHash", list(heights))
                     if last != "0x" + hashes[-1].hex():
                         return []
@@ -71,3 +71,9 @@ class Blocks:
 def is_unknown_block(error: RpcFailed) -> bool:
     """Return whether a node lacks a block or its state, as it may after a failover or a reorganization."""
     return error.code == UNKNOWN_BLOCK
+
+
+# The names in releases up to 0.4.0.
+MOST_PARENTS = MAX_CACHED_PARENTS
+MOST_BLOCKS = MAX_CACHED_BLOCKS
+MOST_HEIGHTS = MAX_HEIGHTS_PER_CALL

@@ -17,7 +17,7 @@ from solvent.outcomes import bytes_of_hex
 from solvent.pacing import NOW, due_at
 from solvent.runtime.state import PREFIX_BYTES
 
-MOST_KEYS, MOST_SNAPSHOTS = 1000, 4
+MAX_KEYS_PER_CALL, MAX_SNAPSHOTS = 1000, 4
 """Keys in one call, and blocks whose values are kept."""
 USED_SECONDS = 90.0
 """A key is fetched at every block for this long after it was read."""
@@ -89,8 +89,8 @@ class Snapshots:
             return snapshot
         missing = sorted(wanted.difference(snapshot.values if snapshot else ()))
         values: dict[bytes, bytes | None] = {}
-        for start in range(0, max(len(missing), 1), MOST_KEYS):
-            page = ["0x" + key.hex() for key in missing[start : start + MOST_KEYS]]
+        for start in range(0, max(len(missing), 1), MAX_KEYS_PER_CALL):
+            page = ["0x" + key.hex() for key in missing[start : start + MAX_KEYS_PER_CALL]]
             [answer] = self._call("state_queryStorageAt", page, block and "0x" + block.hex())
             block = bytes_of_hex(answer["block"])
             values |= {bytes_of_hex(key): value and bytes_of_hex(value) for key, value in answer["changes"]}
@@ -120,6 +120,11 @@ class Snapshots:
                     use.is_renewed = use.is_repeated
         snapshot = self._snapshots.setdefault(block, Snapshot(block, {}))
         snapshot.values.update(values)
-        if len(self._snapshots) > MOST_SNAPSHOTS:
+        if len(self._snapshots) > MAX_SNAPSHOTS:
             del self._snapshots[next(iter(self._snapshots))]
         return snapshot
+
+
+# The names in releases up to 0.4.0.
+MOST_KEYS = MAX_KEYS_PER_CALL
+MOST_SNAPSHOTS = MAX_SNAPSHOTS

@@ -33,7 +33,7 @@ import fsspec
 import yarl
 
 from solvent.connection.blobs import root_of_file, seconds_left
-from solvent.downloads.url_policy import Reach, Target, admit, is_public
+from solvent.downloads.url_policy import Reach, Target, admit_url, is_public
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
@@ -44,9 +44,9 @@ S3_PIECE_BYTES = 8 * 1024 * 1024
 """Bytes read from a file or an S3 object at a time."""
 CONNECT_SECONDS, SILENCE_SECONDS = 10.0, 30.0
 """The connect timeout and the read timeout."""
-PATIENCE_SECONDS, LEAST_SPEED = 60.0, 128 * 1024
+PATIENCE_SECONDS, MIN_SPEED = 60.0, 128 * 1024
 """A download times out after ``PATIENCE_SECONDS + max_bytes / LEAST_SPEED`` seconds, so it cannot stall a worker."""
-MOST_HOPS, MOST_RESUMES = 5, 20
+MAX_REDIRECTS, MAX_RESUMES = 5, 20
 MAX_PROBED_BYTES = 2**40
 REDIRECTS = (301, 302, 303, 307, 308)
 BUSY = (429, 502, 503, 504)
@@ -250,7 +250,7 @@ class _Transfer:
     @property
     def patience(self) -> float:
         """The seconds after which it times out, not counting waits for a rate limit."""
-        return PATIENCE_SECONDS + self.max_bytes / LEAST_SPEED
+        return PATIENCE_SECONDS + self.max_bytes / MIN_SPEED
 
     def take(self, url: str, piece: bytes) -> None:
         self.require_fit(url, self.size + len(piece))
@@ -285,7 +285,7 @@ def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:
     patience = min(transfer.patience, allowed)
 
     async def fetch() -> None:
-        target = admit(url, reach)
+        target = admit_url(url, reach)
         async with asyncio.timeout(patience) as timeout:
             if target.scheme == "http":
                 await _fetch_http(target, transfer, reach, _Waits(timeout, allowed))
@@ -421,7 +421,7 @@ class _Waits:
 
 async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach, waits: _Waits) -> None:
     failures = 0
-    while failures < MOST_RESUMES:
+    while failures < MAX_RESUMES:
         before = transfer.size
         try:
             if await _follow(target, transfer, reach):
@@ -431,7 +431,7 @@ async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach, waits: 
             seconds = 2.0**failures if busy.seconds is None else busy.seconds
             failures += 1
             is_rate_limit = busy.status == HTTPStatus.TOO_MANY_REQUESTS
-            if failures < MOST_RESUMES and await waits.wait(seconds, is_rate_limit and busy.seconds is not None):
+            if failures < MAX_RESUMES and await waits.wait(seconds, is_rate_limit and busy.seconds is not None):
                 continue
             cause = "the server's rate limit is reached" if is_rate_limit else "the server is busy"
             raise HttpError(f"{target.url}: {cause} (retry after {seconds:.0f} seconds)", busy.status) from None
@@ -444,12 +444,12 @@ async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach, waits: 
 
 async def _follow(target: Target, transfer: _Transfer, reach: Reach) -> bool:
     """Continue a transfer, checking each redirect like the first URL. Returns whether it is complete."""
-    for _ in range(MOST_HOPS):
+    for _ in range(MAX_REDIRECTS):
         onward = await _receive(target, transfer)
         if isinstance(onward, bool):
             return onward
-        target = admit(urljoin(target.url, onward), reach)
-    raise FetchFailed(f"{target.url}: more than {MOST_HOPS} redirects")
+        target = admit_url(urljoin(target.url, onward), reach)
+    raise FetchFailed(f"{target.url}: more than {MAX_REDIRECTS} redirects")
 
 
 async def _receive(target: Target, transfer: _Transfer) -> bool | str:
@@ -522,3 +522,9 @@ def _open_session(target: Target) -> aiohttp.ClientSession:
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
     )
+
+
+# The names in releases up to 0.4.0.
+MOST_HOPS = MAX_REDIRECTS
+MOST_RESUMES = MAX_RESUMES
+LEAST_SPEED = MIN_SPEED

@@ -34,7 +34,10 @@ BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 
 @dataclass(frozen=True)
 class Reach:
-    """The operator's policy for URLs."""
+    """The operator's policy for URLs: what a download may reach.
+
+    The name is part of the ``repr`` of a `Request`, and so of the released signature of `solvent.submit`.
+    """
 
     allowed: tuple[str, ...] = ()
     """Trusted URL prefixes, such as ``http://10.0.0.5:9000/data/``, ``file:///srv/data/`` or ``s3://mine/``. They may
@@ -58,7 +61,7 @@ class Target:
     is_trusted: bool
 
 
-def admit(url: str, reach: Reach) -> Target:
+def admit_url(url: str, reach: Reach) -> Target:
     """Check a URL's text against the policy; its address is checked on connecting. Raises `UrlRefused`."""
     if len(url) > LONGEST_URL or not all("!" <= letter <= "~" for letter in url) or "\\" in url:
         raise UrlRefused(
@@ -148,3 +151,7 @@ def _address_of(gateway: str) -> str:
     Under the name ``localhost`` a gateway redirects to a subdomain per CID, which many machines cannot resolve.
     """
     return re.sub(r"(?<=://)localhost(?=[:/]|$)", "127.0.0.1", gateway.rstrip("/"))
+
+
+admit = admit_url
+"""The name in releases up to 0.4.0."""

@@ -13,7 +13,7 @@ from solvent.runtime.parameters import TOKEN
 LEFT_FOR_FEES = TOKEN // 20
 """The balance that must stay free: dozens of fees, and the existential deposit."""
 GIVER = "//Alice"
-USUAL_URL = "http://127.0.0.1:9944"
+DEFAULT_URL = "http://127.0.0.1:9944"
 """The default of ``--url``."""
 
 
@@ -23,7 +23,7 @@ class Reader(Protocol):
     def read(self, descriptor: Any, key: Any = ..., at: bytes | None = ...) -> Any: ...
 
 
-def require_means(chain: Reader, account: bytes, amount: int = 0, what: str = "") -> None:
+def require_balance(chain: Reader, account: bytes, amount: int = 0, what: str = "") -> None:
     """Raise `InsufficientBalance` unless ``amount`` units are free, plus fees. ``what`` names their purpose."""
     free = (chain.read(balances.ACCOUNTS, account) or balances.EMPTY).free
     missing = amount + LEFT_FOR_FEES - free
@@ -39,10 +39,15 @@ def _advise_where_tokens_are_free(chain: Reader, account: bytes, missing: int) -
     """Return the command that funds the account on a test network: from //Alice if she has enough, or a faucet."""
     funder = public_key(derive_seed(GIVER))
     funder_balance = chain.read(balances.ACCOUNTS, funder)
-    url = getattr(chain, "url", USUAL_URL)
-    url_option = "" if url == USUAL_URL else f" --url {url}"
+    url = getattr(chain, "url", DEFAULT_URL)
+    url_option = "" if url == DEFAULT_URL else f" --url {url}"
     if funder_balance is None and chain.read(system.PARAMETERS).preset == "testnet":
         return f" (solvent faucet {to_ss58(account)}{url_option})"
     if account == funder or funder_balance is None or funder_balance.free < 2 * missing:
         return ""
     return f" (solvent tx transfer --from {GIVER} --to {to_ss58(account)} {-(-missing // TOKEN)}{url_option})"
+
+
+# The names in releases up to 0.4.0.
+require_means = require_balance
+USUAL_URL = DEFAULT_URL

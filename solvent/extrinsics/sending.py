@@ -16,7 +16,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.executive import Failure
 
 
-class Line(Protocol):
+class Sender(Protocol):
     """Anything that signs and submits extrinsics, such as ``solvent.Client``."""
 
     def foresee(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = ...) -> Failure | None: ...
@@ -25,7 +25,7 @@ class Line(Protocol):
 
 
 def send(
-    line: Line,
+    line: Sender,
     seed: bytes,
     pallet: str,
     args: Record,
@@ -34,7 +34,7 @@ def send(
     anchor: Header | None = None,
     is_routine: bool = False,
 ) -> Any:
-    """Dry-run a call, submit it, and return the handle for `Line.wait`.
+    """Dry-run a call, submit it, and return the handle for `Sender.wait`.
 
     Raises `WouldFail`, and submits nothing, if the dry run fails. ``is_routine`` skips the dry run.
     """
@@ -45,7 +45,7 @@ def send(
     return line.submit(seed, pallet, args, anchor=anchor, **tipped)
 
 
-def send_and_wait(line: Line, seed: bytes, pallet: str, args: Record) -> Outcome:
+def send_and_wait(line: Sender, seed: bytes, pallet: str, args: Record) -> Outcome:
     """Send a call with `send` and wait for its block.
 
     If the call or its dry run fails, the `Outcome` has ``ok`` False. After a failed dry run it has no block and no fee.
@@ -53,7 +53,7 @@ def send_and_wait(line: Line, seed: bytes, pallet: str, args: Record) -> Outcome
     return send_all(line, seed, pallet, (args,))[0]
 
 
-def send_all(line: Line, seed: bytes, pallet: str, calls: Sequence[Record]) -> list[Outcome]:
+def send_all(line: Sender, seed: bytes, pallet: str, calls: Sequence[Record]) -> list[Outcome]:
     """Send several calls, which may share a block, and wait for them. Stops at the first whose dry run fails."""
     sent, unsent = [], []
     try:
@@ -67,3 +67,7 @@ def send_all(line: Line, seed: bytes, pallet: str, calls: Sequence[Record]) -> l
 def describe_refusal(outcome: Outcome) -> str:
     """Format a failed call's error for display, noting if it was not sent and so paid no fee."""
     return describe_failure(outcome.error) + ("" if outcome.fee else " (not sent, no fee paid)")
+
+
+Line = Sender
+"""The name in releases up to 0.4.0."""

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import click
 from click.testing import CliRunner
 
-from solvent.cli.root import FAMILIES, solvent
+from solvent.cli.root import COMMANDS, solvent
 
 DIALECT = re.compile(
     r"\b(graphics cards?|processors?|whole numbers?|quarrels?|strangers?|in office|by lot|anew|at home|foresee|"
@@ -34,7 +34,7 @@ def help_texts(command: click.Command, context: click.Context) -> Iterator[tuple
 
 def test_every_command_and_option_has_help_in_plain_terms() -> None:
     texts = dict(help_texts(solvent, click.Context(solvent, info_name="solvent")))
-    texts |= {f"solvent --help: {name}": summary for name, (_, summary) in FAMILIES.items()}
+    texts |= {f"solvent --help: {name}": summary for name, (_, summary) in COMMANDS.items()}
     assert "solvent gov propose pay --parts" in texts
     assert [where for where, text in texts.items() if not text.strip()] == []
     found = {where: DIALECT.search(" ".join(text.split())) for where, text in texts.items()}

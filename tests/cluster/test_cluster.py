@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from solvent.bench.market.harness.tasks import Tiny
+from solvent.bench.market.harness.tasks import TinyTask
 from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.storage import Storage
@@ -121,7 +121,7 @@ def test_a_machine_of_another_release_gets_no_work(market: Market, machines: Das
     assert "and the worker 0.0.1: install the same" in reasons[0]
 
 
-def submit(client: Any, tiny: Tiny) -> bytes:
+def submit(client: Any, tiny: TinyTask) -> bytes:
     alice = derive_seed("//Alice")
     for blob in (tiny.data_blob, tiny.scalars_blob):
         client.put_blob(blob, alice)

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Child, Family
+from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
 from solvent.runtime.block import slot_of
 from solvent.runtime.crypto import derive_seed
@@ -30,7 +30,7 @@ def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path
         return ["node", "--chain", "local", f"--{who}", "--no-prometheus", *places]
 
     with (
-        Family(tmp_path / "logs") as family,
+        ChildProcesses(tmp_path / "logs") as family,
         Client(f"http://127.0.0.1:{old_rpc}") as old,
         Client(f"http://127.0.0.1:{new_rpc}") as new,
     ):

@@ -16,7 +16,7 @@ import pytest
 from solvent.bench.market.adversary_cases import EXACT, HONEST_PEOPLE, PEOPLE
 from solvent.bench.market.adversary_scenarios import small_bundle, submit
 from solvent.bench.market.harness.accounts import account, seed
-from solvent.bench.market.harness.network import START, VALIDATORS, Morning, NetworkMarket, build_genesis
+from solvent.bench.market.harness.network import START, VALIDATORS, NetworkMarket, NetworkSnapshot, build_genesis
 from solvent.bench.market.latency import begin_dispute
 from solvent.chain.consensus import slots
 from solvent.chain.execution import Execution
@@ -52,7 +52,7 @@ class MixedReleaseMarket(NetworkMarket):
         genesis = genesis or {**build_genesis(PEOPLE, {}, VALIDATORS + released), "upgrades": {}}
         disk = MemoryDatabase("genesis")
         open_ledger(disk, genesis, is_primary=slots.is_primary)
-        super().__init__(folder / "market", Morning(genesis, (disk,) * VALIDATORS, START, {}))
+        super().__init__(folder / "market", NetworkSnapshot(genesis, (disk,) * VALIDATORS, START, {}))
         self.blamed: set[tuple[str, str]] = set()
         release = unpack_release(name, folder / "release")
         self.released = []

@@ -19,7 +19,7 @@ from transformers import Trainer, TrainerCallback, TrainingArguments
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.training.local import Course, run_locally
+from solvent.ml.training.local import StepRange, run_locally
 
 ROWS = 12
 BATCH_SIZE = 4
@@ -371,7 +371,7 @@ def train_guarded(objects: tuple[Any, ...], paid: list[int]) -> None:
             first = paid[-1] if paid else 0
             paid.append(until)
             losses: dict[int, Any] = {}
-            course = Course(0, bundle.update_ends[until - 1], bundle.start)
+            course = StepRange(0, bundle.update_ends[until - 1], bundle.start)
             _, state = run_locally(bundle, 0, 1, losses.__setitem__, course=course)
             for name, parameter in loop.model.named_parameters():
                 parameter.data.copy_(torch.tensor(state[f"model.{name}"]))

@@ -16,7 +16,7 @@ from tokenizers import Tokenizer, models, pre_tokenizers
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.training.local import Course, run_locally
+from solvent.ml.training.local import StepRange, run_locally
 
 SPECIAL = {"pad_token": "<pad>", "unk_token": "<unk>", "eos_token": "<end>", "mask_token": "<mask>"}
 WORDS = [*SPECIAL.values(), "user", "assistant", *(f"w{number}" for number in range(58))]
@@ -104,7 +104,7 @@ def train_locally(*objects: Any, limit: float = 0, **length: Any) -> Any:
 
         def advance(until: int) -> list[float]:
             nonlocal done
-            course = Course(0, bundle.update_ends[until - 1], bundle.start)
+            course = StepRange(0, bundle.update_ends[until - 1], bundle.start)
             _, state = run_locally(bundle, 0, 1, lambda step, metrics: losses.update({step: metrics}), course=course)
             tensors = dict((*loop.model.named_parameters(), *loop.model.named_buffers()))
             with torch.no_grad():

@@ -22,7 +22,7 @@ from typing import Any
 import pytest
 
 from solvent.cli.node.testnet import write_network
-from solvent.cli.processes import Family, die_with_parent, solvent_command
+from solvent.cli.processes import ChildProcesses, die_with_parent, solvent_command
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import tasks, workers
@@ -61,7 +61,7 @@ def build():
 class World:
     """The machines and their processes. Mutable."""
 
-    def __init__(self, net: Internet, family: Family) -> None:
+    def __init__(self, net: Internet, family: ChildProcesses) -> None:
         self.net, self.family, self._began = net, family, time.monotonic()
         self.machines: dict[str, Machine] = {}
         self.genesis = str(net.disk / "genesis.json")
@@ -115,7 +115,7 @@ class World:
 def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
     if request.param == "sealed":
         request.getfixturevalue("sealed_only")
-    with Internet(tmp_path / "disk", ROUND_TRIP) as net, Family(tmp_path / "logs") as family:
+    with Internet(tmp_path / "disk", ROUND_TRIP) as net, ChildProcesses(tmp_path / "logs") as family:
         made = World(net, family)
         made.found_network(tmp_path / "staging")
         yield made

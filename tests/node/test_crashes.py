@@ -18,7 +18,7 @@ from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.maintenance import check_block
 from solvent.chain.storage.store import Store
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
 from solvent.errors import SubmissionRefused
 from solvent.node.config import development_genesis
@@ -116,7 +116,7 @@ def kill_development_nodes(folder: Path, seed: int, kills: int) -> None:
 
 def kill_validators(folder: Path, seed: int, kills: int) -> None:
     random, witness = Random(seed), ReportedChain(by_slot=True)
-    with Family(folder / "logs") as family, contextlib.closing(Network(folder / "net", 1, family)) as network:
+    with ChildProcesses(folder / "logs") as family, contextlib.closing(Network(folder / "net", 1, family)) as network:
         member, client = network.members[0], network.clients[0]
         for _ in range(kills):
             network.start(member)

@@ -95,7 +95,7 @@ def test_an_address_has_a_limit_that_survives_a_restart_and_leaves_others_alone(
 
 
 def test_all_callers_together_have_a_limit(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(faucet_module, "MOST_GRANTS", 1)
+    monkeypatch.setattr(faucet_module, "MAX_GRANTS", 1)
     host.faucet.give(newcomer(0), HERE)
     assert "the faucet has reached" in refusal(host, newcomer(1), THERE)
 

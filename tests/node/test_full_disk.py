@@ -14,7 +14,7 @@ from subprocess import Popen
 
 import pytest
 
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
 from solvent.connection.blobs import BlobFailed
 from solvent.runtime.crypto import derive_seed
@@ -88,7 +88,7 @@ def test_a_full_disk_stops_the_node_and_loses_nothing_final(tmp_path: Path, disk
 def test_a_full_disk_stops_a_validator_and_loses_nothing_final(tmp_path: Path, disk: SmallDisk | None) -> None:
     if disk is None:
         pytest.skip("only a user who may mount file systems can fill one up")
-    with Family(tmp_path / "logs") as family, contextlib.closing(Network(disk.path, 1, family)) as network:
+    with ChildProcesses(tmp_path / "logs") as family, contextlib.closing(Network(disk.path, 1, family)) as network:
         member, client = network.members[0], network.clients[0]
         network.start(member)
         network.until(lambda: client.finalized_number() >= 2, "two blocks are final")

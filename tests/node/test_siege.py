@@ -15,7 +15,7 @@ from tests.support.siege import PAYLOADS, Siege, many_addresses
 
 MESSAGES = 2_000
 """Of each kind: enough to fill every bounded memory that fills early, in a time that one waits for."""
-MOST_GROWTH = 0.15
+MAX_GROWTH = 0.15
 """Of the victim's memory beyond that of its peers. What is remembered of messages and offenders takes some 5 MB."""
 
 
@@ -55,8 +55,8 @@ def test_a_network_goes_on_while_one_of_its_validators_is_under_attack(tmp_path:
         after = resident(network)
         growth = {name: after[name] / before[name] - 1 for name in before}
         usual = sorted(growth[name] for name in growth if name != victim.name)
-        assert usual[-1] < MOST_GROWTH, growth
-        assert growth[victim.name] - usual[0] < MOST_GROWTH, growth
+        assert usual[-1] < MAX_GROWTH, growth
+        assert growth[victim.name] - usual[0] < MAX_GROWTH, growth
         print(
             f"\n{sum(siege.sent.values())} attacks, {during} blocks, memory "
             + str({k: f"{v:+.1%}" for k, v in growth.items()})

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from solvent.p2p.addresses import CAPACITY, PER_GROUP
-from solvent.p2p.discovery import ANSWER_SECONDS, MOST_ADDRESSES, PROTOCOL
+from solvent.p2p.discovery import ANSWER_SECONDS, MAX_ADDRESSES, PROTOCOL
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.interface import NetworkError, PeerBanned, PeerId, PeerUnreachable, RequestRefused
 from solvent.runtime.codec import encode
@@ -98,7 +98,7 @@ async def test_a_peer_is_told_addresses_now_and_then_only() -> None:
 @pytest.mark.trio
 @pytest.mark.parametrize(
     "answer",
-    [b"junk", encode(("/ip4/8.8.8.8/tcp/1/p2p/x",) * (MOST_ADDRESSES + 1)), encode(("x" * 300,)), encode((1, 2))],
+    [b"junk", encode(("/ip4/8.8.8.8/tcp/1/p2p/x",) * (MAX_ADDRESSES + 1)), encode(("x" * 300,)), encode((1, 2))],
 )
 async def test_an_answer_that_is_no_list_of_addresses_costs_points(answer: bytes) -> None:
     async def lie(peer: PeerId, question: bytes) -> bytes:
@@ -121,7 +121,7 @@ async def test_a_liar_does_not_fill_the_address_book_nor_what_others_are_told() 
     async def invent(peer: PeerId, question: bytes) -> bytes:
         nonlocal calls
         calls += 1
-        made_up = [f"/ip4/127.{calls % 250}.{number}.1/tcp/9/p2p/x{calls}n{number}" for number in range(MOST_ADDRESSES)]
+        made_up = [f"/ip4/127.{calls % 250}.{number}.1/tcp/9/p2p/x{calls}n{number}" for number in range(MAX_ADDRESSES)]
         return encode(tuple(made_up))
 
     async with hosts("socket") as make:

@@ -9,13 +9,13 @@ import trio
 
 from solvent.p2p.addresses import (
     CAPACITY,
-    MOST_FAILURES,
+    MAX_FAILURES,
     PER_GROUP,
     PER_SUBNET,
     SHORT_VISIT,
     AddressBook,
+    address_scope,
     parse_address,
-    reach_of,
 )
 from solvent.p2p.connection_slots import ConnectionSlots
 from solvent.p2p.inbox import Inbox
@@ -127,7 +127,7 @@ def test_a_stranger_that_never_answers_is_tried_less_and_then_forgotten() -> Non
     addresses.learn("/ip4/192.0.2.1/tcp/1/p2p/a")
     addresses.learn("/ip4/192.0.2.2/tcp/1/p2p/boot", trusted=True)
     now = 0
-    for _ in range(MOST_FAILURES):
+    for _ in range(MAX_FAILURES):
         assert addresses.candidates(2, ("boot",), now)
         addresses.on_failed("a", now)
         addresses.on_failed("boot", now)
@@ -184,8 +184,8 @@ def test_nobody_is_believed_or_told_about_addresses_that_only_mean_something_els
         assert len(addresses) == believed
         for peer in ("here", "home", "world"):
             addresses.on_answered(peer, None, 1)
-        assert len(addresses.sample(9, reach_of(teller))) == believed
-        assert len(addresses.sample(9, reach_of("9.9.9.9"))) == 1
+        assert len(addresses.sample(9, address_scope(teller))) == believed
+        assert len(addresses.sample(9, address_scope("9.9.9.9"))) == 1
 
 
 def test_only_what_answered_in_this_run_is_told() -> None:
@@ -237,7 +237,7 @@ def test_a_book_full_of_lost_peers_takes_new_ones() -> None:
         where = parse_address(f"/ip4/{20 + number % 200}.{number // 200}.0.1/tcp/1/p2p/x{number}")
         addresses.on_answered(where.peer, where, 0)
     assert not addresses.learn("/ip4/10.0.0.1/tcp/1/p2p/new")
-    for _ in range(MOST_FAILURES):
+    for _ in range(MAX_FAILURES):
         addresses.on_failed("x7", 0)
     assert addresses.learn("/ip4/10.0.0.1/tcp/1/p2p/new")
     assert addresses.get("x7") is None

@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from solvent.p2p.pubsub import _SEEN_COUNT, _SEEN_SECONDS, Seen
+from solvent.p2p.pubsub import _SEEN_COUNT, _SEEN_SECONDS, SeenCache
 
 
 def names(start: int, count: int) -> list[bytes]:
@@ -15,7 +15,7 @@ def names(start: int, count: int) -> list[bytes]:
 
 @pytest.mark.trio
 async def test_a_name_is_remembered_for_a_while_and_then_forgotten(autojump_clock: trio.testing.MockClock) -> None:
-    seen = Seen()
+    seen = SeenCache()
     assert seen.add(b"name")
     assert not seen.add(b"name")
     assert not seen.has(b"other")
@@ -32,7 +32,7 @@ async def test_a_name_is_remembered_for_a_while_and_then_forgotten(autojump_cloc
 
 @pytest.mark.trio
 async def test_a_flood_of_names_is_forgotten_sooner_and_the_latest_are_known() -> None:
-    seen = Seen()
+    seen = SeenCache()
     flood = names(0, 5 * _SEEN_COUNT)
     for name in flood:
         seen.add(name)

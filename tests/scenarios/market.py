@@ -8,7 +8,7 @@ from typing import Any
 
 from solvent.bench.market.harness.connection import BlobsInMemory, InstantConnection
 from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
-from solvent.bench.market.harness.market import BALANCE, BOND, AtOnce
+from solvent.bench.market.harness.market import BALANCE, BOND, InlineJobs
 from solvent.client import NO_KEY as EVER
 from solvent.client import Outcome
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
@@ -17,7 +17,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.state import State
 from tests.support.chain import CountedChain
 
-__all__ = ["BALANCE", "BOND", "EVER", "SUBMITTER", "AtOnce", "BlobsInMemory", "DirectChain", "Market"]
+__all__ = ["BALANCE", "BOND", "EVER", "SUBMITTER", "BlobsInMemory", "DirectChain", "InlineJobs", "Market"]
 
 RICH = ("//Solver1", "//Solver2", "//Mallory", "//Verifier1", "//Verifier2", "//Whistle")
 HOLDERS = ("//Holder1", "//Holder2", "//Holder3", "//Holder4", "//Holder5", "//Holder6")

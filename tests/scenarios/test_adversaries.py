@@ -12,8 +12,8 @@ import pytest
 
 from solvent.bench.market.adversaries import QUICK, expected, honest_gains
 from solvent.bench.market.adversary_cases import (
+    ADVERSARIES,
     CASES,
-    FAMILY,
     HOLDERS,
     HONEST_PEOPLE,
     LONG,
@@ -23,7 +23,7 @@ from solvent.bench.market.adversary_cases import (
     Case,
     Setting,
 )
-from solvent.bench.market.adversary_scenarios import Outcome, Stage, play, prepare
+from solvent.bench.market.adversary_scenarios import Outcome, SharedSetup, play, prepare
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SOLVER, STAGES, VERIFIER, WHISTLEBLOWER
 from solvent.runtime.parameters import TOKEN
 
@@ -37,10 +37,10 @@ class ScenarioCache:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self._stages: dict[Setting, Stage] = {}
+        self._stages: dict[Setting, SharedSetup] = {}
         self._told: dict[Case, Outcome] = {}
 
-    def stage(self, case: Case) -> Stage:
+    def stage(self, case: Case) -> SharedSetup:
         if case.setting not in self._stages:
             self._stages[case.setting] = prepare(self.folder / str(len(self._stages)), case.setting)
         return self._stages[case.setting]
@@ -56,12 +56,12 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> ScenarioCache:
     return ScenarioCache(tmp_path_factory.mktemp("adversaries"))
 
 
-def require_justice(stage: Stage, outcome: Outcome) -> None:
+def require_justice(stage: SharedSetup, outcome: Outcome) -> None:
     """The task is settled, the adversary is poorer than by honest play, and every honest party is whole."""
     assert outcome.status == "settled"
     assert outcome.loss > 0
     assert -outcome.loss < expected(outcome, honest_gains(stage))
-    assert set(outcome.slashes) <= set(FAMILY.values())
+    assert set(outcome.slashes) <= set(ADVERSARIES.values())
     for name in (*(name for names in HONEST_PEOPLE.values() for name in names), *HOLDERS):
         assert outcome.gains[name] > -FEES, name
     solver = max(outcome.gains[name] for name in HONEST_PEOPLE[SOLVER])
@@ -86,7 +86,7 @@ def test_every_other_adversary_is_found_out_as_well(scenarios: ScenarioCache, ca
 def test_a_deviation_within_the_tolerance_is_paid_as_docs_tolerance_says(scenarios: ScenarioCache, case: Case) -> None:
     outcome = scenarios.tell(case)
     assert (outcome.status, outcome.slashes, outcome.rewards) == ("settled", {}, {})
-    assert outcome.gains[FAMILY[SOLVER]] > scenarios.stage(case).honest["Solver"] - FEES
+    assert outcome.gains[ADVERSARIES[SOLVER]] > scenarios.stage(case).honest["Solver"] - FEES
 
 
 @pytest.mark.slow
@@ -95,8 +95,8 @@ def test_a_leap_that_no_verifier_drew_is_found_by_its_magnitude_and_costs_the_so
 ) -> None:
     outcome = scenarios.tell(Case(SOLVER, "understate", setting=LONG))
     assert (outcome.caught_by, outcome.reason) == ("Whistleblower", "wrong result")
-    assert set(outcome.slashes) == {FAMILY[SOLVER]}, "the verifier was right about what it drew"
-    assert outcome.rewards["Whistleblower"] == outcome.slashes[FAMILY[SOLVER]] // 2
+    assert set(outcome.slashes) == {ADVERSARIES[SOLVER]}, "the verifier was right about what it drew"
+    assert outcome.rewards["Whistleblower"] == outcome.slashes[ADVERSARIES[SOLVER]] // 2
 
 
 @pytest.mark.slow
@@ -120,20 +120,20 @@ def test_no_strategy_is_without_a_story() -> None:
 @pytest.mark.extended
 def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(scenarios: ScenarioCache) -> None:
     outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
-    stake = outcome.slashes[FAMILY[SOLVER]]
+    stake = outcome.slashes[ADVERSARIES[SOLVER]]
     assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
-    assert FAMILY[WHISTLEBLOWER] not in outcome.rewards
+    assert ADVERSARIES[WHISTLEBLOWER] not in outcome.rewards
     assert stake < outcome.loss < stake + FEES
 
 
 @pytest.mark.slow
 def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(scenarios: ScenarioCache) -> None:
     outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
-    solver_stake = outcome.slashes[FAMILY[SOLVER]]
-    verifier_stake = outcome.slashes[FAMILY[VERIFIER]]
+    solver_stake = outcome.slashes[ADVERSARIES[SOLVER]]
+    verifier_stake = outcome.slashes[ADVERSARIES[VERIFIER]]
     # Both whistleblowers refute the proof and the verifier's pass, and each of two winners gets a quarter of a stake.
     share = solver_stake // 4 + verifier_stake // 4
-    assert outcome.rewards == {FAMILY[WHISTLEBLOWER]: share, "Whistleblower": share}
+    assert outcome.rewards == {ADVERSARIES[WHISTLEBLOWER]: share, "Whistleblower": share}
     assert outcome.loss > 3 * (solver_stake + verifier_stake) // 4
 
 
@@ -141,4 +141,4 @@ def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(scena
 def test_a_witness_of_wrong_states_is_refuted_in_one_operation(scenarios: ScenarioCache) -> None:
     outcome = scenarios.tell(Case(VERIFIER, "false-witness"))
     assert (outcome.caught_by, outcome.reason) == ("Whistleblower", "wrong result")
-    assert set(outcome.slashes) == {FAMILY[VERIFIER]}, "the solver was honest"
+    assert set(outcome.slashes) == {ADVERSARIES[VERIFIER]}, "the solver was honest"

@@ -15,7 +15,7 @@ from huggingface_hub import constants
 from safetensors.torch import save
 from torch import nn
 
-from solvent.bench.market.shard_faults import REQUEST, InTurns
+from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
 from solvent.certificates.verifying import verify_folder
 from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task
@@ -311,7 +311,9 @@ def test_shards_refer_to_the_base_within_their_quote(bundle: Bundle, hub: Hub, m
     def copy(folder: Path, *_: object) -> Bundle:
         return Bundle.open(shutil.copytree(bundle.folder, folder))
 
-    run = Run.create(seed(SUBMITTER), InTurns(market.chain, market.pass_block), copy, Shards(2, 2, "mean"), ask(hub))
+    run = Run.create(
+        seed(SUBMITTER), TurnTakingClient(market.chain, market.pass_block), copy, Shards(2, 2, "mean"), ask(hub)
+    )
     run.start(run.quote.total)
     assert [market.chain.read(tasks.OPTIONS, name).base_url for name in run.submit_round()] == [hub.url(FILE)] * 2
     assert list_uploaded(market, bundle) == [HEAD]

@@ -35,7 +35,7 @@ from solvent.runtime.pallets import disputes, groups
 from tests.scenarios.market import BOND, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_stacking import first_part, last_part
 from tests.scenarios.test_withholding import BLOBS
-from tests.scenarios.tiny import Tiny, program_bytes, tiny_task
+from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.chain import account, seed
 
 CHOSEN = ("//Solver1", "//Mallory", "//Verifier1", "//Verifier2")
@@ -48,7 +48,7 @@ def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     return Market(tmp_path)
 
 
-def bundle_of(market: Market, tiny: Tiny) -> Bundle:
+def bundle_of(market: Market, tiny: TinyTask) -> Bundle:
     """What the command line has of a task before it puts that on the market."""
     file = market.folder / "data.safetensors"
     write_atomically(file, tiny.data_blob)
@@ -57,7 +57,7 @@ def bundle_of(market: Market, tiny: Tiny) -> Bundle:
     return cast(Bundle, SimpleNamespace(data_file=file, scalars=tiny.scalars_blob, record=record, start_layout={}))
 
 
-def submit_for(market: Market, tiny: Tiny, state: Tensors | None = None) -> bytes:
+def submit_for(market: Market, tiny: TinyTask, state: Tensors | None = None) -> bytes:
     """Put a task on the market for those who are chosen alone."""
     client, chosen = cast(Client, market.chain), Allowlist("", tuple(map(account, CHOSEN)))
     return submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), state, chosen)

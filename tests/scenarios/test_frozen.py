@@ -34,7 +34,7 @@ from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
 from solvent.ml.workers.common.limits import BLOBS as DOWNLOADS
-from solvent.ml.workers.common.task_inputs import Materials, fetch_materials
+from solvent.ml.workers.common.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
@@ -327,7 +327,7 @@ def test_a_solver_declines_a_start_that_lists_a_tensor_twice(
     market.verifier("//Verifier1")
     name = submit(market, bundle, FOR_SOME)
     with pytest.raises(ArtifactError, match="twice"):
-        fetch_materials(solver.session, name, market.task(name).spec, trains=True)
+        fetch_task_inputs(solver.session, name, market.task(name).spec, trains=True)
 
 
 @pytest.mark.extended
@@ -385,7 +385,7 @@ def test_a_lean_file_can_be_read_with_as_many_and_as_long_names_as_a_program_may
     places = [lean.Elsewhere(name, *layout[name], root, root, 2**40, 2**40, bytes(32)) for name in state]
     program, start = SimpleNamespace(state=tensors, start_state=tensors), SimpleNamespace(places=places)
     given: Any = SimpleNamespace(start_state=start, may_be_lean=True, program=program, init_program=None)
-    picture = saving.Picture(layout, state, Materials.left_out.func(given))
+    picture = saving.FileImage(layout, state, TaskInputs.left_out.func(given))
     picture.take(state)
     data = bytes(picture.content)
     assert len(data) <= file_limit(layout)

@@ -16,7 +16,7 @@ from safetensors.torch import load_file
 
 import solvent
 from solvent.bench.market.harness.ledger import LedgerConnection
-from solvent.bench.market.shard_faults import REQUEST, InTurns
+from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
 from solvent.cli.cache import command as cache
 from solvent.client import Client
 from solvent.machine.directories import data_path
@@ -32,7 +32,7 @@ from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights import mapped_blobs
 from solvent.ml.training.weights.weight_cache import cache_folder
 from solvent.ml.workers.common.session import claim_folder
-from solvent.ml.workers.common.task_inputs import fetch_materials
+from solvent.ml.workers.common.task_inputs import fetch_task_inputs
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.releases.versions import draft_version
@@ -95,7 +95,7 @@ def client_of(market: Any) -> Client:
         assert later < 500, "the run does not end"
         market.run(lambda: market.number >= later)
 
-    return cast(Client, InTurns(market.chain, turn))
+    return cast(Client, TurnTakingClient(market.chain, turn))
 
 
 def submit(market: Any, source: Any, request: Request = REQUEST, **more: Any) -> solvent.Run:
@@ -158,9 +158,9 @@ def test_tasks_and_their_parts_keep_one_copy_of_the_base_on_each_machine(
 def test_the_jobs_of_a_worker_share_one_mapping(
     bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(mapped_blobs, "LEAST_MAPPED", 1)
+    monkeypatch.setattr(mapped_blobs, "MIN_MAPPED_BYTES", 1)
     names, session = [submit(market, bundle).submit_round()[0] for _ in range(2)], market.session("//Whistle", "solver")
-    first, second = (fetch_materials(session, name, market.task(name).spec).start()[STORED] for name in names)
+    first, second = (fetch_task_inputs(session, name, market.task(name).spec).start()[STORED] for name in names)
     assert first is second
     assert not first.flags.writeable
     assert not first.flags.owndata

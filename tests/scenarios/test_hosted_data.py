@@ -10,7 +10,7 @@ import pytest
 
 from solvent.downloads.url_policy import Reach
 from solvent.errors import BlobFailed, FetchFailed
-from solvent.ml.workers.common.task_inputs import fetch_materials
+from solvent.ml.workers.common.task_inputs import fetch_task_inputs
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.pallets import tasks
@@ -61,7 +61,7 @@ def test_data_that_the_nodes_have_lost_come_back_from_the_solver(
     for root in (spec.data_blob, spec.scalars_blob):
         del market.chain.blobs[root]
     with pytest.raises(BlobFailed):
-        fetch_materials(verifier.session, name, spec)
+        fetch_task_inputs(verifier.session, name, spec)
     solver.turn()
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
 from solvent.ml.workers.common.session import Worker
 from solvent.ml.workers.solver import Solver
@@ -103,14 +103,14 @@ def test_a_chain_that_changes_forks_in_the_middle_of_a_dispute_ends_in_the_same_
 @pytest.mark.slow
 def test_both_sides_killed_and_the_node_restarted_in_the_middle_of_a_dispute(tmp_path: Path) -> None:
     port = reserve_port()
-    with Family(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
+    with ChildProcesses(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
         start_node(family, tmp_path, port)
         wait(lambda: answers(client))
         tell_of_a_dispute(family, client, tmp_path, port)
     require_sound_chain(tmp_path / "chain")
 
 
-def tell_of_a_dispute(family: Family, client: Client, folder: Path, port: int) -> None:
+def tell_of_a_dispute(family: ChildProcesses, client: Client, folder: Path, port: int) -> None:
     common = ("--url", client.url, "--work-dir", str(folder / "workers"))
 
     def start(name: str, role: str, *options: str) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Family, solvent_command
+from solvent.cli.processes import ChildProcesses, solvent_command
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -36,7 +36,7 @@ def tutorial(page: str) -> list[list[str]]:
 class Terminals:
     """A reader's terminals: servers keep running, other commands run to their end."""
 
-    def __init__(self, family: Family) -> None:
+    def __init__(self, family: ChildProcesses) -> None:
         self.family = family
         self.port = reserve_port(3 * NODES)
         self.url = f"http://127.0.0.1:{self.port}"
@@ -75,7 +75,7 @@ def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Termi
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
-    with Family(tmp_path / "logs") as family:
+    with ChildProcesses(tmp_path / "logs") as family:
         opened = Terminals(family)
         monkeypatch.setenv("SOLVENT_URL", opened.url)
         yield opened

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Child, Family, solvent_command
+from solvent.cli.processes import Child, ChildProcesses, solvent_command
 from solvent.client import Client
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
@@ -30,8 +30,8 @@ STEPS, INTERVAL = 30_000, 2_000
 
 
 @pytest.fixture
-def family(tmp_path: Path) -> Iterator[Family]:
-    with Family(tmp_path / "logs") as children:
+def family(tmp_path: Path) -> Iterator[ChildProcesses]:
+    with ChildProcesses(tmp_path / "logs") as children:
         yield children
     require_sound_chain(tmp_path / "chain")
 
@@ -68,18 +68,18 @@ def submit_long_task(client: Client, salt: int = 0) -> bytes:
     return task_id(spec)
 
 
-def start_node(family: Family, folder: Path, port: int, *options: str) -> Child:
+def start_node(family: ChildProcesses, folder: Path, port: int, *options: str) -> Child:
     places = ("--base-path", str(folder / "chain"), "--rpc-port", str(port))
     return family.start("node", "dev", *places, "--no-prometheus", "--quiet", *options)
 
 
-def connect_to_new_node(family: Family, folder: Path, *options: str, patience: float = 0.5) -> Client:
+def connect_to_new_node(family: ChildProcesses, folder: Path, *options: str, patience: float = 0.5) -> Client:
     """Start a development node on a port of its choice, and return a client once it serves RPC."""
     return Client(start_node(family, folder, 0, *options).wait_for_url(), patience=patience)
 
 
 @pytest.mark.story
-def test_a_solver_killed_in_training_and_a_restarted_node_cost_no_task(family: Family, tmp_path: Path) -> None:
+def test_a_solver_killed_in_training_and_a_restarted_node_cost_no_task(family: ChildProcesses, tmp_path: Path) -> None:
     port = reserve_port()
     start_node(family, tmp_path, port)
     client = Client(f"http://127.0.0.1:{port}", patience=0.5)
@@ -87,7 +87,7 @@ def test_a_solver_killed_in_training_and_a_restarted_node_cost_no_task(family: F
         tell_of_a_crash(client, family, tmp_path, port)
 
 
-def tell_of_a_crash(client: Client, family: Family, tmp_path: Path, port: int) -> None:
+def tell_of_a_crash(client: Client, family: ChildProcesses, tmp_path: Path, port: int) -> None:
     wait(lambda: answers(client))
     common = ("--url", client.url, "--work-dir", str(tmp_path / "workers"), "--log-format", "json")
     family.start("verifier", "worker", "verifier", "--suri", "//Verifier", *common)
@@ -115,7 +115,7 @@ def tell_of_a_crash(client: Client, family: Family, tmp_path: Path, port: int) -
 
 
 @pytest.mark.slow
-def test_workers_killed_at_random_moments_cost_no_task(family: Family, tmp_path: Path) -> None:
+def test_workers_killed_at_random_moments_cost_no_task(family: ChildProcesses, tmp_path: Path) -> None:
     """Twelve times one of two workers is killed, wherever it is: fetching, training two tasks, uploading, replaying."""
     with connect_to_new_node(family, tmp_path, patience=5.0) as client:
         common = ("--url", client.url, "--work-dir", str(tmp_path / "workers"), "--log-format", "json", "--jobs", "2")
@@ -145,8 +145,9 @@ def test_workers_killed_at_random_moments_cost_no_task(family: Family, tmp_path:
 
 def test_children_die_with_a_parent_that_is_killed(tmp_path: Path) -> None:
     script = (
-        "import sys, time\nfrom pathlib import Path\nfrom solvent.cli.processes import Family\n"
-        "child = Family(Path(sys.argv[1])).start('node', 'dev', '--tmp', '--rpc-port', '0', '--no-prometheus')\n"
+        "import sys, time\nfrom pathlib import Path\nfrom solvent.cli.processes import ChildProcesses\n"
+        "children = ChildProcesses(Path(sys.argv[1]))\n"
+        "child = children.start('node', 'dev', '--tmp', '--rpc-port', '0', '--no-prometheus')\n"
         "print(child.process.pid, flush=True)\ntime.sleep(600)"
     )
     command = [*solvent_command()[:1], "-c", script, str(tmp_path)]

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from solvent.bench.market.adversary_cases import FAMILY, PEOPLE
+from solvent.bench.market.adversary_cases import ADVERSARIES, PEOPLE
 from solvent.bench.market.adversary_scenarios import small_bundle
 from solvent.bench.market.harness.accounts import account
-from solvent.bench.market.harness.network import NetworkMarket, first_morning
+from solvent.bench.market.harness.network import NetworkMarket, initial_snapshot
 from solvent.bench.market.latency import begin_dispute
 from solvent.ml.adversaries.strategies import SOLVER
 from solvent.node.simulation.machine import Machine
@@ -44,7 +44,7 @@ class PartitionedMarket(NetworkMarket):
 def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_path: Path) -> None:
     """The solver speaks to the validator that is alone for a while, the verifier to another one. Invariants and the
     money are checked after every block, those of the fork that is left included."""
-    market = PartitionedMarket(tmp_path / "market", first_morning(PEOPLE))
+    market = PartitionedMarket(tmp_path / "market", initial_snapshot(PEOPLE))
     name = begin_dispute(market, small_bundle(tmp_path / "bundle"))
     market.run(lambda: market.dispute().moves >= 4 and market.dispute().waits_for == "defender")
 
@@ -63,4 +63,6 @@ def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_
     assert (market.dispute().status, disputes.VERDICTS.get(market.state, 0).reason) == (CHALLENGER_WON, "wrong_result")
     market.run(lambda: bool(tasks.require_task(market.state, name).slashes))
     task = tasks.require_task(market.state, name)
-    assert {one.account: one.amount for one in task.slashes} == {account(FAMILY[SOLVER]): task.estimate.solver_lock}
+    assert {one.account: one.amount for one in task.slashes} == {
+        account(ADVERSARIES[SOLVER]): task.estimate.solver_lock
+    }

@@ -18,7 +18,7 @@ from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
@@ -28,7 +28,7 @@ from solvent.runtime.pallets.tasks import task_id
 from solvent.runtime.vm.check import check_program
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_withholding import BLOBS
-from tests.scenarios.tiny import HIDDEN, INTERVAL, PIXELS, STEPS, Tiny, program_bytes, tiny_task
+from tests.scenarios.tiny import HIDDEN, INTERVAL, PIXELS, STEPS, TinyTask, program_bytes, tiny_task
 from tests.support.chain import account
 from tests.support.web import serve_files, serving
 
@@ -36,13 +36,13 @@ FIRST = 2 * INTERVAL
 """Steps that the first part does of the twelve."""
 
 
-def first_part(salt: int = 0) -> Tiny:
+def first_part(salt: int = 0) -> TinyTask:
     """The beginning of the tiny task's schedule."""
     tiny = tiny_task(salt, audits=2)
     return dataclasses.replace(tiny, spec=replace(tiny.spec, steps=FIRST))
 
 
-def last_part(market: Market, base: bytes, salt: int = 0, **changes: object) -> Tiny:
+def last_part(market: Market, base: bytes, salt: int = 0, **changes: object) -> TinyTask:
     """The rest of it."""
     tiny = tiny_task(salt, audits=1)
     start = market.task(base).final_root
@@ -154,7 +154,7 @@ def test_a_false_beginning_of_a_fine_tuned_model_is_disputed_like_any_other_segm
     expect_a_false_beginning(market, name)
 
 
-def bringing(layer: Tensors) -> Tiny:
+def bringing(layer: Tensors) -> TinyTask:
     """The tiny task with a layer of its submitter's own; the other is drawn."""
     tiny = tiny_task()
     init = check_program(inherit(tiny.init_program, layout_of(layer), set(layer)))
@@ -174,7 +174,7 @@ def test_a_solver_that_changes_weights_which_the_submitter_brings_loses_at_a_chu
     """The init program does nothing but leave them, so that no operation is wrong: a chunk of the state is."""
     layer = {"w1": np.ones((PIXELS, HIDDEN), np.float32)}
 
-    def double(session: Session, materials: Materials) -> Iterator[Tensors]:
+    def double(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
         state = initial_state(materials)
         yield {**state, "w1": 2 * state["w1"]}
 

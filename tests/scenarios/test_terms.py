@@ -7,13 +7,13 @@ from typing import cast
 
 import pytest
 
-from solvent.cli.worker.status import read_standings
+from solvent.cli.worker.status import read_eligibilities
 from solvent.client import Client
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.ml.workers.common.session import HasLeft
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
-from solvent.rpc.views.workers import standings_of
+from solvent.rpc.views.workers import list_eligibilities
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import workers
 from tests.scenarios.market import BOND, Market
@@ -46,12 +46,12 @@ def miss_a_task(market: Market) -> None:
 def test_a_worker_that_is_back_resumes_its_paused_ask(market: Market) -> None:
     solver = join(market, Offer(10, BOND))
     miss_a_task(market)
-    (standing,) = read_standings(cast(Client, market.chain), account(WHO))
+    (standing,) = read_eligibilities(cast(Client, market.chain), account(WHO))
     assert "paused its ask" in standing.obstacle()
     solver.turn()
     solver.turn()
     assert solver.session.journal.names().count("ask_resumed") == 1
-    (standing,) = read_standings(cast(Client, market.chain), account(WHO))
+    (standing,) = read_eligibilities(cast(Client, market.chain), account(WHO))
     assert (standing.obstacle(), standing.worker.capacity) == ("", 4)
 
 
@@ -69,7 +69,7 @@ def test_terms_are_stated_once_and_explain_why_a_task_went_to_others(market: Mar
     assert solver.session.journal.names().count("terms_stated") == 1
     name = market.submit(tiny_task())
     market.chain.chain.skip(4)
-    (standing,) = standings_of(market.chain.chain.state, account(WHO))
+    (standing,) = list_eligibilities(market.chain.chain.state, account(WHO))
     assert (standing.maximum_stake, standing.takes_private, market.task(name).status) == (5, True, "pooled")
     assert "--max-stake" in standing.passed_by(market.chain.chain.state, name)
 

@@ -10,9 +10,9 @@ from solvent.ml.adversaries.leaps import MisstatingTracer
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
-from solvent.ml.tolerant.magnitudes import Ruler
+from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.replay import Runner, State
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.runtime.pallets import disputes, proofs, reports
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from solvent.runtime.vm.job import Job
@@ -70,10 +70,10 @@ def test_a_solver_whose_kernels_would_be_taken_for_a_cheats_trains_exactly(tmp_p
 def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is_paid(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def missing(materials: Materials) -> Runner:
+    def missing(materials: TaskInputs) -> Runner:
         raise DeviceMissing("Tesla T4 does not support tf32")
 
-    monkeypatch.setattr(Materials, "learner", property(missing))
+    monkeypatch.setattr(TaskInputs, "learner", property(missing))
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
     name = market.submit(tolerant_task("tf32", TENTH))
@@ -185,10 +185,10 @@ def test_a_leap_that_its_solver_understates_is_refuted_without_a_replay(market: 
 class OverstatingStrategy(SolverStrategy):
     """Trains rightly, and has the first segment audited in the place of another one by overstating it."""
 
-    def magnitudes(self, materials: Materials, moved: tuple[int, ...]) -> tuple[int, ...]:
+    def magnitudes(self, materials: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
         return (INFINITY, *moved[1:])
 
-    def measurement(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+    def measurement(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         return MisstatingTracer(ruler, job, state, magnitude)
 
 

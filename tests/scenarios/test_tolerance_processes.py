@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import Child, Family
+from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
 from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode
@@ -17,7 +17,7 @@ from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, proofs, reports, tasks
 from solvent.runtime.pallets.tasks import Task, task_id
 from tests.scenarios.test_processes import connect_to_new_node, wait
-from tests.scenarios.tiny import Tiny, program_bytes, tolerant_task
+from tests.scenarios.tiny import TinyTask, program_bytes, tolerant_task
 from tests.support.audit import require_sound_chain
 from tests.support.node import solvent
 
@@ -40,14 +40,14 @@ PARAMETERS = {"market": {"accusation_blocks": 20, "forced_rarity": 2**31}}
 class NodeWithWorkers:
     """A node, its client, and workers that come and go. Mutable."""
 
-    def __init__(self, folder: Path, family: Family, client: Client) -> None:
+    def __init__(self, folder: Path, family: ChildProcesses, client: Client) -> None:
         self.folder, self.family, self.client = folder, family, client
 
     def start(self, name: str, role: str, *options: str) -> Child:
         common = ("--url", self.client.url, "--work-dir", str(self.folder / "workers"), "--log-format", "json")
         return self.family.start(name, "worker", role, "--suri", f"//{name.title()}", *common, *options)
 
-    def submit(self, tiny: Tiny) -> bytes:
+    def submit(self, tiny: TinyTask) -> bytes:
         seed = derive_seed("//Submitter")
         for blob in (tiny.data_blob, tiny.scalars_blob):
             self.client.put_blob(blob, seed)
@@ -86,7 +86,10 @@ class NodeWithWorkers:
 def place(tmp_path: Path) -> Iterator[NodeWithWorkers]:
     genesis = tmp_path / "genesis.json"
     genesis.write_text(json.dumps({**development_genesis(), "parameters": PARAMETERS}), encoding="utf-8")
-    with Family(tmp_path / "logs") as family, connect_to_new_node(family, tmp_path, "--chain", str(genesis)) as client:
+    with (
+        ChildProcesses(tmp_path / "logs") as family,
+        connect_to_new_node(family, tmp_path, "--chain", str(genesis)) as client,
+    ):
         yield NodeWithWorkers(tmp_path, family, client)
     require_sound_chain(tmp_path / "chain")
 

@@ -11,11 +11,11 @@ from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks.wages import least_limit
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.tiny import Tiny, program_bytes, tiny_task
+from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.chain import account
 
 
-def with_fair_limit(market: Market, tiny: Tiny) -> Tiny:
+def with_fair_limit(market: Market, tiny: TinyTask) -> TinyTask:
     """The task with the limit that submitters' programs set."""
     parameters = market.chain.read(system.PARAMETERS)
     programs = program_bytes(tiny.program), program_bytes(tiny.init_program)

@@ -18,8 +18,8 @@ from solvent.bench.market.shard_faults import (
     ROUNDS,
     SOURCE,
     VERIFIERS,
-    InTurns,
     Play,
+    TurnTakingClient,
     make_workload,
 )
 from solvent.client import BlobFailed, Client
@@ -30,7 +30,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workloads import shards
-from solvent.ml.workloads.estimate import look_ahead
+from solvent.ml.workloads.estimate import forecast_training
 from solvent.rpc.views.origins import origins_of
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import proofs, tasks, workers
@@ -100,16 +100,16 @@ def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Pat
     workload = make_workload(client, seed(SUBMITTER), whole, FAULTS["a solver vanishes"])
     offers = [one[0].offer for one in workload.quote.rounds]
     prices = [one.estimate for one in offers]
-    assert look_ahead(client, workload.builder.course, offers) == (0, None, None, None)
+    assert forecast_training(client, workload.builder.course, offers) == (0, None, None, None)
     stage.enter("Solver1", SolverStrategy(), 4)
-    assert look_ahead(client, workload.builder.course, offers).solvers == 0, (
+    assert forecast_training(client, workload.builder.course, offers).solvers == 0, (
         "it has not said yet that it knows of merges"
     )
     stage.turn()
-    alone = look_ahead(client, workload.builder.course, offers)
+    alone = forecast_training(client, workload.builder.course, offers)
     stage.enter("Solver2", SolverStrategy(), 4)
     stage.turn()
-    both = look_ahead(client, workload.builder.course, offers)
+    both = forecast_training(client, workload.builder.course, offers)
     assert (alone.solvers, both.solvers) == (1, 2)
     assert alone.fee is not None
     assert 0 < alone.fee <= sum(4 * maximum_cost(price) for price in prices[:-1]) + maximum_cost(prices[-1])
@@ -127,12 +127,12 @@ def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Pa
     offers = [one[0].offer for one in workload.quote.rounds]
     market.solver("//Solver1", price=1).turn()
     market.solver("//Solver2", price=1).turn()
-    assert look_ahead(client, workload.builder.course, offers).solvers == 2
+    assert forecast_training(client, workload.builder.course, offers).solvers == 2
     if lack == "memory":
         market.chain.chain.submit("//Solver2", workers.SetLimits(workers.SOLVER, 2**20, 2**40))
     else:  # its bond has just the stake
         offers = [one._replace(estimate=replace(one.estimate, solver_lock=BOND)) for one in offers]
-    assert look_ahead(client, workload.builder.course, offers).solvers == (1 if lack == "memory" else 0)
+    assert forecast_training(client, workload.builder.course, offers).solvers == (1 if lack == "memory" else 0)
 
 
 @pytest.mark.extended
@@ -143,7 +143,7 @@ def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
     file.write_text(SOURCE)
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)
-    client = cast(Any, InTurns(stage.market.chain, stage.turn))
+    client = cast(Any, TurnTakingClient(stage.market.chain, stage.turn))
     run = Run.create(seed(SUBMITTER), client, file, Shards(4, 2, "momentum", quorum=4), REQUEST)
     assert list(map(len, run.quote.rounds)) == [1, 4, 4, 1], "the start, two rounds, and the last merge"
     run.start(run.quote.total)

@@ -7,7 +7,7 @@ from functools import cache
 
 import numpy as np
 
-from solvent.bench.market.harness.tasks import Tiny
+from solvent.bench.market.harness.tasks import TinyTask
 from solvent.ml.training.datasets.data import data_tree_of
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import encode_tensors
@@ -62,20 +62,20 @@ def start_program() -> CheckedProgram:
     return check_program(Program(1, key, nodes, state, ()))
 
 
-def tolerant_task(precision: str, tau_max: int, salt: int = 0) -> Tiny:
+def tolerant_task(precision: str, tau_max: int, salt: int = 0) -> TinyTask:
     """The same task for a solver with ordinary kernels; a segment may end ``tau_max`` parts off."""
     tiny = tiny_task(salt)
     return replace(tiny, spec=changed(tiny.spec, mode="tolerant", precision=precision, tau_max=tau_max))
 
 
-def long_task(salt: int = 7) -> Tiny:
+def long_task(salt: int = 7) -> TinyTask:
     """A tolerant task of twelve segments, of which a verifier draws one."""
     tiny = tolerant_task("bf16", 100_000_000, salt)
     return replace(tiny, spec=changed(tiny.spec, checkpoint_interval=1, audits=1))
 
 
 @cache
-def tiny_task(salt: int = 0, audits: int = 3, verifiers: int = 1, seed: int = 2**40 + 9) -> Tiny:
+def tiny_task(salt: int = 0, audits: int = 3, verifiers: int = 1, seed: int = 2**40 + 9) -> TinyTask:
     """A task of three training segments; ``audits=3`` audits all of them."""
     program, init_program = train_program(), start_program()
     generator = np.random.Generator(np.random.PCG64(7))
@@ -114,7 +114,7 @@ def tiny_task(salt: int = 0, audits: int = 3, verifiers: int = 1, seed: int = 2*
         price_limit=100,
         training_blocks=500,
     )
-    return Tiny(spec, program, init_program, Inputs(fields, scalars))
+    return TinyTask(spec, program, init_program, Inputs(fields, scalars))
 
 
 def program_bytes(checked: CheckedProgram) -> bytes:

@@ -41,7 +41,7 @@ def test_all_keys_in_use_are_fetched_together_at_a_new_block(
     pair: Pair, direct: Client, monkeypatch: pytest.MonkeyPatch, most_keys: int, calls: int
 ) -> None:
     client, front = pair
-    monkeypatch.setattr(storage_snapshots, "MOST_KEYS", most_keys)
+    monkeypatch.setattr(storage_snapshots, "MAX_KEYS_PER_CALL", most_keys)
     client.prefetch(balances.ACCOUNTS, [*ACCOUNTS, BOB])
     before = client.read(balances.ACCOUNTS, BOB).free
     assert [client.read(system.NONCES, one) for one in ACCOUNTS] == [None] * 40

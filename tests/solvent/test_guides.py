@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
 from solvent.errors import BadArgument, UnknownTask
 from solvent.following import follow_loss
@@ -94,7 +94,7 @@ def test_whoever_follows_a_task_that_is_not_there_is_told_so(client: Client) -> 
 class Terminals:
     """Runs a page's shell blocks. Nodes and workers keep running, as if each had its own terminal."""
 
-    def __init__(self, family: Family, client: Client, patches: pytest.MonkeyPatch) -> None:
+    def __init__(self, family: ChildProcesses, client: Client, patches: pytest.MonkeyPatch) -> None:
         self.family, self.client, self.patches = family, client, patches
 
     def run(self, block: str) -> str:
@@ -149,7 +149,7 @@ def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Termi
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
     monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{port}")
-    with Family(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
+    with ChildProcesses(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
         yield Terminals(family, client, monkeypatch)
 
 

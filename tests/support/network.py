@@ -13,7 +13,7 @@ from typing import Any
 
 from solvent.cli.node.testnet import Member, arguments_of, write_network
 from solvent.cli.ports import reserve_port
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
 
 PATIENCE = 120.0
@@ -22,7 +22,9 @@ PATIENCE = 120.0
 class Network:
     """Validators and one full node, the last. Mutable: nodes are killed and started again."""
 
-    def __init__(self, folder: Path, validators: int, family: Family, parameters: dict[str, Any] | None = None) -> None:
+    def __init__(
+        self, folder: Path, validators: int, family: ChildProcesses, parameters: dict[str, Any] | None = None
+    ) -> None:
         self.folder, self.family = folder, family
         pairs = [(reserve_port(), reserve_port()) for _ in range(validators + 1)]
         self.members = write_network(folder, pairs, parameters=parameters)
@@ -73,7 +75,7 @@ def running_network(
 ) -> Iterator[Network]:
     """A network whose nodes all answer; every process is gone at the end. ``parameters`` overrides the preset's. The
     first nodes hold blobs for others, with the accounts of ``holders``."""
-    with Family(folder / "logs") as family:
+    with ChildProcesses(folder / "logs") as family:
         network = Network(folder, validators, family, parameters)
         try:
             for member, suri in zip_longest(network.members, holders):

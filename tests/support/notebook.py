@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from solvent.bench.market.harness.in_process import SUBMITTER
-from solvent.bench.market.shard_faults import InTurns
+from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.client import Client
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.engine import retry
@@ -18,7 +18,7 @@ from solvent.runtime.pallets import tasks
 from tests.solvent.certificates.chains import start_development
 
 
-class _WithProofs(InTurns):
+class _WithProofs(TurnTakingClient):
     """A connection that also serves what a certificate needs, from the client of a ``node``."""
 
     def __init__(self, connection: Any, turn: Callable[[], object], node: Client) -> None:

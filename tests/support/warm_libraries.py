@@ -10,8 +10,8 @@ import torch._dynamo  # noqa: F401 (what tracing imports, two seconds' work)
 
 import solvent.ml.capture.file  # noqa: F401
 import tests.support.seeds  # noqa: F401
-from solvent.cli.root import FAMILIES, module_of
+from solvent.cli.root import COMMANDS, module_of
 
-for _family in FAMILIES:
+for _family in COMMANDS:
     importlib.import_module(module_of(_family))
 gc.freeze()  # a copy that looks through all objects for garbage would have to copy their memory

@@ -7,7 +7,7 @@ from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
 from solvent.bench.market.economics.incentives import Beliefs, Job, cheating_gain, pot_needed
-from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_picture, save_picture, style
+from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_figure, save_figure, style
 from solvent.runtime.market_parameters import parts_of
 
 if TYPE_CHECKING:
@@ -20,12 +20,12 @@ WINDOW = 100
 def draw(outcome: Outcome, swept: list[dict[str, Any]], path: Path) -> None:
     """Save the four plots to ``path``."""
     with style():
-        figure, panels = open_picture(2, 2, 10.5, 7.2)
+        figure, panels = open_figure(2, 2, 10.5, 7.2)
         _draw_behaviour(panels[0][0], outcome)
         _draw_pot(panels[0][1], outcome)
         _draw_cheating(panels[1][0], outcome)
         _draw_sweep(panels[1][1], swept)
-        save_picture(figure, path)
+        save_figure(figure, path)
 
 
 def _draw_behaviour(panel: Any, outcome: Outcome) -> None:

@@ -39,7 +39,7 @@ SWEPT = {
     "jackpot_share": "share of verifiers' pay for the pot",
 }
 FACTORS = (0.1, 0.25, 0.5, 1.0, 2.0, 4.0)
-MOST_STAMPED = 0.2
+MAX_CARELESS_SHARE = 0.2
 """1 - h: the share of careless verifiers that the solver's stake allows for."""
 
 MARKET = with_margin(LIVE_MARKET)
@@ -84,7 +84,7 @@ def judge(outcome: Outcome) -> dict[str, tuple[bool, float]]:
     job = outcome.job
     market = job.market
     outside = parts_of(job.fee, market.outside_gain)
-    alone = Beliefs(MOST_STAMPED, [1.0], [1.0])
+    alone = Beliefs(MAX_CARELESS_SHARE, [1.0], [1.0])
     worst = max(best_cheat(job, beliefs, outside)[1] for beliefs in (outcome.beliefs, alone))
     jackpot = offered_jackpot(job.audit_fee, int(outcome.pot * pot_needed(job)), market)
     two_accounts = checking_income(job, 0.0, 2, jackpot, outcome.beliefs)
@@ -92,7 +92,7 @@ def judge(outcome: Outcome) -> dict[str, tuple[bool, float]]:
     sybil_gain = two_accounts - one_account
     return {
         "cheating loses": (worst < 0, worst),
-        "verifiers replay": (outcome.stamped <= MOST_STAMPED, outcome.stamped),
+        "verifiers replay": (outcome.stamped <= MAX_CARELESS_SHARE, outcome.stamped),
         "checking pays": (outcome.income_to_cost >= 1, outcome.income_to_cost),
         "posing as two does not": (sybil_gain <= 0, sybil_gain / job.audit_fee),
         "the pot keeps its level": (outcome.pot_change > 0.9 and outcome.pot > 0.5, outcome.pot_change),
@@ -204,3 +204,7 @@ def _tables(
             tuple((SWEPT[name], *cells) for name, cells in broken.items()),
         ),
     )
+
+
+MOST_STAMPED = MAX_CARELESS_SHARE
+"""The name in releases up to 0.4.0."""

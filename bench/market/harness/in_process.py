@@ -9,7 +9,7 @@ from solvent.bench.market.harness.accounts import seed
 from solvent.bench.market.harness.connection import InstantConnection
 from solvent.bench.market.harness.market import Market
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.harness.tasks import Tiny, build_order
+from solvent.bench.market.harness.tasks import TinyTask, build_order
 from solvent.client import Client
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.ml.submitter.outputs.results import fetch_final_state
@@ -40,7 +40,7 @@ class InProcessMarket(Market, Generic[C]):
     def pass_block(self) -> None:
         self.chain.skip(1)
 
-    def submit(self, tiny: Tiny, brought: Tensors | None = None) -> bytes:
+    def submit(self, tiny: TinyTask, brought: Tensors | None = None) -> bytes:
         """Put a task on the market as `SUBMITTER`, with the state that it starts from; return its id."""
         start = self.final_state(tiny.spec.base) if tiny.spec.base else brought or {}
         order = build_order(Rules.of(system.RULES_VERSION), self.state, SUBMITTER, tiny, start)

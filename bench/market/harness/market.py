@@ -33,7 +33,7 @@ HOLDER = "holder"
 BALANCE, BOND, CAPACITY = 100_000 * TOKEN, 10_000 * TOKEN, 4
 
 
-class AtOnce:
+class InlineJobs:
     """Runs a worker's jobs in its turn, so that a run is the same every time. Errors reach the caller."""
 
     heavy = 0
@@ -95,7 +95,7 @@ class Market(Books):
         return EventLog(role, stream=io.StringIO())
 
     def _jobs(self, name: str, journal: EventLog) -> Jobs:
-        return AtOnce()
+        return InlineJobs()
 
     def solver(
         self,
@@ -215,3 +215,7 @@ class Market(Books):
         """Return every worker's journal."""
         streams = {name: worker.session.journal.stream for name, worker in self.workers.items()}
         return "\n".join(f"--- {name}\n{s.getvalue()}" for name, s in streams.items() if isinstance(s, io.StringIO))
+
+
+AtOnce = InlineJobs
+"""The name in releases up to 0.4.0."""

@@ -1,10 +1,11 @@
 """The back end with a simulated network: real nodes and real workers in virtual time.
 
 The nodes are the shipped `ChainNode` objects, as validators that author, gossip and vote. Each worker connects to one
-through a `NodeLine`, which replaces ``solvent.Client`` without sockets. While a worker waits for its call's inclusion,
-time passes for everybody. After each block of the best chain, all pallet invariants and the total issuance are checked.
+through a `NodeConnection`, which replaces ``solvent.Client`` without sockets. While a worker waits for its call's
+inclusion, time passes for everybody. After each block of the best chain, all pallet invariants and the total issuance
+are checked.
 
-A `Morning` is a snapshot of the nodes' disks. Any number of scenarios can start from it, each on its own nodes, which
+A `NetworkSnapshot` holds the nodes' disks. Any number of scenarios can start from it, each on its own nodes, which
 restart as after a power cut.
 """
 
@@ -17,8 +18,8 @@ from random import Random
 from typing import Any
 
 from solvent.bench.market.harness.accounts import account
-from solvent.bench.market.harness.market import BALANCE, AtOnce, Market
-from solvent.bench.market.harness.node_line import NodeLine
+from solvent.bench.market.harness.market import BALANCE, InlineJobs, Market
+from solvent.bench.market.harness.node_line import NodeConnection
 from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain.consensus import slots
 from solvent.chain.ledger import open_ledger
@@ -63,7 +64,7 @@ PARAMETERS: dict[str, dict[str, Any]] = {
 
 
 @dataclass(frozen=True)
-class Morning:
+class NetworkSnapshot:
     """A snapshot from which scenarios start: the disks of all nodes, the time, and the available blobs."""
 
     genesis: dict[str, Any]
@@ -82,15 +83,15 @@ def build_genesis(
     return {**genesis, "balances": genesis["balances"] | rich, "parameters": figures}
 
 
-def first_morning(people: tuple[str, ...], parameters: dict[str, dict[str, Any]] | None = None) -> Morning:
+def initial_snapshot(people: tuple[str, ...], parameters: dict[str, dict[str, Any]] | None = None) -> NetworkSnapshot:
     """Return the snapshot of a new network."""
     genesis, disk = build_genesis(people, parameters or {}), MemoryDatabase("genesis")
     open_ledger(disk, genesis, is_primary=slots.is_primary)
-    return Morning(genesis, (disk,) * VALIDATORS, START, {})
+    return NetworkSnapshot(genesis, (disk,) * VALIDATORS, START, {})
 
 
 @dataclass(frozen=True)
-class Seen:
+class SeenBlock:
     """A block of the best chain, and its events."""
 
     number: int
@@ -105,7 +106,7 @@ class NetworkMarket(SimulatedWorld, Market):
     signatures = VerifiedSignatures()
     """Shared by all: what one node of any scenario has verified, no other checks."""
 
-    def __init__(self, folder: Path, morning: Morning) -> None:
+    def __init__(self, folder: Path, morning: NetworkSnapshot) -> None:
         SimulatedWorld.__init__(self, 1, Link(), morning.now)
         Market.__init__(self, folder)
         self.genesis, self.blobs = morning.genesis, dict(morning.blobs)
@@ -115,13 +116,13 @@ class NetworkMarket(SimulatedWorld, Market):
             self.machines.append(Machine(self, name, session_signer(index), disk.copy(name), Random(index), setup))
         for machine in self.machines:
             machine.start()
-        self._seen: dict[bytes, Seen] = {}
+        self._seen: dict[bytes, SeenBlock] = {}
         self._first = self.machines[0].ledger.head
         self._issuance = balances.ISSUANCE.get(self.state)
 
-    def connection(self, name: str) -> NodeLine:
+    def connection(self, name: str) -> NodeConnection:
         """Return a line to one of the nodes: workers are spread over them in turn."""
-        return NodeLine(self, self.machines[len(self.workers) % VALIDATORS])
+        return NodeConnection(self, self.machines[len(self.workers) % VALIDATORS])
 
     def _jobs(self, name: str, journal: EventLog) -> Jobs:
         return Turns(self, journal)
@@ -148,9 +149,11 @@ class NetworkMarket(SimulatedWorld, Market):
             worker.session.journal.warn("refused", error=str(error))
             return False
 
-    def dawn(self) -> Morning:
+    def dawn(self) -> NetworkSnapshot:
         """Return a snapshot of this network."""
-        return Morning(self.genesis, tuple(machine.disk for machine in self.machines), self.now, dict(self.blobs))
+        return NetworkSnapshot(
+            self.genesis, tuple(machine.disk for machine in self.machines), self.now, dict(self.blobs)
+        )
 
     # --- what must hold after every block
 
@@ -164,7 +167,7 @@ class NetworkMarket(SimulatedWorld, Market):
             assert outcome is not None
             self._check(State(ledger.state_at(hash_)))
             events = tuple(registry.decode_event(event) for event in outcome.events)
-            self._seen[hash_] = Seen(header.number, slots.slot_of_header(header), events)
+            self._seen[hash_] = SeenBlock(header.number, slots.slot_of_header(header), events)
             hash_ = header.parent
 
     def _check(self, state: State) -> None:
@@ -172,10 +175,10 @@ class NetworkMarket(SimulatedWorld, Market):
         issuance = balances.ISSUANCE.get(state)
         assert issuance == self._issuance, f"the issuance changed by {issuance - self._issuance} units"
 
-    def history(self) -> Iterator[tuple[Seen, Record]]:
+    def history(self) -> Iterator[tuple[SeenBlock, Record]]:
         """Yield the best chain's events since the snapshot, oldest first, each with its block."""
         ledger = self.machines[0].ledger
-        hash_, blocks = ledger.head, list[Seen]()
+        hash_, blocks = ledger.head, list[SeenBlock]()
         while hash_ != self._first:
             header = ledger.header(hash_)
             assert header is not None
@@ -187,7 +190,7 @@ class NetworkMarket(SimulatedWorld, Market):
 
 
 @dataclass
-class Turns(AtOnce):
+class Turns(InlineJobs):
     """Runs a worker's jobs in its turns, so that a scenario is the same every time. Mutable.
 
     A job that fails is tried again after a pause that doubles, as `solvent.ml.workers.common.jobs.ThreadedJobs` has it.
@@ -212,3 +215,9 @@ class Turns(AtOnce):
             return False
         self._pauses.pop(task, None)
         return done
+
+
+# The names in releases up to 0.4.0.
+Morning = NetworkSnapshot
+first_morning = initial_snapshot
+Seen = SeenBlock

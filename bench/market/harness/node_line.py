@@ -23,7 +23,7 @@ PATIENCE = 60
 """Blocks that a call may take into the chain."""
 
 
-class Passing(Protocol):
+class NodeHost(Protocol):
     """The market in which the node stands: its blobs, and its time."""
 
     blobs: dict[bytes, bytes]
@@ -40,10 +40,10 @@ class Sent:
     anchor: Header | None
 
 
-class NodeLine(Connection):
+class NodeConnection(Connection):
     """A connection to a simulated node. Mutable: time passes while it waits."""
 
-    def __init__(self, market: Passing, machine: Machine) -> None:
+    def __init__(self, market: NodeHost, machine: Machine) -> None:
         super().__init__(market.blobs)
         self.market, self.machine = market, machine
 
@@ -113,3 +113,8 @@ class NodeLine(Connection):
                 return Outcome(block.header.number, hash_, index, receipt.ok, error, receipt.fee, [])
             hash_ = block.header.parent
         return None
+
+
+# The names in releases up to 0.4.0.
+Passing = NodeHost
+NodeLine = NodeConnection

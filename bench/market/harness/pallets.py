@@ -17,7 +17,7 @@ from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.chain import NEVER, Act, MemoryChain, Sent
 from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.bench.market.harness.market import Market, W
-from solvent.bench.market.harness.players import CountingJournal, Hosts, Line, Player
+from solvent.bench.market.harness.players import Hosts, NotifyingEventLog, Player, PlayerConnection
 from solvent.bench.market.harness.rules import VALIDATORS, Overrides, Rules
 from solvent.bench.market.harness.tasks import PRICE, Order, TaskPlan, build_order, build_task, key_of, trace_start
 from solvent.client import Client
@@ -96,7 +96,7 @@ class PalletMarket(Market):
         shutil.copytree(self.folder, other.folder, copy_function=shutil.copyfile, dirs_exist_ok=True)
         for name, player in self.players.items():
             twin = other.players[name] = copy.copy(player)
-            twin.line = Line(name, other.chain, other.hosts)
+            twin.line = PlayerConnection(name, other.chain, other.hosts)
             twin.change()
             other._restart(name)
         return other
@@ -128,8 +128,8 @@ class PalletMarket(Market):
 
     # --- players
 
-    def connection(self, name: str) -> Line:
-        return self.players[name].line if name in self.players else Line(name, self.chain, self.hosts)
+    def connection(self, name: str) -> PlayerConnection:
+        return self.players[name].line if name in self.players else PlayerConnection(name, self.chain, self.hosts)
 
     def use_proxy(self, *names: str, cap: int) -> None:
         """Give each account a worker key with this cap, in a block of its own. Its worker then has only that."""
@@ -145,7 +145,7 @@ class PalletMarket(Market):
         return session if key is None else replace(session, seed=ProxySeed(seed(key), account(name)))
 
     def _journal(self, name: str, role: str) -> EventLog:
-        return CountingJournal(self.players[name])
+        return NotifyingEventLog(self.players[name])
 
     def _jobs(self, name: str, journal: EventLog) -> Jobs:
         return self.players[name]
@@ -153,7 +153,7 @@ class PalletMarket(Market):
     def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
         """Start a worker, which registers in the next block."""
         self.names[account(name)] = name
-        self.players[name] = Player(Line(name, self.chain, self.hosts), role, build, options)
+        self.players[name] = Player(PlayerConnection(name, self.chain, self.hosts), role, build, options)
         self._restart(name)
         return cast(W, self.workers[name])
 
@@ -233,7 +233,7 @@ class PalletMarket(Market):
 
     def final_state(self, name: str, task: bytes) -> Tensors:
         """Return the state in which a task's proof ends, as an account fetches it. Raises `NoResult`, `BlobFailed`."""
-        line = Line(name, self.chain, self.hosts)
+        line = PlayerConnection(name, self.chain, self.hosts)
         end = find_end(cast(Client, line), task)
         if end is None:
             raise NoResult(f"task {task.hex()} has no proof that stands")

@@ -19,13 +19,13 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import POOL, MemoryChain
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.holder import LYING
-from solvent.bench.market.harness.market import HOLDER, AtOnce
+from solvent.bench.market.harness.market import HOLDER, InlineJobs
 from solvent.bench.market.harness.storage import Recorder
 from solvent.client import NO_KEY, Outcome, SubmissionRefused
 from solvent.errors import WouldFail
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.silence import KeptSilent
-from solvent.ml.adversaries.solvers import Nowhere, SolverStrategy
+from solvent.ml.adversaries.solvers import SolverStrategy, UnsharedBlobs
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
@@ -37,7 +37,7 @@ from solvent.ml.workers.common.event_log import EventLog, Field, format_error
 from solvent.ml.workers.common.jobs import Work
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.session import HasLeft, Session, Worker
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.common.training import initial_state
 from solvent.outcomes import describe_failure
 from solvent.runtime.block import Header
@@ -97,7 +97,7 @@ class Conduct:
 class ExactKernels(SolverStrategy):
     """An honest solver that trains tolerant tasks with the exact kernels too, so that PyTorch is never loaded."""
 
-    def training_runner(self, materials: Materials) -> StepRunner:
+    def training_runner(self, materials: TaskInputs) -> StepRunner:
         own = materials.trainer
         return StepRunner(own.checked, own.job, own.inputs, executor=own.executor)
 
@@ -109,17 +109,17 @@ class Skipping(ExactKernels):
         self.delivers, self._conduct = conduct.delivers, conduct
         self._forger = Forger(self._checkpoints)
 
-    def _checkpoints(self, session: Session, materials: Materials) -> Iterator[Tensors]:
+    def _checkpoints(self, session: Session, materials: TaskInputs) -> Iterator[Tensors]:
         state, skipped = initial_state(materials), self._conduct.skipped(materials.spec)
         yield state
         for segment in range(1, tasks.segment_count(materials.spec)):
             state = state if segment in skipped else train_segment(materials, state, segment)
             yield state
 
-    def prepare(self, session: Session, materials: Materials) -> None:
+    def prepare(self, session: Session, materials: TaskInputs) -> None:
         self._forger.prepare(session, materials)
 
-    def runner(self, materials: Materials, segment: int) -> StepRunner:
+    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
         return self._forger.runner(materials, segment)
 
 
@@ -132,7 +132,7 @@ class Hosts:
         self.offline: set[str] = set()
 
 
-class Line(Connection):
+class PlayerConnection(Connection):
     """An account's connection to a `MemoryChain`. Mutable: it records the keys and blobs that were asked for."""
 
     def __init__(self, name: str, chain: MemoryChain, hosts: Hosts) -> None:
@@ -183,7 +183,7 @@ class Line(Connection):
 
     def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
         if isinstance(data, Path) and self._withholds(data):
-            return Nowhere().put_blob(data, seed32, root)
+            return UnsharedBlobs().put_blob(data, seed32, root)
         root = super().put_blob(data, seed32, root)
         self.hosts.of[root] = self.hosts.of.get(root, frozenset()) | {self.name}
         self.chain.changed.add(root)
@@ -200,12 +200,14 @@ class Line(Connection):
         return root in self.blobs and not self.hosts.of[root] <= self.hosts.offline
 
 
-class Player(AtOnce):
+class Player(InlineJobs):
     """A worker, its connection, and the runner of its jobs. Mutable."""
 
     worker: Worker
 
-    def __init__(self, line: Line, role: str, build: Callable[..., Worker], options: dict[str, Any]) -> None:
+    def __init__(
+        self, line: PlayerConnection, role: str, build: Callable[..., Worker], options: dict[str, Any]
+    ) -> None:
         self.line, self.role, self.build, self.options = line, role, build, options
         self.conduct = Conduct()
         self.gas = 0
@@ -269,7 +271,7 @@ class Player(AtOnce):
         )
 
 
-class CountingJournal(EventLog):
+class NotifyingEventLog(EventLog):
     """A journal that also tells a player of each event."""
 
     def __init__(self, player: Player) -> None:
@@ -279,3 +281,8 @@ class CountingJournal(EventLog):
     def event(self, name: str, **fields: Field) -> None:
         self._player.count(name, fields)
         super().event(name, **fields)
+
+
+# The names in releases up to 0.4.0.
+Line = PlayerConnection
+CountingJournal = NotifyingEventLog

@@ -82,7 +82,7 @@ def _widen(count: int) -> tuple[Program, Program]:
 
 
 @dataclass(frozen=True)
-class Tiny:
+class TinyTask:
     """A task and everything that its submitter holds."""
 
     spec: TaskSpec
@@ -160,7 +160,7 @@ def _samples() -> tuple[Tensors, DataSource]:
     return fields, DataSource(data_tree_of(fields, layout).root, SAMPLES, layout, bytes(32), BATCH)
 
 
-def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
+def build_task(plan: TaskPlan, start: Tensors) -> TinyTask:
     """Return the task of a plan. ``start`` is the state in which its base ended, or else the weights that it brings."""
     training, first = _widen(plan.tensors - 1) if plan.tensors > 1 else (plan.program, START)
     init = _checked(RESUME if start else first)
@@ -191,7 +191,7 @@ def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
         price_limit=plan.limit,
         training_blocks=plan.training_blocks,
     )
-    return Tiny(spec, program, init, Inputs(fields, scalars))
+    return TinyTask(spec, program, init, Inputs(fields, scalars))
 
 
 class Order(NamedTuple):
@@ -234,7 +234,7 @@ def build_order(
     rules: Rules,
     state: State,
     submitter: str,
-    tiny: Tiny,
+    tiny: TinyTask,
     start: Tensors,
     readers: Sequence[str] = (),
     options: tasks.Options = tasks.NO_OPTIONS,
@@ -262,3 +262,7 @@ def build_order(
     if rules.blobs.is_on(state):
         calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))
+
+
+Tiny = TinyTask
+"""The name in releases up to 0.4.0."""

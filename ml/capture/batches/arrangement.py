@@ -20,7 +20,7 @@ from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sample_fields import Array, build_fields
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import epoch_order
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.vm.job import DataSource
 
@@ -105,7 +105,7 @@ def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangemen
     sample = as_samples(first)
     count = len(steps) * size
     order = epoch_order(DataSource(RECORDED_ORDER, count, (), RECORDED_ORDER, size), 0)
-    stored = {name: room_for((count, *array.shape[1:]), array.dtype) for name, array in sample.fields.items()}
+    stored = {name: allocate_array((count, *array.shape[1:]), array.dtype) for name, array in sample.fields.items()}
     with stage("storing the batches", len(steps), "batches") as advance:
         for step, make in enumerate(makers):
             indices = order[step * size : (step + 1) * size]

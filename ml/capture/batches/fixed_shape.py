@@ -35,7 +35,7 @@ from solvent.ml.training.datasets.errors import DataMalformed
 NOTABLE = 0.25
 """The share of padding in samples of a fixed shape above which the price mentions it."""
 PLAIN = "{:.0%} of the tokens are padding, which costs as much as text."
-MOST_EXCESS = 1.5
+MAX_EXCESS = 1.5
 """The cost of the steps, relative to the recorded batches, above which truncation is advised."""
 ADVISED_QUANTILE = 0.95
 """The quantile of the batches' lengths that is advised as ``max_length``."""
@@ -110,7 +110,7 @@ def _note_outliers(arranged: Arrangement, model: nn.Module) -> Arrangement:
     ratio = arranged_cost / recorded_cost
     lengths = [shape[-1] for shape in shapes]
     advised = int(np.quantile(lengths, ADVISED_QUANTILE, method="lower"))
-    if ratio <= MOST_EXCESS or advised == max(lengths):
+    if ratio <= MAX_EXCESS or advised == max(lengths):
         return arranged
     note = OUTLIERS.format(ratio=ratio, advised=advised, share=1 - ADVISED_QUANTILE)
     return replace(arranged, notes=(*arranged.notes, note))
@@ -282,4 +282,8 @@ def measure_tokens(fields: Fields, shapes: Mapping[str, Shape]) -> tuple[int, in
 
 
 USUAL = ADVISED_QUANTILE
+"""The name in releases up to 0.4.0."""
+
+
+MOST_EXCESS = MAX_EXCESS
 """The name in releases up to 0.4.0."""

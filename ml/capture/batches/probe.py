@@ -20,11 +20,11 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from solvent.ml.capture.batches.arrangement import Fields
 from solvent.ml.capture.devices import on_cpu
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Training, putting_back
-from solvent.ml.capture.trace.eager_step import unheard
+from solvent.ml.capture.trace.eager import Training, restoring_state
+from solvent.ml.capture.trace.eager_step import suppressing_output
 from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.objective import Objective
-from solvent.ml.capture.trace.wrappers import seeing_through
+from solvent.ml.capture.trace.wrappers import disabling_wrappers
 from solvent.ml.samples.recording import Recording
 
 BatchLoss = Callable[[nn.Module, dict[str, Any]], Tensor]
@@ -55,7 +55,7 @@ class Probe:
             return np.zeros(1)
         trained = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
         try:
-            with torch.enable_grad(), SameDraws():
+            with torch.enable_grad(), ConstantRandomFloats():
                 loss = self.loss(self.model, self.recording.as_given(fields)).reshape(())
             gradients = torch.autograd.grad(loss, trained, allow_unused=True)
         except Exception:
@@ -101,17 +101,17 @@ def probing(
     """Yield a probe of the model as the capture sees it. The user's objects are restored afterwards."""
     with (
         on_cpu(model, loss),
-        seeing_through() as unwrapping,
+        disabling_wrappers() as unwrapping,
         as_float32((model, optimizer), unwrapping) as has_weights,
-        putting_back(Training(model, Objective(loss, (), ()), optimizer)),
+        restoring_state(Training(model, Objective(loss, (), ()), optimizer)),
         training_mode(model),
-        unheard(),
+        suppressing_output(),
         warnings.catch_warnings(action="ignore"),
     ):
         yield Probe(model, loss, recording, has_weights)
 
 
-class SameDraws(TorchDispatchMode):
+class ConstantRandomFloats(TorchDispatchMode):
     """Makes every random float a half, so that dropout and noise do not depend on a batch's shape."""
 
     def __init__(self) -> None:
@@ -123,3 +123,7 @@ class SameDraws(TorchDispatchMode):
         if is_drawn and result.is_floating_point():
             return result.fill_(0.5)
         return result
+
+
+SameDraws = ConstantRandomFloats
+"""The name in releases up to 0.4.0."""

@@ -20,12 +20,12 @@ from torch import Tensor
 from torch.nn.utils import clip_grad
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from solvent.ml.capture.batches.probe import SameDraws, agree, sample_outcome
+from solvent.ml.capture.batches.probe import ConstantRandomFloats, agree, sample_outcome
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, putting_back
-from solvent.ml.capture.trace.eager_step import Loop, answering_steps, unheard
+from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, restoring_state
+from solvent.ml.capture.trace.eager_step import Loop, answering_steps, suppressing_output
 from solvent.ml.capture.trace.objective import Argument, Objective
-from solvent.ml.capture.trace.side_effects import AsTraced
+from solvent.ml.capture.trace.side_effects import TraceableSideEffects
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.updates import ACCUMULATED
 from solvent.runtime.codec import encode, replace
@@ -49,7 +49,7 @@ class _FirstPart(Objective):
 
         assert self.loss is not None
         try:
-            with mock.patch.object(torch.autograd, "backward", stop), AsTraced({}), unheard():
+            with mock.patch.object(torch.autograd, "backward", stop), TraceableSideEffects({}), suppressing_output():
                 self.loss(batch)
         except _Stopped as stopped:
             loss: Tensor = stopped.args[0]
@@ -144,7 +144,13 @@ def split_step(loop: Loop, data: Dataset, batch_size: int) -> Training | None:
         rows = np.random.default_rng(seed).integers(0, len(data), batch_size)
         observer = _StepObserver(trained)
         batch = data.take(rows).fields
-        with putting_back(loop), training_mode(loop.model), SameDraws(), torch.enable_grad(), unheard():
+        with (
+            restoring_state(loop),
+            training_mode(loop.model),
+            ConstantRandomFloats(),
+            torch.enable_grad(),
+            suppressing_output(),
+        ):
             with observer.watching(loop):
                 run(as_tensors(batch))
             total_loss = sum(observer.losses)

@@ -13,7 +13,14 @@ from torch.utils.data import DataLoader
 from solvent.ml.capture.batches.arrangement import Arrangement, BatchObjective, Fields, count_rows
 from solvent.ml.capture.batches.fixed_shape import arrange, arrange_unchecked
 from solvent.ml.capture.batches.packing import without_cache
-from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, CustomStep, Given, Supervised, TrainingConfig, validate_sizes
+from solvent.ml.capture.config import (
+    DEFAULT_BATCH_SIZE,
+    CustomStep,
+    OriginalData,
+    Supervised,
+    TrainingConfig,
+    validate_sizes,
+)
 from solvent.ml.capture.trace.eager import Training, as_tensors
 from solvent.ml.capture.trace.objective import Preprocess, find_objective
 from solvent.ml.capture.trace.wrappers import unwrap
@@ -22,7 +29,7 @@ from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.samples.loaders import find_loader, record_loader
 from solvent.ml.samples.recording import Recording, seeded
 from solvent.ml.samples.sample_fields import build_fields
-from solvent.ml.samples.sources import TaskFileError, agreeing, as_dataset, split_source
+from solvent.ml.samples.sources import TaskFileError, as_dataset, require_same_fields, split_source
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.large_arrays import GrowingArray
 
@@ -34,7 +41,7 @@ class Recorded:
     recording: Recording
     epoch: int
     held_out: Recording | Dataset | None
-    given: Given
+    given: OriginalData
 
     @property
     def steps(self) -> int:
@@ -68,7 +75,7 @@ class Recorded:
             if arranged.is_packed or arranged.scalars or arranged.is_whole:
                 objective = BatchObjective.of(without_cache(loss) if arranged.is_packed else loss, arranged)
                 trainer = replace(trainer, loss=objective)
-        train, test = agreeing(arranged.data, _as_test(arranged, held_out))
+        train, test = require_same_fields(arranged.data, _as_test(arranged, held_out))
         return TrainingConfig(
             trainer=trainer,
             train=train,
@@ -104,7 +111,7 @@ def record_source(
         raise TaskFileError(
             f"the batch size is set to {batch_size}, but the loader's sampler makes batches of {rows}: set it there"
         )
-    return Recorded(recording, epoch, _load_held_out(test, seed), Given(loader, seed))
+    return Recorded(recording, epoch, _load_held_out(test, seed), OriginalData(loader, seed))
 
 
 def _load_held_out(source: Any, seed: int) -> Recording | Dataset | None:

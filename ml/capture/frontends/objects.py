@@ -12,7 +12,7 @@ import torch
 from torch import nn
 from torch.optim.lr_scheduler import LRScheduler
 
-from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, Given, Supervised, TrainingConfig
+from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, OriginalData, Supervised, TrainingConfig
 from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.optim.schedules import choose_interval
 from solvent.ml.capture.trace.objective import Loss
@@ -87,7 +87,7 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
         test=test,
         steps=steps,
         batch_size=batch_size,
-        given=Given(split_source(source)[0]),
+        given=OriginalData(split_source(source)[0]),
         interval=choose_interval(schedule_interval, epochs or 0, steps, steps_per_epoch),
         **settings,
     )

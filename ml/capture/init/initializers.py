@@ -25,18 +25,18 @@ from solvent.ml.capture.init.distributions import Normal as Normal
 from solvent.ml.capture.init.distributions import Uniform as Uniform
 from solvent.ml.capture.init.distributions import normal_of as normal_of
 from solvent.ml.capture.init.provenance import Origin, origin_of, was_zeroed
-from solvent.ml.capture.init.rng_replay import Wanted, find_replayed
+from solvent.ml.capture.init.rng_replay import DrawnTensor, find_replayed
 from solvent.ml.capture.trace.lazy_weights import (
     is_unknown,
 )
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import SolventError
 
-MOST_LISTED = 256
+MAX_EMBEDDED = 256
 """The most elements of a tensor that the init program embeds."""
-MOST_LISTED_TOGETHER = 1024
+MAX_EMBEDDED_TOTAL = 1024
 """The most elements of all embedded tensors. Above it, all of them are uploaded."""
-MOST_ZERO_ROWS = 64
+MAX_ZERO_ROWS = 64
 """Rows of zeros that are kept in a drawn tensor: an embedding has one for padding."""
 
 Emit = Callable[[Builder], Ref]
@@ -47,16 +47,16 @@ class UnsupportedInitialiser(SolventError):
 
 
 @dataclass(frozen=True)
-class Beginning:
+class InitPlan:
     """How a model is initialised: the init program makes some tensors, and reads the uploaded (``brought``) ones."""
 
     made: Mapping[str, Emit]
     brought: tuple[str, ...]
 
 
-def find_beginning(
+def plan_init(
     model: nn.Module, tensors: Mapping[str, Tensor], explicit: Mapping[str, Draw], frozen: Collection[str] = ()
-) -> Beginning:
+) -> InitPlan:
     """Decide how each parameter and buffer is initialised. ``explicit`` has explicit distributions by name.
 
     The ``frozen`` tensors keep their values. Tensors whose values are unknown, from the meta device, count as
@@ -73,8 +73,8 @@ def find_beginning(
     made |= _draw_anew({name: rest[name] for name in rest if name not in frozen}, _find_origins(model, rest))
     kept = {name: tensor for name, tensor in rest.items() if name not in made}
     if not unknown and _is_short(kept.values()):
-        return Beginning(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())
-    return Beginning(made, tuple(sorted({*kept, *unknown})))
+        return InitPlan(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())
+    return InitPlan(made, tuple(sorted({*kept, *unknown})))
 
 
 def list_fresh(model: nn.Module) -> list[str]:
@@ -87,7 +87,7 @@ def list_fresh(model: nn.Module) -> list[str]:
 
 def _is_short(kept: Collection[Tensor]) -> bool:
     sizes = [tensor.numel() for tensor in kept]
-    is_listable = all(size <= MOST_LISTED for size in sizes) and sum(sizes) <= MOST_LISTED_TOGETHER
+    is_listable = all(size <= MAX_EMBEDDED for size in sizes) and sum(sizes) <= MAX_EMBEDDED_TOTAL
     return is_listable and all(tensor.dtype != torch.uint8 for tensor in kept)
 
 
@@ -127,7 +127,7 @@ def _may_redraw(tensor: Tensor, origin: Origin) -> bool:
         return False
     rows, others = _split_rows(tensor)
     has_holes = was_zeroed(origin) and int((others == 0).sum()) > others.numel() // 100_000
-    return len(rows) <= MOST_ZERO_ROWS and not has_holes and origin.draw.fits(others)
+    return len(rows) <= MAX_ZERO_ROWS and not has_holes and origin.draw.fits(others)
 
 
 def _split_rows(tensor: Tensor) -> tuple[list[int], Tensor]:
@@ -170,7 +170,7 @@ def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Dra
 
     If any layer has other weights, there are none: trained weights depend on the rest, even on unchanged layers.
     """
-    wanted = dict[str, Wanted]()
+    wanted = dict[str, DrawnTensor]()
     for name, tensor in unseen.items():
         owner, _, kind = name.rpartition(".")
         layer = model.get_submodule(owner)
@@ -179,7 +179,7 @@ def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Dra
             continue
         if not (tensor.dtype == torch.float32 and _is_as_made(layer, tensor) and draw.fits(_split_rows(tensor)[1])):
             return {}
-        wanted[name] = Wanted(tensor, draw, getattr(layer, "padding_idx", None))
+        wanted[name] = DrawnTensor(tensor, draw, getattr(layer, "padding_idx", None))
     replayed = find_replayed(wanted)
     others = {_start(tensor) for name, tensor in unseen.items() if name not in replayed}
     if any(_start(drawn.tensor) in others and (name in replayed or drawn.marks) for name, drawn in wanted.items()):
@@ -281,3 +281,11 @@ def _emit_triangle(tensor: Tensor, shift: int, lower: bool, builder: Builder) ->
     inside = builder.emit("equal", [outside, builder.emit("iota", (), (0, 0, 1))])
     result = builder.emit("cast", [inside], [0]) if tensor.dtype == torch.float32 else inside
     return builder.materialise(builder.expand(result, tuple(tensor.shape)))
+
+
+# The names in releases up to 0.4.0.
+Beginning = InitPlan
+find_beginning = plan_init
+MOST_LISTED = MAX_EMBEDDED
+MOST_LISTED_TOGETHER = MAX_EMBEDDED_TOTAL
+MOST_ZERO_ROWS = MAX_ZERO_ROWS

@@ -36,7 +36,7 @@ While a weak reference to a storage exists, no other storage gets its address.
 """
 _ZEROED: WeakSet[Origin] = WeakSet()
 """Mutable: the origins that were partly zeroed later."""
-MOST_NOTED = 20_000
+MAX_NOTED = 20_000
 """The number of entries above which those of freed tensors are pruned."""
 
 
@@ -121,7 +121,7 @@ def _place(tensor: Tensor) -> int:
 def _note(tensor: Tensor, origin: Origin) -> None:
     if tensor.layout != torch.strided:
         return
-    if len(_NOTED) > MOST_NOTED:
+    if len(_NOTED) > MAX_NOTED:
         gone = [place for place, (storage, _) in _NOTED.items() if storage.expired()]  # type: ignore[no-untyped-call]
         for place in gone:
             del _NOTED[place]
@@ -181,3 +181,7 @@ def _factor(argument: Any) -> float:
     if isinstance(argument, Tensor):
         return float(argument) if argument.numel() == 1 else 0.0
     return float(argument)
+
+
+MOST_NOTED = MAX_NOTED
+"""The name in releases up to 0.4.0."""

@@ -17,7 +17,7 @@ from torch import Tensor
 
 from solvent.ml.capture.init.distributions import Draw, Uniform
 
-PIECE, MOST_PIECES = 1 << 19, 512
+PIECE, MAX_PIECES = 1 << 19, 512
 """The size and number of the stream's pieces that are searched: enough for 268 million weights."""
 BLOCK = 16
 """PyTorch's Box-Muller block size. Values i and i + 8 are a pair, whose radius comes from value i."""
@@ -27,7 +27,7 @@ NEXT = 4
 """The number of values that identify the generator's position."""
 
 
-class Wanted(NamedTuple):
+class DrawnTensor(NamedTuple):
     """A tensor, and how it would have been drawn. Its ``padding`` row was set to zero afterwards."""
 
     tensor: Tensor
@@ -65,7 +65,7 @@ class Wanted(NamedTuple):
         return torch.equal(again, self.tensor.detach())
 
 
-def find_replayed(wanted: Mapping[str, Wanted]) -> set[str]:
+def find_replayed(wanted: Mapping[str, DrawnTensor]) -> set[str]:
     """Return the names of the tensors that the generator drew.
 
     A tensor without marks, such as a single bias, is looked for directly after the others.
@@ -106,7 +106,7 @@ def _replay() -> Iterator[tuple[torch.Generator, Tensor]]:
     """Yield the stream so far in pieces that overlap by `NEXT` values, each with a generator at its start."""
     coming = _take(NEXT, torch.default_generator.clone_state())
     generator = torch.Generator().manual_seed(torch.initial_seed())
-    for _ in range(MOST_PIECES):
+    for _ in range(MAX_PIECES):
         start = generator.clone_state()
         numbers = torch.cat([_take(PIECE, generator), _take(NEXT, generator.clone_state())])
         yield start, numbers
@@ -117,3 +117,8 @@ def _replay() -> Iterator[tuple[torch.Generator, Tensor]]:
 
 def _take(count: int, generator: torch.Generator) -> Tensor:
     return torch.rand(count, generator=generator, dtype=torch.float32)
+
+
+# The names in releases up to 0.4.0.
+Wanted = DrawnTensor
+MOST_PIECES = MAX_PIECES

@@ -7,7 +7,7 @@ from typing import Any
 from solvent.ml.capture.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose
-from solvent.ml.capture.lowering.indexing import MOST_COMPARED, take_rows
+from solvent.ml.capture.lowering.indexing import MAX_COMPARED, take_rows
 from solvent.ml.capture.lowering.sums import sum_over
 
 SUM, MEAN, LARGEST = 0, 1, 2
@@ -69,7 +69,7 @@ def _largest(builder: Builder, table: Ref, index: Ref, bags: Ref, count: int) ->
     places, width = builder.shape(index)[0], builder.shape(table)[1]
     compared = count * places * width
     require(
-        compared <= MOST_COMPARED, f"mode='max' over {places:,} rows in {count:,} bags is too large; use mode='mean'"
+        compared <= MAX_COMPARED, f"mode='max' over {places:,} rows in {count:,} bags is too large; use mode='mean'"
     )
     numbers = builder.reshape(builder.emit("iota", (), (0, 1, count)), (count, 1, 1))
     is_own = builder.emit("equal", [builder.reshape(bags, (1, 1, places)), numbers])

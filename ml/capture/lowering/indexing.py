@@ -14,7 +14,7 @@ from solvent.ml.capture.lowering.sums import matrix, sum_over
 from solvent.ml.exact.views import contiguous_strides
 from solvent.runtime.commitments import element_count
 
-MOST_SELECTED = 64
+MAX_SELECTED = 64
 """Elements of a row that may be chosen or replaced by index: each takes some nodes of the program."""
 
 
@@ -203,7 +203,7 @@ def _put_where(builder: Builder, node: Application) -> Ref:
     return builder.emit("select", [mask, builder.reshape(values, ()), source])
 
 
-MOST_COMPARED = 1 << 28
+MAX_COMPARED = 1 << 28
 """The limit of table rows times assigned rows: each pair is compared."""
 
 
@@ -211,7 +211,7 @@ def put_rows(builder: Builder, table: Ref, index: Ref, rows: Ref) -> Ref:
     """Replace rows of a matrix. For a repeated index, the last row wins."""
     places, (height, width) = element_count(builder.shape(index)), builder.shape(table)
     require(
-        places * height <= MOST_COMPARED,
+        places * height <= MAX_COMPARED,
         f"index assignment of {places:,} rows into {height:,} rows is too large; use torch.where or index_add",
     )
     wanted = builder.reshape(builder.emit("iota", (), (0, 1, height)), (height, 1))
@@ -347,7 +347,7 @@ def scatter(builder: Builder, node: Application) -> Ref:
     fits = all(size == other for at, (size, other) in enumerate(zip(wide, shape, strict=True)) if at != axis)
     if isinstance(values, Ref):
         fits = fits and builder.shape(values) == wide
-    if count > MOST_SELECTED or not fits:
+    if count > MAX_SELECTED or not fits:
         return _scatter_many(builder, node)
     column = along(builder, shape, axis)
     for number in range(count):
@@ -381,3 +381,8 @@ def along(builder: Builder, shape: Shape, axis: int) -> Ref:
     return builder.reshape(
         builder.emit("iota", (), (0, 1, shape[axis])), (shape[axis], *(1,) * (len(shape) - axis - 1))
     )
+
+
+# The names in releases up to 0.4.0.
+MOST_SELECTED = MAX_SELECTED
+MOST_COMPARED = MAX_COMPARED

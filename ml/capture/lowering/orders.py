@@ -6,11 +6,11 @@ from typing import Any
 
 from solvent.ml.capture.builder import Builder, Ref, join
 from solvent.ml.capture.lowering.base import Application, first, lowers, require
-from solvent.ml.capture.lowering.indexing import MOST_SELECTED, along, places_of, take_rows
+from solvent.ml.capture.lowering.indexing import MAX_SELECTED, along, places_of, take_rows
 from solvent.ml.capture.lowering.sums import matrix, sum_over
 from solvent.runtime.commitments import element_count
 
-MOST_PAIRS = 1 << 28
+MAX_PAIRS = 1 << 28
 """Pairs of elements of the same row that a sort compares."""
 
 
@@ -23,7 +23,7 @@ def sort(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     descending = node.args[at + 1] if len(node.args) > at + 1 else node.kwargs.get("descending", False)
     size = shape[axis]
     pairs = element_count(shape) * size
-    require(pairs <= MOST_PAIRS, f"this sort compares {pairs:,} pairs, and the limit is {MOST_PAIRS:,}; use topk")
+    require(pairs <= MAX_PAIRS, f"this sort compares {pairs:,} pairs, and the limit is {MAX_PAIRS:,}; use topk")
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     rows = builder.materialise(builder.permute(source, last))
     lying, standing = (builder.reshape(rows, (*builder.shape(rows)[:-1], *pair)) for pair in ((1, size), (size, 1)))
@@ -64,7 +64,7 @@ def largest_few(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     shape = builder.shape(source)
     axis = node.argument(2, "dim", -1) % len(shape)
     descending = node.argument(3, "largest", True)
-    require(count <= MOST_SELECTED, f"topk with k={count} exceeds the limit of {MOST_SELECTED}")
+    require(count <= MAX_SELECTED, f"topk with k={count} exceeds the limit of {MAX_SELECTED}")
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     rows = builder.permute(source if descending else builder.emit("neg", [source]), last)
     column, lowest, free = along(builder, (shape[axis],), 0), builder.constant(float("-inf")), None
@@ -84,3 +84,7 @@ def largest_few(builder: Builder, node: Application) -> tuple[Ref, Ref]:
         columns = [builder.reshape(part, (*builder.shape(part), 1)) for part in parts]
         joined.append(builder.permute(join(builder, columns, len(shape) - 1), back))
     return joined[0], joined[1]
+
+
+MOST_PAIRS = MAX_PAIRS
+"""The name in releases up to 0.4.0."""

@@ -70,7 +70,7 @@ def _bounds(node: Application) -> tuple[float, float]:
     return float((*bounds, 0.0)[0]), float((*bounds, 0.0, 1.0)[1] if len(bounds) != 1 else 1.0)
 
 
-MOST_NUMBERS = 1 << 24
+MAX_INTEGER_RANGE = 1 << 24
 """Random integers come from a float with 24 random bits."""
 
 
@@ -80,8 +80,13 @@ def random_integers(builder: Builder, node: Application) -> Ref:
     *lowest, high = (number for number in node.args if isinstance(number, int))
     low = lowest[0] if lowest else 0
     require(
-        high - low <= MOST_NUMBERS, f"a range of {high - low:,} random integers exceeds the limit of {MOST_NUMBERS:,}"
+        high - low <= MAX_INTEGER_RANGE,
+        f"a range of {high - low:,} random integers exceeds the limit of {MAX_INTEGER_RANGE:,}",
     )
     drawn = builder.emit("cast", [builder.uniform(0.0, float(high - low), node.shape)], [1])
     drawn = builder.emit("add", [drawn, integer(builder, low)])
     return builder.emit("cast", [drawn], [0]) if node.dtype == torch.float32 else drawn
+
+
+MOST_NUMBERS = MAX_INTEGER_RANGE
+"""The name in releases up to 0.4.0."""

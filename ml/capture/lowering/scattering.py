@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.ml.capture.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.base import Application, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose
-from solvent.ml.capture.lowering.indexing import MOST_COMPARED, places_of, take_rows
+from solvent.ml.capture.lowering.indexing import MAX_COMPARED, places_of, take_rows
 from solvent.ml.capture.lowering.sums import multiply_all, running_sum, sum_over
 from solvent.runtime.commitments import element_count
 
@@ -60,7 +60,7 @@ def _compare(builder: Builder, source: Ref, axis: int, index: Ref, values: Ref, 
         f"{how} by index needs float values, and an index that matches the input in all other dimensions",
     )
     pairs = element_count(wide) * shape[axis]
-    require(pairs <= MOST_COMPARED, f"{how} by index compares {pairs:,} pairs, and the limit is {MOST_COMPARED:,}")
+    require(pairs <= MAX_COMPARED, f"{how} by index compares {pairs:,} pairs, and the limit is {MAX_COMPARED:,}")
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     index, values = (_before_last(builder, builder.permute(operand, last)) for operand in (index, values))
     numbers = builder.reshape(builder.emit("iota", (), (0, 1, shape[axis])), (shape[axis], 1))

@@ -12,7 +12,7 @@ from solvent.ml.exact.views import View, covers
 from solvent.runtime.commitments import element_count
 from solvent.runtime.vm.opcodes import Opcode
 
-MOST_TAPS = 64
+MAX_TAPS = 64
 """Elements of a window whose gradients are added one by one."""
 
 
@@ -138,7 +138,7 @@ def windows_backward(builder: Builder, node: Application) -> Ref:
     gradient, shape, axis, size, step = node.args
     axis, last = axis % len(shape), len(shape)
     count = builder.shape(gradient)[axis]
-    require(size <= MOST_TAPS, f"the gradient of unfold with size {size} exceeds the limit of {MOST_TAPS}")
+    require(size <= MAX_TAPS, f"the gradient of unfold with size {size} exceeds the limit of {MAX_TAPS}")
     summed: Ref | None = None
     for place in range(size):
         part = builder.seen(gradient, builder.view(gradient).slice(last, place, 1).drop(last))
@@ -392,3 +392,7 @@ def arange(builder: Builder, node: Application) -> Ref:
 def empty(builder: Builder, node: Application) -> Ref:
     """Memory that is about to be written."""
     return constant(builder, node, 0)
+
+
+MOST_TAPS = MAX_TAPS
+"""The name in releases up to 0.4.0."""

@@ -11,36 +11,42 @@ from typing import NamedTuple
 from torch import Tensor
 
 
-class Carried(NamedTuple):
+class ParameterState(NamedTuple):
     """A parameter's number of earlier updates, and the optimizer's tensors for it by their prefix in a state."""
 
     updates: int = 0
     tensors: Mapping[str, Tensor] = MappingProxyType({})
 
 
-_CARRIED = ContextVar[Mapping[str, Carried]]("carried", default=MappingProxyType({}))
+_INITIAL_STATE = ContextVar[Mapping[str, ParameterState]]("carried", default=MappingProxyType({}))
 
 
 @contextmanager
-def carrying(parameters: Mapping[str, Carried]) -> Iterator[None]:
+def using_optimizer_state(parameters: Mapping[str, ParameterState]) -> Iterator[None]:
     """Capture in this block with the optimizer state of these parameters, by name.
 
     Step scalars, such as Adam's bias corrections, continue from the earlier updates. The init program reads the
     tensors as uploads.
     """
-    token = _CARRIED.set(parameters)
+    token = _INITIAL_STATE.set(parameters)
     try:
         yield
     finally:
-        _CARRIED.reset(token)
+        _INITIAL_STATE.reset(token)
 
 
-def get_carried(parameter: str) -> Carried:
+def get_parameter_state(parameter: str) -> ParameterState:
     """Return the optimizer state with which the parameter of this name starts."""
-    return _CARRIED.get().get(parameter, Carried())
+    return _INITIAL_STATE.get().get(parameter, ParameterState())
 
 
 def get_moment(name: str) -> Tensor | None:
     """Return the carried tensor with this name in the state, such as ``mean.weight``."""
     prefix, _, parameter = name.partition(".")
-    return get_carried(parameter).tensors.get(prefix)
+    return get_parameter_state(parameter).tensors.get(prefix)
+
+
+# The names in releases up to 0.4.0.
+Carried = ParameterState
+carrying = using_optimizer_state
+get_carried = get_parameter_state

@@ -16,7 +16,7 @@ from torch import nn
 
 from solvent.ml.capture.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.sums import total
-from solvent.ml.capture.optim.initial_state import get_carried
+from solvent.ml.capture.optim.initial_state import get_parameter_state
 from solvent.ml.capture.optim.updates import DEFINITIONS, MOMENTUM, Columns, Group, momentum_of, with_momentum
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operators_map import MAX_INPUTS
@@ -143,12 +143,12 @@ def read_groups(
         names = [
             name for name, parameter in model.named_parameters() if id(parameter) in owned and parameter.requires_grad
         ]
-        for done in sorted({get_carried(name).updates for name in names}):
+        for done in sorted({get_parameter_state(name).updates for name in names}):
             group_options = (
                 dict(options) if momenta is None else with_momentum(options, np.array([row[place] for row in momenta]))
             )
             group = _read_group(type(optimizer), group_options, course, columns, updates[1], done)
-            yield from ((name, group) for name in names if get_carried(name).updates == done)
+            yield from ((name, group) for name in names if get_parameter_state(name).updates == done)
 
 
 def join_optimizers(

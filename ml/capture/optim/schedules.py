@@ -54,7 +54,7 @@ def choose_interval(requested: str | None, epochs: float, steps: int, epoch: int
 
 
 @dataclass
-class Course:
+class RecordedSchedule:
     """The rates and momenta of one optimizer's groups at each update. Mutable while it is recorded."""
 
     rates: list[Row]
@@ -101,7 +101,7 @@ def run_schedules(
     order: Sequence[Any],
     steps: int,
     interval: Interval = EVERY_STEP,
-) -> list[Course]:
+) -> list[RecordedSchedule]:
     """Return the course of each optimizer. ``order`` lists the optimizers and schedulers that a step calls. There are
     no gradients yet, so that the optimizers' own steps do nothing. Schedulers step once in an ``interval`` of steps."""
     for scheduler in schedulers:
@@ -113,7 +113,7 @@ def run_schedules(
             )
         if not interval.is_said:
             _refuse_lengths(scheduler, steps, interval.epochs)
-    with PythonState(schedulers).putting_back():
+    with PythonState(schedulers).restoring():
         courses = _record(schedulers, optimizers, order, steps, interval.steps)
     for scheduler in () if interval.is_said else schedulers:
         for optimizer, course in zip(optimizers, courses, strict=True):
@@ -128,8 +128,8 @@ def _record(
     order: Sequence[Any],
     steps: int,
     interval: Fraction,
-) -> list[Course]:
-    courses = [Course([], []) for _ in optimizers]
+) -> list[RecordedSchedule]:
+    courses = [RecordedSchedule([], []) for _ in optimizers]
     by_optimizer = {id(optimizer): course for optimizer, course in zip(optimizers, courses, strict=True)}
     before = [_fixed(optimizer) for optimizer in optimizers]
     for number in range(1, steps + 1):
@@ -186,3 +186,7 @@ def refuse_epochs(name: str, rates: Sequence[float]) -> None:
             f"{name} keeps the learning rate below a tenth of its peak after {last} of {len(rates)} steps; it is "
             f"stepped after every step, so specify its lengths in steps. {BY_EPOCH}"
         )
+
+
+Course = RecordedSchedule
+"""The name in releases up to 0.4.0."""

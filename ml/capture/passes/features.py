@@ -17,10 +17,10 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.passes.local_layers import (
     Batch,
-    Reached,
-    Rest,
-    gives,
+    FirstPartDone,
+    RemoteTraining,
     leaving_out,
+    reproduces_output,
     run_until,
     send_through,
     take_rows,
@@ -32,9 +32,9 @@ from solvent.ml.training.bundle import FEATURES_FIELD
 from solvent.ml.training.datasets.data import Dataset
 
 
-def keep_at_home(
+def extract_features_locally(
     model: nn.Module, loss: Loss | None, objective: Objective, data: tuple[Dataset, Dataset], first: Any
-) -> Rest:
+) -> RemoteTraining:
     """Run the ``first`` part of a model over all samples. Raises `TaskFileError` if it cannot be split off."""
     names = _find(model, first)
     last, parts = model.get_submodule(names[-1]), {name: model.get_submodule(name) for name in names}
@@ -46,7 +46,7 @@ def keep_at_home(
             whole = objective.output(model, take_rows(data[0]))
         with leaving_out(model, parts):
             rest = find_objective(model, loss, list(train.fields), None, objective.types)
-            if not gives(rest, model, take_rows(train), whole):
+            if not reproduces_output(rest, model, take_rows(train), whole):
                 raise TaskFileError(
                     f"cannot run {names[-1]!r} locally, because forward() also uses its input elsewhere; pass the "
                     "input only to the module that FEATURES names"
@@ -58,7 +58,7 @@ def keep_at_home(
     )
     weights = {f"{name}.{key}": value for name, part in parts.items() for key, value in part.state_dict().items()}
     home = {name: value.detach().cpu().contiguous().numpy() for name, value in weights.items()}
-    return Rest(model, rest, train, test, home, note, parts)
+    return RemoteTraining(model, rest, train, test, home, note, parts)
 
 
 def find_first_part(model: nn.Module, first: Any) -> list[str]:
@@ -85,9 +85,13 @@ def _output_of(last: nn.Module, run: Callable[[Batch], Any], batch: Batch) -> Te
 
     def note(_: nn.Module, __: Any, output: Any) -> None:
         seen.append(output)
-        raise Reached
+        raise FirstPartDone
 
     run_until(last.register_forward_hook(note), partial(run, batch))
     if not seen or not isinstance(seen[0], Tensor) or not seen[0].is_floating_point():
         raise TaskFileError("the module that FEATURES names must return one float tensor in every forward pass")
     return seen[0].to(torch.float32)
+
+
+keep_at_home = extract_features_locally
+"""The name in releases up to 0.4.0."""

@@ -92,7 +92,7 @@ Operand = int | Constant
 
 
 @dataclass
-class Line:
+class FusedKernel:
     """A fused kernel under construction. Mutable."""
 
     steps: list[tuple[Opcode, tuple[Operand, ...]]]
@@ -116,16 +116,16 @@ class Line:
             wide = broadcast_shape(wide, types[value].shape)
         return bool(self.values) and wide == shape
 
-    def with_inlined(self, value: int, other: Line) -> Line:
+    def with_inlined(self, value: int, other: FusedKernel) -> FusedKernel:
         """This line with another one, which computes ``value``, before it."""
         shift = len(other.steps)
         moved = [
             (opcode, tuple(_moved(operand, shift, value) for operand in operands)) for opcode, operands in self.steps
         ]
-        return Line([*other.steps, *moved])
+        return FusedKernel([*other.steps, *moved])
 
-    def with_constant(self, value: int, bits: int) -> Line:
-        return Line(
+    def with_constant(self, value: int, bits: int) -> FusedKernel:
+        return FusedKernel(
             [(opcode, tuple(("bits", bits) if o == value else o for o in operands)) for opcode, operands in self.steps]
         )
 
@@ -160,7 +160,7 @@ def fuse(draft: Draft) -> None:
             uses[value] = uses.get(value, 0) + 1
     nodes = list(draft.nodes)
     producers = {value: index for index in range(len(nodes)) for value in draft.outputs(index)}
-    lines: dict[int, Line] = {}
+    lines: dict[int, FusedKernel] = {}
     for index, node in enumerate(nodes):
         line = None if node is None else _line_of(node, draft.types)
         if node is None or line is None:
@@ -188,28 +188,30 @@ def fuse(draft: Draft) -> None:
     draft.keep_only(draft.wanted)
 
 
-def _line_of(node: Node, types: Sequence[TensorType]) -> Line | None:
+def _line_of(node: Node, types: Sequence[TensorType]) -> FusedKernel | None:
     """A node as a line, or None where it is not element-wise or has several outputs."""
     kinds = [types[value].dtype for value in node.inputs]
     if node.op == "map":
         line = decode_line(node.attributes, tuple(types[value] for value in node.inputs))
         if len(line.outputs) > 1:
             return None
-        return Line([(opcode, tuple(_operand(node, line.constants, s) for s in slots)) for opcode, slots in line.steps])
+        return FusedKernel(
+            [(opcode, tuple(_operand(node, line.constants, s) for s in slots)) for opcode, slots in line.steps]
+        )
     inputs = node.inputs
     if node.op in _ON_FLOATS and set(kinds) == {"f32"}:
-        return Line([(_ON_FLOATS[node.op], inputs)])
+        return FusedKernel([(_ON_FLOATS[node.op], inputs)])
     if node.op in _ON_INTEGERS and set(kinds) == {"i32"}:
-        return Line([(_ON_INTEGERS[node.op], inputs)])
+        return FusedKernel([(_ON_INTEGERS[node.op], inputs)])
     if node.op == "select":
-        return Line([(Opcode.SELECT_F32 if kinds[1] == "f32" else Opcode.SELECT_I32, inputs)])
+        return FusedKernel([(Opcode.SELECT_F32 if kinds[1] == "f32" else Opcode.SELECT_I32, inputs)])
     zero: Constant = ("bits", 0)
     if node.op == "relu":
-        return Line([(Opcode.MAX_F32, (inputs[0], zero))])
+        return FusedKernel([(Opcode.MAX_F32, (inputs[0], zero))])
     if node.op == "relu_backward":
-        return Line([(Opcode.LESS_EQUAL_F32, (inputs[1], zero)), (Opcode.SELECT_F32, (-1, zero, inputs[0]))])
+        return FusedKernel([(Opcode.LESS_EQUAL_F32, (inputs[1], zero)), (Opcode.SELECT_F32, (-1, zero, inputs[0]))])
     if node.op == "cast" and (kinds[0], node.attributes[0]) in (("i32", 0), ("f32", 1)):
-        return Line([(Opcode.I32_TO_F32 if kinds[0] == "i32" else Opcode.F32_TO_I32, inputs)])
+        return FusedKernel([(Opcode.I32_TO_F32 if kinds[0] == "i32" else Opcode.F32_TO_I32, inputs)])
     return None
 
 
@@ -219,3 +221,7 @@ def _operand(node: Node, constants: Shape, slot: int) -> Operand:
     if slot < len(node.inputs) + len(constants):
         return ("bits", constants[slot - len(node.inputs)])
     return -1 - (slot - len(node.inputs) - len(constants))
+
+
+Line = FusedKernel
+"""The name in releases up to 0.4.0."""

@@ -15,7 +15,7 @@ from torch.utils.hooks import RemovableHandle
 from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.progress import stage
 from solvent.ml.training.datasets.data import Dataset
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.tensors import Tensors
 
 ROWS = 256
@@ -26,12 +26,12 @@ TOLERANCE = 1e-4
 Batch = Mapping[str, Tensor]
 
 
-class Reached(Exception):
+class FirstPartDone(Exception):
     """Stops a forward pass at the end of the first part."""
 
 
 @dataclass(frozen=True)
-class Rest:
+class RemoteTraining:
     """What the network trains: the ``model`` without its first part, on that part's outputs."""
 
     model: nn.Module
@@ -47,21 +47,21 @@ class Rest:
 
     def put_back(self) -> None:
         """Restore the removed layers."""
-        put_into(self.model, self.replaced)
+        set_submodules(self.model, self.replaced)
 
 
 @contextmanager
 def leaving_out(model: nn.Module, parts: Mapping[str, nn.Module]) -> Iterator[None]:
     """Replace layers by identities. The layers are restored only if the block fails."""
-    put_into(model, {name: nn.Identity() for name in parts})
+    set_submodules(model, {name: nn.Identity() for name in parts})
     try:
         yield
     except Exception:
-        put_into(model, parts)
+        set_submodules(model, parts)
         raise
 
 
-def put_into(model: nn.Module, parts: Mapping[str, nn.Module]) -> None:
+def set_submodules(model: nn.Module, parts: Mapping[str, nn.Module]) -> None:
     """Set a model's submodules by name."""
     for name, module in parts.items():
         parent, _, own = name.rpartition(".")
@@ -81,24 +81,24 @@ def send_through(data: Dataset, objective: Objective, field: str, make: Callable
         for start in range(0, max(rows, 1), ROWS):
             made = make(take_rows(data, start))
             if not start:
-                outputs = room_for((rows, *made.shape[1:]), np.float32)
+                outputs = allocate_array((rows, *made.shape[1:]), np.float32)
             outputs[start : start + ROWS] = made.numpy()
             advance(start + len(made))
     return Dataset({field: outputs, **kept}, data.types, data.note)
 
 
 def run_until(handle: RemovableHandle, run: Callable[[], Any]) -> None:
-    """Run a forward pass until a hook raises `Reached`."""
+    """Run a forward pass until a hook raises `FirstPartDone`."""
     try:
         with torch.no_grad():
             run()
-    except Reached:
+    except FirstPartDone:
         pass
     finally:
         handle.remove()
 
 
-def gives(rest: Objective, model: Callable[..., Any], batch: Batch, whole: Any) -> bool:
+def reproduces_output(rest: Objective, model: Callable[..., Any], batch: Batch, whole: Any) -> bool:
     """Return whether the rest, on its samples, reproduces the ``whole`` model's output on the user's samples."""
     try:
         with torch.no_grad():
@@ -108,3 +108,10 @@ def gives(rest: Objective, model: Callable[..., Any], batch: Batch, whole: Any) 
         return bool(torch.allclose(again, whole, rtol=TOLERANCE, atol=TOLERANCE * float(whole.abs().max())))
     except (RuntimeError, TypeError, ValueError, IndexError):
         return False
+
+
+# The names in releases up to 0.4.0.
+Reached = FirstPartDone
+Rest = RemoteTraining
+put_into = set_submodules
+gives = reproduces_output

@@ -29,10 +29,10 @@ from solvent.machine.directories import data_path
 from solvent.ml.capture.passes.local_layers import (
     ROWS,
     Batch,
-    Reached,
-    Rest,
-    gives,
+    FirstPartDone,
+    RemoteTraining,
     leaving_out,
+    reproduces_output,
     run_until,
     send_through,
     take_rows,
@@ -50,7 +50,7 @@ from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_drawn
 from solvent.runtime.vm.check import CheckedProgram
 
-MOST_NUMBERS = 4096
+MAX_FEATURES = 4096
 """The most features per sample. The map has the square of that many, and takes about 15 seconds to draw."""
 ONLY = "MAPPED needs a model that starts with a fully connected layer"
 REASONS = (
@@ -61,7 +61,9 @@ REASONS = (
 )
 
 
-def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data: tuple[Dataset, Dataset]) -> Rest:
+def map_samples(
+    model: nn.Module, loss: Loss | None, objective: Objective, data: tuple[Dataset, Dataset]
+) -> RemoteTraining:
     """Map the inputs of the model's first layer. Raises `TaskFileError` if that is not possible."""
     batch = take_rows(data[0])
     with keeping_modes(model):
@@ -79,7 +81,7 @@ def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data:
             tensors[weight] = tensors[weight] @ torch.from_numpy(matrix).T
         with leaving_out(model, before):
             rest = find_objective(model, loss, list(train.fields), None, objective.types)
-            if not gives(rest, with_tensors(model, tensors), take_rows(train), whole):
+            if not reproduces_output(rest, with_tensors(model, tensors), take_rows(train), whole):
                 raise TaskFileError(
                     f"{ONLY}. This model also uses its input outside {layer!r}: scale the input in PREPROCESS, and "
                     "use neither it nor that layer's weights anywhere else"
@@ -89,7 +91,7 @@ def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data:
         "This is not encryption: distances between samples are preserved, and anyone who knows some samples, or "
         "similar ones, can reconstruct much of the others."
     )
-    return Rest(model, rest, train, test, {MAP + weight: matrix}, note, before)
+    return RemoteTraining(model, rest, train, test, {MAP + weight: matrix}, note, before)
 
 
 def require_fresh(init: CheckedProgram, home: Tensors) -> None:
@@ -130,16 +132,16 @@ def _read_by(model: nn.Module, layer: str, objective: Objective, batch: Batch) -
 
     def note(_: nn.Module, arguments: tuple[Tensor, ...]) -> None:
         seen.extend(arguments)
-        raise Reached
+        raise FirstPartDone
 
     hook = model.get_submodule(layer).register_forward_pre_hook(note)
     run_until(hook, partial(objective.output, model, batch))
     if len(seen) != 1 or seen[0].ndim != 2:
         shapes = ", ".join(str(list(tensor.shape[1:])) for tensor in seen)
         raise TaskFileError(f"{ONLY} on flattened samples, but {layer!r} gets inputs of shape {shapes}")
-    if seen[0].shape[1] > MOST_NUMBERS:
+    if seen[0].shape[1] > MAX_FEATURES:
         raise TaskFileError(
-            f"MAPPED supports up to {MOST_NUMBERS:,} features per sample, but {layer!r} gets {seen[0].shape[1]:,}; "
+            f"MAPPED supports up to {MAX_FEATURES:,} features per sample, but {layer!r} gets {seen[0].shape[1]:,}; "
             "reduce them in PREPROCESS"
         )
     return seen[0].to(torch.float32)
@@ -209,3 +211,7 @@ def _read_seed() -> bytes:
     if len(seed) != SEED_BYTES:
         raise TaskFileError(f"{path} has {len(seed)} bytes instead of {SEED_BYTES}: restore it, or delete it")
     return seed
+
+
+MOST_NUMBERS = MAX_FEATURES
+"""The name in releases up to 0.4.0."""

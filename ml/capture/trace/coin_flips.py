@@ -17,9 +17,9 @@ from torch.overrides import TorchFunctionMode
 from torch.utils._pytree import tree_flatten, tree_map_only, tree_unflatten
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.side_effects import Unread
+from solvent.ml.capture.trace.side_effects import UnreadItem
 
-MOST_FLIPS = 4
+MAX_FLIPS = 4
 """The most random branches of one layer. Each doubles its runs."""
 DRAWS = ("rand", "randn", "randint", "uniform", "bernoulli", "rand_like", "randn_like", "normal", "randperm")
 COMPARISONS = ("lt", "le", "gt", "ge", "eq", "ne")
@@ -42,10 +42,10 @@ class _Flipping(TorchFunctionMode):
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         name, is_coin = getattr(func, "__name__", "").strip("_"), bool(args) and id(args[0]) in self._coins
         if is_coin and name == "item":
-            return Unread(args[0])
-        if is_coin and name == "bool" and func is Tensor.__bool__ and len(self.asked) < MOST_FLIPS:
+            return UnreadItem(args[0])
+        if is_coin and name == "bool" and func is Tensor.__bool__ and len(self.asked) < MAX_FLIPS:
             self.asked.append(args[0])
-            return (*self.answers, *[True] * MOST_FLIPS)[len(self.asked) - 1]
+            return (*self.answers, *[True] * MAX_FLIPS)[len(self.asked) - 1]
         result = func(*args, **(kwargs or {}))
         if name in DRAWS:
             result = self._draw(result)
@@ -103,3 +103,7 @@ def flipping_coins() -> Iterator[None]:
 
     with mock.patch.object(nn.Module, "_call_impl", call):
         yield
+
+
+MOST_FLIPS = MAX_FLIPS
+"""The name in releases up to 0.4.0."""

@@ -17,7 +17,7 @@ from torch.overrides import TorchFunctionMode
 
 from solvent.ml.capture.trace.masks import Selecting, is_mask
 from solvent.ml.capture.trace.selections import Selection
-from solvent.ml.capture.trace.side_effects import Unread
+from solvent.ml.capture.trace.side_effects import UnreadItem
 
 
 class Question(NamedTuple):
@@ -61,7 +61,7 @@ class Count(int):
         return int.__hash__(self)
 
 
-class Asking(TorchFunctionMode):
+class MaskBranchMode(TorchFunctionMode):
     """Calls ``answer(mask)`` wherever Python branches on whether a mask selects anything.
 
     Mutable: it tracks by identity the tensors that hold such an answer, the masks of selections, and the source of each
@@ -128,7 +128,7 @@ class Asking(TorchFunctionMode):
     def _count(self, rows: Tensor, sizes: Any) -> Any:
         """Return the size of rows, whose first number may be asked about."""
         first, *rest = sizes or (0,) if isinstance(sizes, tuple) else (sizes,)
-        if isinstance(rows, Selection) and isinstance(first, Unread):
+        if isinstance(rows, Selection) and isinstance(first, UnreadItem):
             self.questions[id(first.tensor)] = first.tensor, Question(rows, True)
         elif id(rows) in self.selected:
             first = self._as_count(first, self.selected[id(rows)][1])
@@ -150,7 +150,7 @@ def _asked_by(name: str, args: tuple[Any, ...], known: Question | None) -> Quest
     return None
 
 
-class Assuming(Asking):
+class AssumeNonEmptyMasks(MaskBranchMode):
     """Assumes that every mask selects something, except in the ``denied`` questions, by number. Mutable.
 
     A question is denied if its branch raises an error, as a check for NaN does.
@@ -168,4 +168,9 @@ class Assuming(Asking):
         return True
 
     def count(self, number: Tensor, mask: Tensor) -> Any:
-        return Unread(number)
+        return UnreadItem(number)
+
+
+# The names in releases up to 0.4.0.
+Asking = MaskBranchMode
+Assuming = AssumeNonEmptyMasks

@@ -32,11 +32,11 @@ from solvent.ml.capture.task import (
     state_inputs,
     training_mode,
 )
-from solvent.ml.capture.trace.eager_step import Loop, Stepped, answering_steps, shown_loss, unheard
-from solvent.ml.capture.trace.functional_call import holding
+from solvent.ml.capture.trace.eager_step import Loop, Stepped, answering_steps, shown_loss, suppressing_output
+from solvent.ml.capture.trace.functional_call import substituting_tensors
 from solvent.ml.capture.trace.masks import find_use
 from solvent.ml.capture.trace.objective import ObjectiveError, find_logits, find_objective
-from solvent.ml.capture.trace.side_effects import AsTraced, Unread
+from solvent.ml.capture.trace.side_effects import TraceableSideEffects, UnreadItem
 from solvent.ml.capture.trace.tracer import lower_function
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.job import Field
@@ -191,11 +191,11 @@ class _Tracing:
         with ExitStack() as stack:
             stack.enter_context(_giving(self.loop.optimizers, traced))
             stack.enter_context(answering_steps(stepped, self._answer))
-            stack.enter_context(holding(self.loop.model, model))
-            stack.enter_context(AsTraced(outside))
-            stack.enter_context(unheard())
+            stack.enter_context(substituting_tensors(self.loop.model, model))
+            stack.enter_context(TraceableSideEffects(outside))
+            stack.enter_context(suppressing_output())
             returned = self.loop.function(*arguments, **named)
-            loss = shown_loss(returned.tensor if isinstance(returned, Unread) else returned)
+            loss = shown_loss(returned.tensor if isinstance(returned, UnreadItem) else returned)
         self.state |= model  # in which layers may have other tensors by now
         return loss
 
@@ -281,7 +281,7 @@ def _predictions(loop: Loop, model: nn.Module, fields: Sequence[Field], batch_si
 
     def forward(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
         named = {source.name: value for source, value in zip(batch, values, strict=True)}
-        with torch.no_grad(), holding(loop.model, state):
+        with torch.no_grad(), substituting_tensors(loop.model, state):
             logits = find_logits(objective.output(model, named))
         if logits is None or logits.shape[-1] == 1:
             raise ObjectiveError("the model does not predict classes")

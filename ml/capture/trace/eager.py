@@ -1,7 +1,7 @@
 """The eager reference: the submitter's model, loss, optimizer and schedule in a plain PyTorch loop.
 
 `compare_training` compares it with the captured program. PyTorch gets the program's random numbers, in order, and
-`putting_back` restores every object afterwards.
+`restoring_state` restores every object afterwards.
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ class Training(Trainable):
         return float(loss.detach()) + sum(float(gradient.abs().sum()) for gradient in gradients)
 
     def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
-        with HandedDraws(draws):
+        with SuppliedRandomNumbers(draws):
             return self.objective.compute(self.model, as_tensors(batch))
 
     def place(self, number: int) -> None:
@@ -200,7 +200,7 @@ def nudge(model: nn.Module, roundings: int, seed: int) -> list[tuple[Tensor, Ten
     return before
 
 
-class HandedDraws(TorchDispatchMode):
+class SuppliedRandomNumbers(TorchDispatchMode):
     """Feeds given numbers to PyTorch's random calls, in order. Calls that the program dropped use PyTorch's own."""
 
     def __init__(self, draws: Draws) -> None:
@@ -247,7 +247,7 @@ class HandedDraws(TorchDispatchMode):
 
 
 @contextmanager
-def putting_back(training: Trainable) -> Iterator[None]:
+def restoring_state(training: Trainable) -> Iterator[None]:
     """Restore weights, optimizers, Python state and RNG states after this block. Inside it, gradients start empty."""
     tensors = training.tensors
     numbers = {name: tensor.detach().clone() for name, tensor in tensors.items()}
@@ -261,7 +261,7 @@ def putting_back(training: Trainable) -> Iterator[None]:
     try:
         for tensor in tensors.values():
             tensor.grad = None
-        with PythonState(training.objects).putting_back():
+        with PythonState(training.objects).restoring():
             yield
     finally:
         with torch.no_grad():
@@ -276,3 +276,8 @@ def putting_back(training: Trainable) -> Iterator[None]:
             for group, before in zip(optimizer.param_groups, own_groups, strict=True):
                 group.update(before)
         torch.set_rng_state(drawn)
+
+
+# The names in releases up to 0.4.0.
+HandedDraws = SuppliedRandomNumbers
+putting_back = restoring_state

@@ -19,22 +19,22 @@ from torch import Tensor, nn
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.optim.optimizers import Rates
-from solvent.ml.capture.optim.schedules import EVERY_STEP, Course, Interval, run_schedules
+from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval, RecordedSchedule, run_schedules
 from solvent.ml.capture.optim.updates import momentum_of
 from solvent.ml.capture.trace.eager import (
     Batch,
     Draws,
-    HandedDraws,
+    SuppliedRandomNumbers,
     Trainable,
     Training,
     as_tensors,
     nudge,
     place_in_schedule,
-    putting_back,
+    restoring_state,
 )
 from solvent.ml.capture.trace.objective import ObjectiveError
 from solvent.ml.capture.trace.python_state import PythonState
-from solvent.ml.capture.trace.side_effects import Outside
+from solvent.ml.capture.trace.side_effects import OutsideTensorFinder
 from solvent.ml.capture.trace.step_arguments import ALL_FIELDS, Parts, Step
 
 Stepped = torch.optim.Optimizer | LRScheduler
@@ -55,7 +55,7 @@ class Loop(Trainable):
     parts: Parts
     function: Step
     order: tuple[Stepped, ...] = ()
-    courses: tuple[Course, ...] = ()
+    courses: tuple[RecordedSchedule, ...] = ()
     constants: tuple[Tensor, ...] = ()
     within: tuple[Any, ...] = ()
     """The user's objects behind a ``function`` that is not the user's."""
@@ -114,8 +114,8 @@ class Loop(Trainable):
             return step
 
         batch_tensors = as_tensors(batch)
-        outside = Outside([*self.tensors.values(), *batch_tensors.values()])
-        with putting_back(self), answering_steps([*self.optimizers, *self.parts.schedulers], listening), outside:
+        outside = OutsideTensorFinder([*self.tensors.values(), *batch_tensors.values()])
+        with restoring_state(self), answering_steps([*self.optimizers, *self.parts.schedulers], listening), outside:
             before = {name: tensor.detach().clone() for name, tensor in self.own_tensors.items()}
             rates = self._rates_now()
             with mock.patch.object(torch.autograd, "backward", wraps=torch.autograd.backward) as backward:
@@ -131,7 +131,7 @@ class Loop(Trainable):
             interval = EVERY_STEP
         else:
             called += self.parts.schedulers
-        with putting_back(self):
+        with restoring_state(self):
             courses = run_schedules(self.parts.schedulers, self.optimizers, called, steps, interval)
         return replace(
             self,
@@ -153,9 +153,9 @@ class Loop(Trainable):
 
     def find_own_cause(self, batch: Batch, draws: Draws) -> str | None:
         """Detect gradients that accumulate across steps."""
-        with putting_back(self):
+        with restoring_state(self):
             baseline = self.fingerprint(batch, draws)
-        with putting_back(self):
+        with restoring_state(self):
             for tensor in self.tensors.values():
                 tensor.grad = torch.ones_like(tensor) if tensor.requires_grad else None
             loaded = self.fingerprint(batch, draws)
@@ -164,7 +164,7 @@ class Loop(Trainable):
         return "gradient accumulation across steps is not supported; call zero_grad() in step()"
 
     def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
-        with putting_back(self):
+        with restoring_state(self):
             return self._run_quietly(batch, draws)
 
     def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
@@ -187,7 +187,11 @@ class Loop(Trainable):
 
             return step
 
-        with HandedDraws(draws), answering_steps([*self.optimizers, *self.parts.schedulers], placed), unheard():
+        with (
+            SuppliedRandomNumbers(draws),
+            answering_steps([*self.optimizers, *self.parts.schedulers], placed),
+            suppressing_output(),
+        ):
             value = float(self._run(as_tensors(batch)))
         with torch.no_grad():
             for parameter, noise in moved:
@@ -195,7 +199,7 @@ class Loop(Trainable):
         return value
 
     def _run_quietly(self, batch: Batch, draws: Draws) -> Tensor:
-        with HandedDraws(draws), answering_steps(self.parts.schedulers, _silent), unheard():
+        with SuppliedRandomNumbers(draws), answering_steps(self.parts.schedulers, _silent), suppressing_output():
             return self._run(as_tensors(batch))
 
     def _run(self, batch: Mapping[str, Tensor]) -> Tensor:
@@ -234,7 +238,7 @@ def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> L
         types=types,
         prepare=None,
     )
-    course = Course([_as_row(row) for row in rates], [tuple(row) for row in momenta])
+    course = RecordedSchedule([_as_row(row) for row in rates], [tuple(row) for row in momenta])
     return Loop(parts, step, (optimizer,), (course,), within=tuple(training.objects))
 
 
@@ -248,7 +252,7 @@ def _silent(stepped: Stepped) -> Callable[..., Any]:
 
 
 @contextmanager
-def unheard() -> Iterator[None]:
+def suppressing_output() -> Iterator[None]:
     """Suppress a step's output, which was already printed once."""
     with redirect_stdout(StringIO()):
         yield
@@ -281,3 +285,7 @@ def shown_loss(returned: Any) -> Tensor:
         return returned.detach().reshape(()).float()
     what = f"a tensor of shape {list(returned.shape)}" if isinstance(returned, Tensor) else type(returned).__name__
     raise ObjectiveError(f"step() must return a scalar loss, got {what}; end it with `return loss`")
+
+
+unheard = suppressing_output
+"""The name in releases up to 0.4.0."""

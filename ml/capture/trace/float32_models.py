@@ -12,16 +12,16 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.trace.lazy_weights import SUFFIXES, LazyWeight
 from solvent.ml.capture.trace.step_arguments import find_all
-from solvent.ml.capture.trace.wrappers import Seen
+from solvent.ml.capture.trace.wrappers import FoundWrappers
 
-LEAST_LAZY = 1 << 18
+MIN_LAZY_ELEMENTS = 1 << 18
 """The number of elements from which a frozen float32 parameter is lazy too, so that trials do not copy it."""
 MAP_NORESERVE = 0x4000
 """Linux's flag for a mapping that may be larger than the machine's memory. Python has it from 3.13."""
 
 
 @contextmanager
-def as_float32(objects: Any, seen: Seen) -> Iterator[bool]:
+def as_float32(objects: Any, seen: FoundWrappers) -> Iterator[bool]:
     """Make the models among some objects act as float32 in this block, and give them their own tensors back afterwards.
 
     Frozen parameters become lazy weights. So do tensors on the meta device, with zeros for their values. Yields
@@ -60,7 +60,7 @@ def _put_back(tensor: Tensor, data: Tensor, gradient: Tensor | None) -> None:
     tensor.grad = gradient
 
 
-def _make_stand_ins(tensors: Iterable[Tensor], seen: Seen) -> dict[int, Tensor]:
+def _make_stand_ins(tensors: Iterable[Tensor], seen: FoundWrappers) -> dict[int, Tensor]:
     """Return what replaces some of the tensors, by their identity."""
     tensors, stand_ins = list(tensors), {}
     unknown = max((tensor.numel() * 8 for tensor in tensors if tensor.is_meta), default=0)
@@ -82,4 +82,8 @@ def _make_stand_ins(tensors: Iterable[Tensor], seen: Seen) -> dict[int, Tensor]:
 
 
 def _is_worth_wrapping(frozen: Tensor) -> bool:
-    return frozen.dtype in SUFFIXES or (frozen.dtype == torch.float32 and frozen.numel() >= LEAST_LAZY)
+    return frozen.dtype in SUFFIXES or (frozen.dtype == torch.float32 and frozen.numel() >= MIN_LAZY_ELEMENTS)
+
+
+LEAST_LAZY = MIN_LAZY_ELEMENTS
+"""The name in releases up to 0.4.0."""

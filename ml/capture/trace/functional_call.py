@@ -10,7 +10,7 @@ from torch import Tensor, nn
 
 
 @contextmanager
-def holding(model: nn.Module, tensors: dict[str, Tensor]) -> Iterator[None]:
+def substituting_tensors(model: nn.Module, tensors: dict[str, Tensor]) -> Iterator[None]:
     """Substitute ``tensors`` by name in a model, including tied weights and layers shared under several names.
 
     `torch.func.functional_call` does not restore shared layers. After the block, ``tensors`` holds whatever the layers
@@ -39,7 +39,11 @@ def with_tensors(model: nn.Module, tensors: dict[str, Tensor]) -> Callable[..., 
     """Return the model with these parameters and buffers; its own stay as they are."""
 
     def call(*args: Any, **named: Any) -> Any:
-        with holding(model, tensors):
+        with substituting_tensors(model, tensors):
             return model(*args, **named)
 
     return call
+
+
+holding = substituting_tensors
+"""The name in releases up to 0.4.0."""

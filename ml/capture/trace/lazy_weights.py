@@ -25,7 +25,7 @@ aten = torch.ops.aten
 
 
 @dataclass(eq=False)
-class Numbers:
+class LazyStorage:
     """The flat storage of a lazy weight and its views. Mutable."""
 
     values: Tensor
@@ -45,11 +45,11 @@ class Numbers:
 class LazyWeight(Tensor):
     """A float32 tensor with the shape and strides of ``view``, over ``numbers`` from ``offset`` on. Mutable."""
 
-    numbers: Numbers
+    numbers: LazyStorage
     __torch_function__ = torch._C._disabled_torch_function_impl  # type: ignore[assignment]
 
     @staticmethod
-    def __new__(cls, numbers: Numbers, view: Tensor, offset: int) -> LazyWeight:
+    def __new__(cls, numbers: LazyStorage, view: Tensor, offset: int) -> LazyWeight:
         dtype = torch.float32 if view.dtype in SUFFIXES else view.dtype
         weight: LazyWeight = Tensor._make_wrapper_subclass(
             cls, view.shape, view.stride(), offset, dtype=dtype, device=view.device
@@ -64,7 +64,7 @@ class LazyWeight(Tensor):
         flat = tensor.as_strided((tensor.untyped_storage().nbytes() // tensor.element_size(),), (1,), 0)
         span = 1 + sum((size - 1) * stride for size, stride in zip(tensor.shape, tensor.stride(), strict=True))
         own = flat[tensor.storage_offset() :][: span if tensor.numel() else 0]  # a checkpoint may have one storage
-        return cls(Numbers(own, is_stored, is_known), tensor, 0)
+        return cls(LazyStorage(own, is_stored, is_known), tensor, 0)
 
     @property
     def stored(self) -> Tensor:
@@ -192,3 +192,7 @@ def perturb_reads(tensors: Iterable[Tensor], roundings: int) -> list[Tensor]:
         else:
             others.append(tensor)
     return others
+
+
+Numbers = LazyStorage
+"""The name in releases up to 0.4.0."""

@@ -15,7 +15,7 @@ from solvent.ml.capture.trace.selections import (
     ONE_BY_ONE,
     Selection,
     apply_to_rows,
-    beside,
+    broadcast_mask,
     first_for_others,
     refuse,
 )
@@ -132,14 +132,14 @@ class Selecting(TorchFunctionMode):
             raise refuse("assigning to a part")
         if is_mask(first) and not any(isinstance(item, Tensor) for item in rest):
             part = target[(*(slice(None),) * first.dim(), *rest)]
-            part.copy_(torch.where(beside(self._settled(first), part), self._rows(value, first, part), part))
+            part.copy_(torch.where(broadcast_mask(self._settled(first), part), self._rows(value, first, part), part))
             return
         places = self._as_places(index)
         selection = next(item for item in places if isinstance(item, Selection))
         plain = tuple(other.rows if isinstance(other, Selection) else other for other in places)
         new = value.rows if isinstance(value, Selection) else torch.as_tensor(value, dtype=target.dtype)
         new = new.expand_as(target[plain])
-        count = beside(selection.mask, new)
+        count = broadcast_mask(selection.mask, new)
         hit = torch.zeros_like(target).index_put(plain, count.expand_as(new).to(target.dtype), accumulate=True)
         summed = torch.zeros_like(target).index_put(plain, torch.where(count, new, 0), accumulate=True)
         target.copy_(torch.where(hit != 0, summed, target))

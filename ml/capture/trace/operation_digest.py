@@ -16,7 +16,7 @@ from torch.multiprocessing.reductions import StorageWeakRef
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, putting_back
+from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, restoring_state
 from solvent.ml.capture.trace.lazy_weights import (
     LazyWeight,
 )
@@ -35,7 +35,7 @@ def digest_operations(training: Training, batch: Batch) -> str:
     if any(hooks for pair in training.hooks for hooks in pair):
         return ""
     batch_tensors = as_tensors(batch)
-    with putting_back(training), training_mode(training.model), torch.enable_grad():
+    with restoring_state(training), training_mode(training.model), torch.enable_grad():
         try:
             log = _Log({**training.tensors, **{f"field {name}": tensor for name, tensor in batch_tensors.items()}})
             with log:

@@ -18,7 +18,7 @@ from torch.nn import functional
 
 from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.trace.masks import Selecting
-from solvent.ml.capture.trace.selections import Selection, beside
+from solvent.ml.capture.trace.selections import Selection, broadcast_mask
 
 Hidden = tuple[Tensor, ...]
 """What a layer carries from step to step: of an LSTM, its output and its cell."""
@@ -64,7 +64,7 @@ def packing(selecting: Selecting) -> Iterator[None]:
 
 def _pad(data: Selection, lengths: Lengths, batch_first: bool, number: float, total: int) -> tuple[Tensor, Tensor]:
     steps = _by_step(data, lengths)
-    padded = torch.where(beside(lengths.going, steps), steps, number)
+    padded = torch.where(broadcast_mask(lengths.going, steps), steps, number)
     if total > len(steps):
         more = padded.new_full((total - len(steps), *padded.shape[1:]), number)
         padded = torch.cat([padded, more])

@@ -108,10 +108,10 @@ class PythonState:
 
     def read_chances(self) -> list[Any]:
         """Return the state of every random number generator."""
-        return [_get_chance(generator) for generator in self.chances]
+        return [_get_rng_state(generator) for generator in self.chances]
 
     @contextmanager
-    def putting_back(self) -> Iterator[None]:
+    def restoring(self) -> Iterator[None]:
         """Restore all state after this block."""
         variables, chances = self.read(), self.read_chances()
         try:
@@ -120,7 +120,7 @@ class PythonState:
             for place, before in variables.items():
                 place.restore(before)
             for generator, state in zip(self.chances, chances, strict=True):
-                _set_chance(generator, state)
+                _set_rng_state(generator, state)
 
 
 def _parts_of(value: Any) -> Iterable[Any]:
@@ -192,23 +192,27 @@ def _is_users(module: str | None) -> bool:
     return package == "__main__" or "-packages/" not in str(getattr(sys.modules.get(package), "__file__", ""))
 
 
-def _get_chance(generator: Any) -> Any:
+def _get_rng_state(generator: Any) -> Any:
     if isinstance(generator, np.random.Generator):
         return generator.bit_generator.state
     return generator.getstate() if hasattr(generator, "getstate") else generator.get_state()
 
 
-def _set_chance(generator: Any, state: Any) -> None:
+def _set_rng_state(generator: Any, state: Any) -> None:
     if isinstance(generator, np.random.Generator):
         generator.bit_generator.state = state
     else:
         (generator.setstate if hasattr(generator, "setstate") else generator.set_state)(state)
 
 
-def seed_chance(generator: Any, seed: int) -> Any:
+def seed_generator(generator: Any, seed: int) -> Any:
     """Reseed a random number generator."""
     if isinstance(generator, np.random.Generator):
-        _set_chance(generator, type(generator.bit_generator)(seed).state)
+        _set_rng_state(generator, type(generator.bit_generator)(seed).state)
     else:
         generator.seed(seed)
     return generator
+
+
+seed_chance = seed_generator
+"""The name in releases up to 0.4.0."""

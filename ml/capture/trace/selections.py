@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.side_effects import Unread
+from solvent.ml.capture.trace.side_effects import UnreadItem
 
 INSTEAD = "use torch.where, or multiply by the mask"
 Given = tuple[Any, ...]
@@ -102,7 +102,7 @@ class Selection(Tensor):
 
     def counting(self) -> Tensor:
         """Return the rows, with 0 in all that do not count."""
-        return torch.where(beside(self.mask, self.rows), self.rows, 0)
+        return torch.where(broadcast_mask(self.mask, self.rows), self.rows, 0)
 
     def view(self, *sizes: Any) -> Any:
         """Reshape the selection. PyTorch's own method accepts no data-dependent size."""
@@ -126,7 +126,7 @@ def refuse(what: str) -> Refused:
     return Refused(f"{what} of a masked selection is not supported, because its size depends on the data; {INSTEAD}")
 
 
-def beside(mask: Tensor, rows: Tensor) -> Tensor:
+def broadcast_mask(mask: Tensor, rows: Tensor) -> Tensor:
     """Append dimensions of size 1 to a mask, so that it broadcasts over the rows."""
     return mask.reshape(*mask.shape, *(1,) * (rows.dim() - mask.dim()))
 
@@ -134,7 +134,7 @@ def beside(mask: Tensor, rows: Tensor) -> Tensor:
 def first_for_others(rows: Tensor, mask: Tensor) -> Tensor:
     """Return the first selected row in place of all that are not selected."""
     first = mask.float().argmax().reshape(1)
-    return torch.where(beside(mask, rows), rows, rows.detach().index_select(0, first))
+    return torch.where(broadcast_mask(mask, rows), rows, rows.detach().index_select(0, first))
 
 
 # -- Functions of selections ------------------------------------------------------------------------------------------
@@ -225,7 +225,7 @@ def _meets_rows(selection: Selection, name: str, args: Given, named: Named) -> b
 
 def _attribute(selection: Selection, func: Callable[..., Any]) -> Any:
     if func == Tensor.shape.__get__:  # type: ignore[attr-defined]
-        return (Unread(selection.count), *selection.rows.shape[1:])
+        return (UnreadItem(selection.count), *selection.rows.shape[1:])
     value = func(selection.rows)
     if isinstance(value, Tensor):
         raise refuse("a tensor attribute")
@@ -234,13 +234,13 @@ def _attribute(selection: Selection, func: Callable[..., Any]) -> Any:
 
 def _size(selection: Selection, name: str, dim: int | None = None) -> Any:
     """Return a selection's size, whose row count is known only at run time."""
-    shape = (Unread(selection.count), *selection.rows.shape[1:])
+    shape = (UnreadItem(selection.count), *selection.rows.shape[1:])
     if name == "dim":
         return len(shape)
     if name == "len":
         raise refuse("len()")
     if name == "numel":
-        return Unread(selection.count * math.prod(selection.rows.shape[1:]))
+        return UnreadItem(selection.count * math.prod(selection.rows.shape[1:]))
     return shape if dim is None else shape[dim]
 
 
@@ -259,7 +259,7 @@ def _in_shape(selection: Selection, name: str, sizes: Given) -> Any:
     """Reshape a selection, keeping its number of rows."""
     first, *rest = sizes[0] if isinstance(sizes[0], tuple | list) else sizes
     is_same = name == "expand" or math.prod(rest) == math.prod(selection.rows.shape[1:])
-    if not (isinstance(first, Unread) or (first == -1 and is_same)):
+    if not (isinstance(first, UnreadItem) or (first == -1 and is_same)):
         raise refuse("changing the number of rows")
     return getattr(selection.rows, name)(selection.rows.shape[0], *rest)
 
@@ -273,7 +273,7 @@ def _classify(selection: Selection, func: Callable[..., Any], args: Given, named
         row_losses = selection.like(func(logits.rows, target.rows, **{**named, "reduction": "none"}))
         return _reduce(row_losses, named.get("reduction", "mean"))
     ignored = named.get("ignore_index", -100)
-    classes = torch.where(beside(selection.mask, target.rows), target.rows, ignored)
+    classes = torch.where(broadcast_mask(selection.mask, target.rows), target.rows, ignored)
     if selection.is_asked and named.get("reduction", "mean") == "mean":
         shares = torch.ones(logits.rows.shape[1]) if named.get("weight") is None else named["weight"]
         total = torch.where(classes != ignored, shares[classes.clamp(min=0)], 0).sum()
@@ -301,3 +301,7 @@ def _reduce_rows(selection: Selection, name: str, args: Given, named: Named) -> 
         raise refuse(name)
     summed = selection.counting().sum(0, keepdim=named.get("keepdim", False))
     return summed / selection.divisor if name == "mean" else summed
+
+
+beside = broadcast_mask
+"""The name in releases up to 0.4.0."""

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from solvent.ml.capture.init.initializers import MOST_LISTED
+from solvent.ml.capture.init.initializers import MAX_EMBEDDED
 
 UNREAD_BITS = 0x7FFD_5A5A_0000_0000
 UNREAD_NAN: float = struct.unpack("d", struct.pack("Q", UNREAD_BITS))[0]
@@ -27,7 +27,7 @@ def is_unread(value: Any) -> bool:
     return bits % 2**63 == UNREAD_BITS
 
 
-class Unread(float):
+class UnreadItem(float):
     """The result of ``item()`` during tracing, which prints as nan.
 
     Arithmetic on it is applied to its tensor. Branching on it is data-dependent.
@@ -35,7 +35,7 @@ class Unread(float):
 
     tensor: Tensor
 
-    def __new__(cls, tensor: Tensor) -> Unread:
+    def __new__(cls, tensor: Tensor) -> UnreadItem:
         number = super().__new__(cls, UNREAD_NAN)
         number.tensor = tensor
         return number
@@ -50,15 +50,15 @@ class Unread(float):
 def _calculating(name: str) -> Callable[..., Any]:
     """Make a Python operator that applies to the underlying tensor."""
 
-    def calculate(number: Unread, *others: Any) -> Any:
+    def calculate(number: UnreadItem, *others: Any) -> Any:
         result = getattr(number.tensor, name)(*map(as_traced, others))
-        return result if any(isinstance(other, Tensor) for other in others) else Unread(result)
+        return result if any(isinstance(other, Tensor) for other in others) else UnreadItem(result)
 
     return calculate
 
 
 def as_traced(value: Any, outside: Mapping[int, Tensor] | None = None) -> Any:
-    if isinstance(value, Unread):
+    if isinstance(value, UnreadItem):
         return value.tensor
     if outside and isinstance(value, Tensor):
         return outside.get(id(value), value)
@@ -86,10 +86,10 @@ for _name in (
     "eq",
     "ne",
 ):
-    setattr(Unread, f"__{_name}__", _calculating(f"__{_name}__"))
+    setattr(UnreadItem, f"__{_name}__", _calculating(f"__{_name}__"))
 
 
-class Outside(TorchFunctionMode):
+class OutsideTensorFinder(TorchFunctionMode):
     """Finds large tensors that a step reads from outside its models and data, such as a noise schedule. Mutable."""
 
     def __init__(self, known: Iterable[Tensor]) -> None:
@@ -107,7 +107,7 @@ class Outside(TorchFunctionMode):
 
     def _note(self, tensor: Tensor) -> None:
         self.known.add(tensor.untyped_storage()._cdata)
-        if tensor.numel() > MOST_LISTED and not tensor.requires_grad:
+        if tensor.numel() > MAX_EMBEDDED and not tensor.requires_grad:
             self.found.append(tensor)
 
 
@@ -119,7 +119,7 @@ def _tensors(values: Iterable[Any]) -> Iterator[Tensor]:
             yield from _tensors(value)
 
 
-class AsTraced(TorchFunctionMode):
+class TraceableSideEffects(TorchFunctionMode):
     """Makes these side effects traceable. ``outside`` maps outside tensors, by identity, to traced ones."""
 
     def __init__(self, outside: Mapping[int, Tensor]) -> None:
@@ -133,7 +133,7 @@ class AsTraced(TorchFunctionMode):
             with torch.no_grad():
                 return args[0].detach().copy_(args[1])
         if func is Tensor.item:
-            return Unread(args[0].detach())
+            return UnreadItem(args[0].detach())
         name = getattr(func, "__name__", "")
         if name.startswith("_foreach_"):
             single_op, count = getattr(Tensor, name.removeprefix("_foreach_")), len(args[0])
@@ -143,3 +143,9 @@ class AsTraced(TorchFunctionMode):
             )
             return [single_op(*row, **(kwargs or {})) for row in rows]
         return func(*(as_traced(argument, self.outside) for argument in args), **(kwargs or {}))
+
+
+# The names in releases up to 0.4.0.
+Outside = OutsideTensorFinder
+AsTraced = TraceableSideEffects
+Unread = UnreadItem

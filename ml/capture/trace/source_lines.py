@@ -1,7 +1,7 @@
 """Source locations for errors: the user's line that ran an operator, or that created its layer.
 
 A layer inside ``nn.Sequential`` runs without any line of the user's on the stack. So while a task file builds its
-model, `noting_birthplaces` notes the line on which each layer was put into its parent.
+model, `recording_layer_lines` notes the line on which each layer was put into its parent.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ INSIDE = ("/torch/", "/unittest/", "<frozen ", f"{Path(__file__).parents[1]}/", 
 """Parts of paths that are not the user's."""
 BACKWARD = "the backward pass"
 BIRTHPLACES: WeakKeyDictionary[nn.Module, str] = WeakKeyDictionary()
-"""Layer -> ``file:line`` that put it into its parent. Mutable: filled by `noting_birthplaces`."""
+"""Layer -> ``file:line`` that put it into its parent. Mutable: filled by `recording_layer_lines`."""
 
 
 def is_users(path: str) -> bool:
@@ -34,7 +34,7 @@ def is_users(path: str) -> bool:
 
 
 @contextmanager
-def noting_birthplaces() -> Iterator[None]:
+def recording_layer_lines() -> Iterator[None]:
     """Record the user's line that attaches each layer to its parent in this block."""
 
     def note(parent: nn.Module, name: str, layer: nn.Module | None) -> None:
@@ -100,3 +100,7 @@ def _defined_in(layer: nn.Module, path: str) -> bool:
 def _describe(name: str, layer: nn.Module) -> str:
     what = f"layer {name} ({type(layer).__name__})"
     return f"{BIRTHPLACES[layer]}, {what}" if layer in BIRTHPLACES else what
+
+
+noting_birthplaces = recording_layer_lines
+"""The name in releases up to 0.4.0."""

@@ -26,14 +26,14 @@ from torch.fx.experimental.proxy_tensor import make_fx
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 
 from solvent.ml.capture.builder import Builder, Ref, Refused, UnsupportedOperator, WrittenParameter
-from solvent.ml.capture.init.initializers import MOST_LISTED, list_numbers
+from solvent.ml.capture.init.initializers import MAX_EMBEDDED, list_numbers
 from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
 from solvent.ml.capture.lowering.views import OF_DTYPE
 from solvent.ml.capture.trace.branches import without_branches
 from solvent.ml.capture.trace.coin_flips import flipping_coins
 from solvent.ml.capture.trace.composites import by_definition
-from solvent.ml.capture.trace.conditions import Assuming
+from solvent.ml.capture.trace.conditions import AssumeNonEmptyMasks
 from solvent.ml.capture.trace.decompositions import find_decompositions
 from solvent.ml.capture.trace.experts import asking_every_expert
 from solvent.ml.capture.trace.masks import Selecting
@@ -97,7 +97,7 @@ def _trace_conditions(model: nn.Module, function: Callable[..., Any], examples: 
     denied: list[int] = []
     flips = False
     while True:
-        with Selecting() as selecting, packing(selecting), Assuming(selecting, denied) as assuming:
+        with Selecting() as selecting, packing(selecting), AssumeNonEmptyMasks(selecting, denied) as assuming:
             try:
                 with flipping_coins() if flips else nullcontext():
                     return _trace(model, function, examples)
@@ -389,7 +389,7 @@ class Walk:
             first = value.reshape(-1)[0]
             if bool((value == first).all()):
                 return self.builder.constant(float(first), tuple(value.shape))
-        if isinstance(value, Tensor) and value.dtype in STATE_DTYPES and 0 < value.numel() <= MOST_LISTED:
+        if isinstance(value, Tensor) and value.dtype in STATE_DTYPES and 0 < value.numel() <= MAX_EMBEDDED:
             listed = list_numbers(self.builder, value)
             return self.builder.note_bool(listed) if value.dtype == torch.bool else listed
         raise UnsupportedOperator(

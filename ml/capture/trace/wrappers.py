@@ -1,8 +1,8 @@
 """Performance wrappers (``torch.compile``, checkpointing, mixed precision), which the capture disables.
 
-They do not change what is learned. `seeing_through` makes ``torch.compile``, activation checkpointing and loss scaling
-no-ops, and promotes bfloat16 and float16 (autocast, ``half()``, Muon) to float32. Weights that are loaded in half
-precision only act as float32 (`solvent.ml.capture.trace.lazy_weights`).
+They do not change what is learned. `disabling_wrappers` makes ``torch.compile``, activation checkpointing and loss
+scaling no-ops, and promotes bfloat16 and float16 (autocast, ``half()``, Muon) to float32. Weights that are loaded in
+half precision only act as float32 (`solvent.ml.capture.trace.lazy_weights`).
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ RECOMPUTATION = "_checkpoint_without_reentrant_generator" + ("_impl" if torch.__
 
 
 @dataclass
-class Seen:
+class FoundWrappers:
     """The wrappers that were found. Mutable."""
 
     is_widened: bool = False
@@ -65,7 +65,7 @@ class Seen:
 class _Wider(TorchFunctionMode):
     """Promotes narrower float dtypes to float32."""
 
-    def __init__(self, seen: Seen) -> None:
+    def __init__(self, seen: FoundWrappers) -> None:
         super().__init__()
         self.seen = seen
 
@@ -100,17 +100,17 @@ def _widen(value: Any) -> Any:
     return torch.float32 if isinstance(value, torch.dtype) and value in NARROW else value
 
 
-_ACTIVE: list[Seen] = []
-"""Mutable: what `seeing_through` has found so far, while it lasts."""
+_ACTIVE: list[FoundWrappers] = []
+"""Mutable: what `disabling_wrappers` has found so far, while it lasts."""
 
 
 @contextmanager
-def seeing_through() -> Iterator[Seen]:
+def disabling_wrappers() -> Iterator[FoundWrappers]:
     """Disable the wrappers in this block. A nested call joins the outer one."""
     if _ACTIVE:
         yield _ACTIVE[0]
         return
-    seen = Seen()
+    seen = FoundWrappers()
     enter = autocast.__enter__
 
     def enter_disabled(context: autocast) -> Any:
@@ -176,3 +176,8 @@ def widen(model: nn.Module) -> None:
             model.float()
         for seen in _ACTIVE:
             seen.is_widened = True
+
+
+# The names in releases up to 0.4.0.
+Seen = FoundWrappers
+seeing_through = disabling_wrappers

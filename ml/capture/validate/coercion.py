@@ -16,7 +16,7 @@ from torch import nn
 
 from solvent.ml.capture.trace.eager import Training
 from solvent.ml.capture.trace.objective import OF_FRACTIONS, TARGETS, is_of_classes
-from solvent.ml.capture.validate.samples import is_taken
+from solvent.ml.capture.validate.samples import accepts_batch
 from solvent.ml.capture.validate.short_batches import (
     count_trial_rows,
 )
@@ -46,7 +46,7 @@ def fit_data(begin: Callable[[Dataset], Training], train: Dataset, test: Dataset
     for count in range(len(fits) + 1 if fits else 0):
         for chosen in combinations(fits, count):
             tried = _apply(chosen, first)
-            if is_taken(begin(tried), tried):
+            if accepts_batch(begin(tried), tried):
                 return _apply(chosen, train), _apply(chosen, test)
     return train, test
 

@@ -38,7 +38,7 @@ from solvent.formats.half_precision import join_name
 from solvent.machine.directories import data_path
 from solvent.ml.capture.half_weights import Halves, formats_of
 from solvent.ml.capture.task import KEY, CapturedTask, keeping_modes, training_mode
-from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, putting_back
+from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, restoring_state
 from solvent.ml.capture.trace.lazy_weights import (
     as_state_array,
     find_stored,
@@ -46,7 +46,7 @@ from solvent.ml.capture.trace.lazy_weights import (
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.capture.validate.offloading import release_memory
-from solvent.ml.capture.validate.reference_step import AsGiven
+from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
@@ -55,7 +55,7 @@ from solvent.ml.training.bundle import BundleRecord, hash_weights
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import join_roots
 from solvent.ml.training.job import standalone_job
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.precision.half_programs import narrow_program
 from solvent.ml.training.tensors import widen_tensor
 from solvent.ml.training.weights.start_weights import find_untouched
@@ -106,7 +106,7 @@ class PyTorchFails(DifferentTraining):
 
 
 @dataclass(frozen=True)
-class Course:
+class ComparisonInputs:
     """The inputs of both runs: step numbers in the schedule, with samples and random numbers for each."""
 
     steps: Sequence[int]
@@ -116,7 +116,7 @@ class Course:
 
 
 @dataclass(frozen=True)
-class Sides:
+class ComparedRuns:
     """Two ways to run ``count`` updates from the present state of ``training``. Both show each update's state."""
 
     training: Trainable
@@ -180,7 +180,7 @@ def compare_training(
     training: Trainable,
     data: Dataset,
     halves: Halves | None = None,
-    reference_step: AsGiven | None = None,
+    reference_step: ReferenceStep | None = None,
 ) -> int:
     """Compare the program with PyTorch, and return the number of matching steps. Raises `DifferentTraining`.
 
@@ -194,7 +194,7 @@ def compare_training(
 
     def compare(plain: Trainable, batches: Sequence[Batch]) -> str | None:
         pytorch = partial(_by_pytorch, plain, replace_fields(course, batches=batches))
-        return find_difference(Sides(training, captured, len(steps), pytorch, program, is_long), validate)
+        return find_difference(ComparedRuns(training, captured, len(steps), pytorch, program, is_long), validate)
 
     @cache
     def validate() -> None:
@@ -212,7 +212,7 @@ def compare_training(
                 if reference_step and misread is None:
                     return len(steps)
             difference = compare(training, course.batches)
-        except LeftByTheCapture:
+        except CapturedTensorsLeaked:
             return 0
         except PyTorchFails as error:
             whole = {name: array for name, array in course.batches[0].items() if array.dtype == np.int32}
@@ -232,10 +232,10 @@ def validate_static(training: Trainable, batch: Batch, draws: Draws) -> None:
         raise DifferentTraining(f"{OTHERWISE}: {frozen}")
 
 
-def find_difference(sides: Sides, validate: Callable[[], None]) -> str | None:
+def find_difference(sides: ComparedRuns, validate: Callable[[], None]) -> str | None:
     """Describe the first difference that rounding does not explain, if any. ``validate`` runs once PyTorch has.
 
-    Perturbed runs are made only while a difference is unexplained. Raises `PyTorchFails` or `LeftByTheCapture`.
+    Perturbed runs are made only while a difference is unexplained. Raises `PyTorchFails` or `CapturedTensorsLeaked`.
     """
     reference = _record(sides, find_untouched(check_program(sides.captured.train)))
     validate()
@@ -278,11 +278,11 @@ def _is_near(start: State, wanted: State, actual: State) -> bool:
     return all(is_near(name, tensor) for name, tensor in wanted.items() if name in actual)
 
 
-class LeftByTheCapture(Exception):
+class CapturedTensorsLeaked(Exception):
     """Something outside of the model, such as a cache, holds tensors of the capture, so that PyTorch cannot run."""
 
 
-def _record(sides: Sides, frozen: Collection[str]) -> Reference:
+def _record(sides: ComparedRuns, frozen: Collection[str]) -> Reference:
     """PyTorch's own training. Raises `PyTorchFails` where it fails, or warns of a target of another shape.
 
     A lazy weight that is ``frozen`` in the program, and that PyTorch has not written either, needs no comparison.
@@ -299,7 +299,7 @@ def _record(sides: Sides, frozen: Collection[str]) -> Reference:
             sides.pytorch(0, observe)
         except Exception as error:  # whatever the user's code or PyTorch raises
             if "FakeTensor" in str(error):
-                raise LeftByTheCapture from error
+                raise CapturedTensorsLeaked from error
             reason = (str(error) or "no reason given").splitlines()[0]
             raise PyTorchFails(f"PyTorch cannot train this: {type(error).__name__}: {reason}") from error
     for warning in warned:
@@ -313,7 +313,7 @@ def _record(sides: Sides, frozen: Collection[str]) -> Reference:
 
 def _copy(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     """Copy a state, to disk if it is large: several states of a model would fill memory."""
-    room = torch.from_numpy(room_for((sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values()),), np.uint8))
+    room = torch.from_numpy(allocate_array((sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values()),), np.uint8))
     copies, start = dict[str, Tensor](), 0
     for name, tensor in state.items():
         copies[name] = room[start : start + tensor.nbytes].view(tensor.dtype).view(tensor.shape).copy_(tensor)
@@ -362,7 +362,7 @@ def _sizes(state: Mapping[str, Tensor]) -> dict[str, float]:
 # -- Both sides -------------------------------------------------------------------------------------------------------
 
 
-def _by_pytorch(training: Trainable, course: Course, roundings: int, observe: Observe) -> None:
+def _by_pytorch(training: Trainable, course: ComparisonInputs, roundings: int, observe: Observe) -> None:
     with training_mode(training.model):
         for step, batch, draws in zip(course.steps, course.batches, course.draws, strict=True):
             loss = training.step(step, batch, draws, roundings)
@@ -421,13 +421,13 @@ def run_program(
 @contextmanager
 def _running(training: Trainable) -> Iterator[list[warnings.WarningMessage]]:
     """Run as the capture traces, with recurrent layers unrolled and warnings recorded. Restores all state."""
-    with putting_back(training), keeping_modes(training.model), warnings.catch_warnings(record=True) as warned:
+    with restoring_state(training), keeping_modes(training.model), warnings.catch_warnings(record=True) as warned:
         warnings.simplefilter("always")
         with torch.backends.mkldnn.flags(enabled=False):
             yield warned
 
 
-def _plan(captured: CapturedTask, training: Trainable, data: Dataset) -> Course:
+def _plan(captured: CapturedTask, training: Trainable, data: Dataset) -> ComparisonInputs:
     """Return the first steps, and those at the highest rate."""
     total, checked = len(captured.scalars), check_program(captured.train)
     first, top = (1, 1) if step_time(checked) > LONG_STEP else (FIRST_STEPS, STEPS_AT_THE_TOP)
@@ -439,7 +439,7 @@ def _plan(captured: CapturedTask, training: Trainable, data: Dataset) -> Course:
     size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
     rows = [_pick_rows(data, size, step) for step in range(len(steps))]
     batches = [{name: array[some] for name, array in data.fields.items()} for some in rows]
-    return Course(steps, rows, batches, _draw(captured.train, steps))
+    return ComparisonInputs(steps, rows, batches, _draw(captured.train, steps))
 
 
 def _pick_rows(data: Dataset, size: int, step: int) -> np.ndarray:
@@ -510,3 +510,9 @@ def _loaded_files(file: str) -> set[bytes]:
             status = Path(path).stat()
             stamps.add(f"{path} {status.st_size} {status.st_mtime_ns}".encode())
     return stamps
+
+
+# The names in releases up to 0.4.0.
+Course = ComparisonInputs
+Sides = ComparedRuns
+LeftByTheCapture = CapturedTensorsLeaked

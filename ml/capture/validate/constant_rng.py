@@ -11,7 +11,7 @@ import numpy as np
 from torch import Tensor
 
 from solvent.ml.capture.builder import float_bits
-from solvent.ml.capture.trace.eager import HandedDraws
+from solvent.ml.capture.trace.eager import SuppliedRandomNumbers
 from solvent.ml.capture.trace.gamma import TRIES
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.program import Node, Program
@@ -20,7 +20,7 @@ SHARE = 0.375
 NORMALS = ("randn", "randn_like", "normal")
 
 
-def with_same_draws(program: Program) -> Program:
+def with_constant_draws(program: Program) -> Program:
     """Return the program with the range of each random node narrowed to one number."""
 
     def narrow(node: Node) -> Node:
@@ -32,8 +32,8 @@ def with_same_draws(program: Program) -> Program:
     return replace(program, nodes=tuple(narrow(node) if node.op == "uniform" else node for node in program.nodes))
 
 
-class SameDraws(HandedDraws):  # type: ignore[no-untyped-call]
-    """Gives PyTorch's random calls the numbers that `with_same_draws` gives a program."""
+class ConstantRandomNumbers(SuppliedRandomNumbers):  # type: ignore[no-untyped-call]
+    """Gives PyTorch's random calls the numbers that `with_constant_draws` gives a program."""
 
     def __init__(self) -> None:
         super().__init__(())
@@ -56,3 +56,8 @@ class SameDraws(HandedDraws):  # type: ignore[no-untyped-call]
                 np.full((TRIES + 1, *result.shape), SHARE, np.float32),
             ]
         return super().hand(name, func, args, kwargs, result)
+
+
+# The names in releases up to 0.4.0.
+SameDraws = ConstantRandomNumbers
+with_same_draws = with_constant_draws

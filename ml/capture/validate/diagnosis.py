@@ -22,11 +22,11 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.trace.branches import without_branches
-from solvent.ml.capture.trace.conditions import Asking
-from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, putting_back
+from solvent.ml.capture.trace.conditions import MaskBranchMode
+from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, restoring_state
 from solvent.ml.capture.trace.masks import Selecting
 from solvent.ml.capture.trace.objective import ObjectiveError, describe_spreading
-from solvent.ml.capture.trace.python_state import Place, PythonState, seed_chance
+from solvent.ml.capture.trace.python_state import Place, PythonState, seed_generator
 from solvent.ml.capture.trace.selections import Selection
 
 CLOSE = 1e-3
@@ -43,7 +43,7 @@ def find_frozen(training: Trainable, batch: Batch, draws: Draws) -> str | None:
 
     @contextmanager
     def watching() -> Iterator[None]:
-        with Asking(note), Accidents(batch):
+        with MaskBranchMode(note), MistakeDetector(batch):
             yield
 
     return find_python_state(training, batch, draws, watching()) or _find_condition(training, batch, draws, len(asked))
@@ -102,8 +102,8 @@ def _try_emptied(
             own.data = torch.zeros_like(own)
         return selecting is not None or bool(mask.any())
 
-    with putting_back(training), training_mode(training.model), without_branches(), suppress(Exception):
-        with selecting or nullcontext(), Asking(answer):
+    with restoring_state(training), training_mode(training.model), without_branches(), suppress(Exception):
+        with selecting or nullcontext(), MaskBranchMode(answer):
             loss = training.step(0, batch, draws)
         is_broken = any(not bool(tensor.isfinite().all()) for tensor in training.state().values())
         untouched = set()
@@ -131,7 +131,10 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
         return (
             f"integer sums are exact only up to 2^24, but one is {integers.largest_sum}; add the terms with + instead"
         )
-    return find_carried(training, batch, draws) or "the cause is unknown, so please report it with your task file"
+    return (
+        find_state_between_steps(training, batch, draws)
+        or "the cause is unknown, so please report it with your task file"
+    )
 
 
 class _Integers(TorchDispatchMode):
@@ -161,7 +164,7 @@ CASTS = ("clone", "to", "type", "type_as", "float", "long", "int")
 VIEWS = ("view", "reshape", "flatten", "permute", "transpose", "unsqueeze", "contiguous")
 
 
-class Accidents(TorchFunctionMode):
+class MistakeDetector(TorchFunctionMode):
     """Raises `ObjectiveError` if a target is broadcast over all outputs, or scaled bytes are used as integers.
 
     Mutable: it maps tensors derived from fields, by identity, to the fields' names.
@@ -239,7 +242,7 @@ Change = tuple[Callable[[], object], str]
 @contextmanager
 def trying(training: Trainable) -> Iterator[None]:
     """Run a trial, and restore all state afterwards."""
-    with putting_back(training), training_mode(training.model), torch.no_grad():
+    with restoring_state(training), training_mode(training.model), torch.no_grad():
         torch.default_generator.manual_seed(UNUSUAL_SEED)
         yield
 
@@ -261,7 +264,7 @@ def find_python_state(
             twice = state.read()
         states = zip(state.chances, chances, state.read_chances(), strict=True)
         drawn = [generator for generator, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
-    with state.putting_back():
+    with state.restoring():
         changes = [*_draw_otherwise(drawn), *_count_on(once, twice), *_schedule_on(state)]
     for change, cause in changes:
         with trying(training):
@@ -275,7 +278,7 @@ def find_python_state(
     return None
 
 
-def find_carried(training: Trainable, batch: Batch, draws: Draws) -> str | None:
+def find_state_between_steps(training: Trainable, batch: Batch, draws: Draws) -> str | None:
     """Find a tensor or flag that a step leaves for the next one: a likely cause of a mismatch."""
     state, kept = PythonState(training.objects), set(map(id, training.tensors.values()))
     with trying(training):
@@ -295,9 +298,9 @@ def find_carried(training: Trainable, batch: Batch, draws: Draws) -> str | None:
 
 def _draw_otherwise(drawn: list[Any]) -> Iterator[Change]:
     for generator in drawn:
-        firsts = sorted((seed_chance(generator, seed).random(), seed) for seed in range(SEARCHED_SEEDS))
+        firsts = sorted((seed_generator(generator, seed).random(), seed) for seed in range(SEARCHED_SEEDS))
         for seed in (firsts[0][1], firsts[-1][1], *range(OTHER_SEEDS)):
-            yield partial(seed_chance, generator, seed), BY_CHANCE
+            yield partial(seed_generator, generator, seed), BY_CHANCE
 
 
 def _count_on(before: Variables, after: Variables) -> Iterator[Change]:
@@ -333,3 +336,8 @@ def _describe(name: str) -> str:
         f"{name} is Python state that changes from step to step, but a training step must be a static graph; make it "
         "a tensor with register_buffer, and branch with torch.where"
     )
+
+
+# The names in releases up to 0.4.0.
+Accidents = MistakeDetector
+find_carried = find_state_between_steps

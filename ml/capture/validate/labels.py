@@ -10,7 +10,7 @@ from solvent.ml.capture.trace.objective import TARGETS
 
 IGNORED = -100
 """The label that PyTorch's losses ignore by default."""
-ROWS_AT_ONCE, MOST_NAMED = 4096, 5
+ROWS_AT_ONCE, MAX_NAMED = 4096, 5
 NOTHING_LEARNED = "Warning: nothing can be learned"
 
 
@@ -36,8 +36,12 @@ def find_unlabelled(
     if len(rows) == len(is_masked):
         yield f"{NOTHING_LEARNED}, because every value of {what}. {advice}"
     elif len(rows):
-        listed = ", ".join(map(str, rows[:MOST_NAMED])) + (", ..." if len(rows) > MOST_NAMED else "")
+        listed = ", ".join(map(str, rows[:MAX_NAMED])) + (", ..." if len(rows) > MAX_NAMED else "")
         yield (
             f"Every value of {what} in {len(rows):,} of {len(is_masked):,} samples (rows {listed}), so they teach "
             f"nothing. As in PyTorch, a batch of only such samples reports a loss of nan. {advice}"
         )
+
+
+MOST_NAMED = MAX_NAMED
+"""The name in releases up to 0.4.0."""

@@ -43,7 +43,7 @@ def _has_weights(model: torch.nn.Module) -> bool:
     return any(True for _ in model.parameters())
 
 
-def find_surprises(training: Trainable, data: Dataset, recording: Recording | None = None) -> Iterator[str]:
+def find_suspicious_settings(training: Trainable, data: Dataset, recording: Recording | None = None) -> Iterator[str]:
     """Yield notes about settings that may be oversights. A ``recording`` has the samples before they were padded."""
     samples = [batch.fields for batch in recording.batches] if recording else [data.fields]
     layers = dict(training.model.named_modules())
@@ -99,3 +99,7 @@ def _list_texts(source: Any) -> list[str]:
 
 def _has_modes(layer: torch.nn.Module) -> bool:
     return isinstance(layer, _BatchNorm) or (isinstance(layer, _DropoutNd) and layer.p > 0)
+
+
+find_surprises = find_suspicious_settings
+"""The name in releases up to 0.4.0."""

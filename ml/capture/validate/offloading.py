@@ -14,9 +14,9 @@ import torch
 from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
-MOST_KEPT = 32 * 2**20
+MAX_KEPT_BYTES = 32 * 2**20
 """The bytes of a forward pass's saved tensors that stay in memory."""
-LEAST_MOVED = 2**16
+MIN_MOVED_BYTES = 2**16
 """The bytes from which a tensor is worth moving."""
 RELEASED_EVERY = 128 * 2**20
 """The bytes that are moved between two calls of `release_memory`."""
@@ -62,7 +62,7 @@ class Offloader:
 
     @contextmanager
     def saving(self) -> Iterator[None]:
-        """Move what autograd saves in this block to the file, except the first `MOST_KEPT` bytes. Raises `TooLarge`."""
+        """Move what autograd saves in this block to the file, except the first `MAX_KEPT_BYTES`. Raises `TooLarge`."""
         self._kept = self._end = 0
         hooks = torch.autograd.graph.saved_tensors_hooks(self._pack, lambda read: read())
         with hooks if self._is_large else nullcontext(), _Bounded():  # type: ignore[no-untyped-call]
@@ -71,9 +71,9 @@ class Offloader:
     def _pack(self, tensor: Tensor) -> Callable[[], Tensor]:
         tensor = tensor.detach()
         is_plain = type(tensor) is Tensor and tensor.layout == torch.strided and tensor.dtype == torch.float32
-        if is_plain and tensor.nbytes >= LEAST_MOVED and tensor.untyped_storage()._cdata not in self._weights:
+        if is_plain and tensor.nbytes >= MIN_MOVED_BYTES and tensor.untyped_storage()._cdata not in self._weights:
             self._kept += tensor.nbytes
-            if self._kept > MOST_KEPT:
+            if self._kept > MAX_KEPT_BYTES:
                 start = self._file.seek(self._end)
                 self._end += self._file.write(tensor.contiguous().numpy().data)
                 if self._end // RELEASED_EVERY > start // RELEASED_EVERY:
@@ -86,3 +86,8 @@ class Offloader:
         self._file.seek(start)
         self._file.readinto(tensor.numpy().data)
         return tensor
+
+
+# The names in releases up to 0.4.0.
+MOST_KEPT = MAX_KEPT_BYTES
+LEAST_MOVED = MIN_MOVED_BYTES

@@ -23,23 +23,23 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.half_weights import Halves
 from solvent.ml.capture.task import CapturedTask, training_mode
 from solvent.ml.capture.trace.eager import Trainable, Training, nudge
-from solvent.ml.capture.trace.eager_step import unheard
+from solvent.ml.capture.trace.eager_step import suppressing_output
 from solvent.ml.capture.validate.comparison import (
     FIRST_STEPS,
     LONG_STEP,
     OTHERWISE,
     STEPS_AT_THE_TOP,
+    CapturedTensorsLeaked,
     Compared,
+    ComparedRuns,
     DifferentTraining,
-    LeftByTheCapture,
     Observe,
     PyTorchFails,
-    Sides,
     find_difference,
     run_program,
     validate_static,
 )
-from solvent.ml.capture.validate.constant_rng import SameDraws, with_same_draws
+from solvent.ml.capture.validate.constant_rng import ConstantRandomNumbers, with_constant_draws
 from solvent.ml.capture.validate.diagnosis import find_cause
 from solvent.ml.capture.validate.offloading import Offloader, TooLarge
 from solvent.ml.capture.validate.plain_call import Fields, PlainCall, name_fields
@@ -55,7 +55,7 @@ from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.job import DataSource
 
-MOST_OPERATIONS = 1e13
+MAX_OPERATIONS = 1e13
 """The scalar operations of the updates above which the loop is not run: they would take many minutes."""
 LARGEST_VALUE = 512 * 2**20
 """The bytes of one of the program's activations above which it is not run on whole batches."""
@@ -83,7 +83,7 @@ def compare_recording(
     try:
         loop = trainer_loop or _build_plain_loop(config, training, arranged.recording, updates)
         return Compared(_compare(captured, training, data, halves, loop, updates))
-    except LeftByTheCapture:
+    except CapturedTensorsLeaked:
         return Compared(0)
     except PyTorchFails as error:
         if isinstance(error.__cause__, TooLarge):
@@ -112,7 +112,7 @@ def _find_obstacle(captured: CapturedTask, arranged: Arrangement, updates: int) 
     train = check_program(captured.train)
     steps = arranged.steps.steps_of(updates - 1).stop
     operations = step_time(train) * steps
-    if operations > MOST_OPERATIONS:
+    if operations > MAX_OPERATIONS:
         return f"its first updates take {operations:.1e} operations"
     largest = _measure_largest(train)
     if largest > LARGEST_VALUE:
@@ -138,9 +138,9 @@ def _compare(
     inputs = JobInputs(job, data.fields, captured.scalars)
     update_ends = find_update_ends(captured.scalar_names, captured.scalars.astype("<f4").tobytes())[:updates]
     steps = [(step, inputs.batch(step), step + 1 in update_ends) for step in range(update_ends[-1])]
-    with_constant_rng = replace(captured, train=with_same_draws(captured.train))
+    with_constant_rng = replace(captured, train=with_constant_draws(captured.train))
     is_long = step_time(checked) * update_ends[0] > LONG_STEP
-    sides = Sides(
+    sides = ComparedRuns(
         training,
         captured,
         updates,
@@ -187,10 +187,14 @@ def _run_loop(
 
     @contextmanager
     def around() -> Iterator[None]:
-        with seeded(0), offloader.saving(), SameDraws():  # the loader's later draws are those of the recording
+        with (
+            seeded(0),
+            offloader.saving(),
+            ConstantRandomNumbers(),
+        ):  # the loader's later draws are those of the recording
             yield
 
-    with Offloader(training.tensors.values(), is_long) as offloader, unheard():
+    with Offloader(training.tensors.values(), is_long) as offloader, suppressing_output():
         perturb(0)
         loop(updates, after_update, around)
     if len(losses) != updates:
@@ -276,3 +280,7 @@ def _are_equal(batches: Sequence[Fields], others: Sequence[Fields]) -> bool:
         if not all(np.array_equal(batch[name], other[name]) for name in batch):
             return False
     return True
+
+
+MOST_OPERATIONS = MAX_OPERATIONS
+"""The name in releases up to 0.4.0."""

@@ -10,7 +10,7 @@ import numpy as np
 from torch import Tensor
 
 from solvent.ml.capture.config import Supervised, TrainingConfig
-from solvent.ml.capture.trace.eager import Batch, Draws, HandedDraws, Trainable, Training
+from solvent.ml.capture.trace.eager import Batch, Draws, SuppliedRandomNumbers, Trainable, Training
 from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.capture.validate.plain_call import PlainCall, read_rows
 from solvent.ml.capture.validate.short_batches import find_length
@@ -25,12 +25,12 @@ class _PlainTraining(Training):
 
     def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
         assert self.call is not None
-        with HandedDraws(draws):
+        with SuppliedRandomNumbers(draws):
             return self.call(batch)
 
 
 @dataclass(frozen=True)
-class AsGiven:
+class ReferenceStep:
     """A plain ``training`` on the user's ``source``. ``loaded`` has all its fields, as Solvent read them."""
 
     training: Training
@@ -38,7 +38,7 @@ class AsGiven:
     loaded: Dataset
 
     @classmethod
-    def of(cls, config: TrainingConfig, training: Trainable) -> AsGiven | None:
+    def of(cls, config: TrainingConfig, training: Trainable) -> ReferenceStep | None:
         """Return the reference; None for a custom step, a recording, or samples that Solvent scales or transforms."""
         trainer = config.trainer
         loaded = config.train
@@ -51,7 +51,7 @@ class AsGiven:
         source = config.given.data if config.given else None
         return cls(_PlainTraining(**vars(training), call=call), source, loaded)
 
-    def cut_to(self, short: Dataset) -> AsGiven:
+    def cut_to(self, short: Dataset) -> ReferenceStep:
         """Return the reference for shorter rows. Fields that the task drops are cut to the same length."""
         length = find_length(short)
         fields = self.loaded.fields
@@ -82,3 +82,7 @@ class AsGiven:
             f"Solvent's reading of the set-up differs from a plain loop over your data: {how}; name each field after "
             "the argument of forward() or of the loss that takes it, and remove unused fields"
         )
+
+
+AsGiven = ReferenceStep
+"""The name in releases up to 0.4.0."""

@@ -16,7 +16,7 @@ import numpy as np
 import torch
 
 from solvent.ml.capture.task import keeping_modes
-from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
+from solvent.ml.capture.trace.eager import Trainable, Training, restoring_state
 from solvent.ml.capture.validate.short_batches import FEWEST_TOKENS, count_trial_rows, cut_rows, find_length
 from solvent.ml.training.datasets.data import DataMalformed, Dataset
 from solvent.ml.training.datasets.dtypes import describe
@@ -69,10 +69,10 @@ def take_trial(training: Trainable, batch: Dataset) -> dict[str, np.ndarray]:
     """Return the least of a batch that model and loss take: two rows, of a few tokens if they are texts."""
     few = batch.take(slice(2))
     shorter = [cut_rows(few, FEWEST_TOKENS)] if find_length(few) > FEWEST_TOKENS else []
-    return next((candidate for candidate in (*shorter, few) if is_taken(training, candidate)), batch).fields
+    return next((candidate for candidate in (*shorter, few) if accepts_batch(training, candidate)), batch).fields
 
 
-def is_taken(training: Trainable, batch: Dataset) -> bool:
+def accepts_batch(training: Trainable, batch: Dataset) -> bool:
     """Return whether model and loss take these samples as a batch."""
     with _evaluating(training):
         return _trouble(training, batch.fields, len(batch)) is None
@@ -80,7 +80,7 @@ def is_taken(training: Trainable, batch: Dataset) -> bool:
 
 @contextmanager
 def _evaluating(training: Trainable) -> Iterator[None]:
-    with putting_back(training), keeping_modes(training.model), warnings.catch_warnings(), torch.no_grad():
+    with restoring_state(training), keeping_modes(training.model), warnings.catch_warnings(), torch.no_grad():
         warnings.simplefilter("ignore")
         training.model.eval()
         yield
@@ -154,3 +154,7 @@ def _negative_places(array: np.ndarray) -> Iterator[Place]:
 
 def _place(array: np.ndarray, flat: int) -> Place:
     return tuple(int(coordinate) for coordinate in np.unravel_index(flat, array.shape))
+
+
+is_taken = accepts_batch
+"""The name in releases up to 0.4.0."""

@@ -11,7 +11,7 @@ from torch import nn
 from solvent.ml.training.datasets.data import Dataset
 from solvent.runtime.vm.check import CheckedProgram
 
-MOST_ACTIVATIONS = 512 * 2**20
+MAX_ACTIVATION_BYTES = 512 * 2**20
 """The bytes of a forward pass's values above which a shorter batch is compared."""
 LARGE_MODEL = 50_000_000
 """The number of parameters from which trial passes take few samples."""
@@ -51,7 +51,7 @@ def list_shorter(train: CheckedProgram, data: Dataset, batch_size: int) -> Itera
 
     Rows go first, down to two, and then tokens from the end of each row. A model may need whole rows, so those follow.
     """
-    excess = measure_activations(train) / MOST_ACTIVATIONS
+    excess = measure_activations(train) / MAX_ACTIVATION_BYTES
     if excess <= 1:
         return
     rows, length = min(batch_size, max(2, int(batch_size / excess))), find_length(data)
@@ -82,3 +82,7 @@ def describe_shorter(rows: int, short: Dataset, batch_size: int, data: Dataset) 
         f"To save memory, the comparison used the same model compiled for batches of {describe(rows, short)}; the task "
         f"trains on {describe(batch_size, data)}."
     )
+
+
+MOST_ACTIVATIONS = MAX_ACTIVATION_BYTES
+"""The name in releases up to 0.4.0."""

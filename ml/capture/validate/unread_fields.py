@@ -11,7 +11,7 @@ from torch.overrides import TorchFunctionMode
 from torch.utils._pytree import tree_leaves
 
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Training, as_tensors, putting_back
+from solvent.ml.capture.trace.eager import Training, as_tensors, restoring_state
 from solvent.ml.capture.trace.lazy_weights import is_unknown
 from solvent.ml.training.datasets.data import Dataset
 
@@ -53,7 +53,7 @@ def find_unread(training: Training, batch: Dataset) -> frozenset[str]:
             read.clear()
             read.update(offered & named.keys() - reads.unread.keys())
 
-    with putting_back(training), training_mode(training.model), warnings.catch_warnings(), torch.no_grad():
+    with restoring_state(training), training_mode(training.model), warnings.catch_warnings(), torch.no_grad():
         warnings.simplefilter("ignore")
         try:
             training.objective.output(watched, as_tensors(batch.fields))

@@ -109,7 +109,7 @@ def _driver() -> tuple[Any, Any]:
         raise CudaError(f"no CUDA device: {LIBRARY} was not found; install NVIDIA's driver") from None
 
 
-class Card(NamedTuple):
+class GpuProperties(NamedTuple):
     """The properties of a GPU and of its driver."""
 
     model: str
@@ -148,7 +148,7 @@ class Driver:
         self._check(self._lib.cuDeviceGetCount(count))
         return int(count[0])
 
-    def describe(self, number: int = 0) -> Card:
+    def describe(self, number: int = 0) -> GpuProperties:
         """Return the properties of GPU ``number``."""
         device = self._find(number)
         name, release = self._ffi.new("char[256]"), self._ffi.new("int *")
@@ -156,7 +156,7 @@ class Driver:
         self._check(self._lib.cuDriverGetVersion(release))  # 12040 is 12.4
         capability = 10 * self._attribute(device, _MAJOR) + self._attribute(device, _MINOR)
         cuda = int(release[0]) // 1000, int(release[0]) % 1000 // 10
-        return Card(self._ffi.string(name).decode(errors="replace"), capability, cuda)
+        return GpuProperties(self._ffi.string(name).decode(errors="replace"), capability, cuda)
 
     def _find(self, number: int) -> Any:
         device = self._ffi.new("CUdevice *")
@@ -333,3 +333,7 @@ class CudaDevice(Driver):
             f". The driver supports CUDA {release}, but NVRTC is version {compiler[0]}.{compiler[1]}: install a "
             f"driver for that version or a newer one{other}"
         )
+
+
+Card = GpuProperties
+"""The name in releases up to 0.4.0."""

@@ -34,7 +34,7 @@ SMALL = Tile(64, 32)
 HALF = Tile(32, 32)
 
 
-class Product(NamedTuple):
+class MatmulSizes(NamedTuple):
     """The sizes of a batch of matmuls."""
 
     matrices: int
@@ -46,13 +46,13 @@ class Product(NamedTuple):
         return self.matrices * ceil_div(self.rows, tile.rows) * ceil_div(self.columns, tile.columns)
 
 
-def describe_product(instruction: Instruction) -> Product:
+def describe_product(instruction: Instruction) -> MatmulSizes:
     """Return the sizes of a matmul, or of the matmul that a convolution is."""
     if instruction.op == "conv2d":
         images, channels, height, width = instruction.sizes
         *window, groups = instruction.strides[1]
-        return Product(groups, channels // groups, images * height * width, prod(window))
-    return Product(prod(instruction.sizes[:-3]), *instruction.sizes[-3:])
+        return MatmulSizes(groups, channels // groups, images * height * width, prod(window))
+    return MatmulSizes(prod(instruction.sizes[:-3]), *instruction.sizes[-3:])
 
 
 def build_kernel(function: str, tile: Tile, arguments: Sequence[str]) -> Kernel:
@@ -88,7 +88,7 @@ def plan_product(instruction: Instruction, starts: Sequence[int]) -> tuple[Launc
     return chosen
 
 
-def list_tiles(sizes: Product) -> tuple[Tile, ...]:
+def list_tiles(sizes: MatmulSizes) -> tuple[Tile, ...]:
     """List the tiles to try, in order. Large ones are left out if a third of their outputs would be wasted."""
     overhangs = 2 * sizes.count_tiles(LARGE) * LARGE.threads > 3 * sizes.count_tiles(SMALL) * SMALL.threads
     return (SMALL,) if overhangs else (LARGE, SMALL)
@@ -98,7 +98,7 @@ def fills_gpu(launch: Launch) -> bool:
     return launch.blocks * launch.threads >= MULTIPROCESSORS * 4 * 32
 
 
-def _matmul(instruction: Instruction, sizes: Product, starts: Sequence[int]) -> tuple[str, ...]:
+def _matmul(instruction: Instruction, sizes: MatmulSizes, starts: Sequence[int]) -> tuple[str, ...]:
     _, rows, columns, inner = sizes
     if instruction.op == "matmul":
         left = (1, rows) if instruction.scalars[0] else (inner, 1)
@@ -112,7 +112,7 @@ def _matmul(instruction: Instruction, sizes: Product, starts: Sequence[int]) -> 
     )
 
 
-def _convolution(instruction: Instruction, sizes: Product, starts: Sequence[int]) -> tuple[str, ...]:
+def _convolution(instruction: Instruction, sizes: MatmulSizes, starts: Sequence[int]) -> tuple[str, ...]:
     image, (_, *taps, _), *windows = instruction.strides
     reaches = [
         stride * size + abs(before) + dilation * count + spread * pixels
@@ -135,3 +135,7 @@ def _layout(start: int, count: int, inner: int, row: int, step: int, batch: Sequ
     if row == 1:
         return "ROW_VECTORS" if is_aligned and step % 4 == count % 4 == 0 else "ROW_SCALARS"
     return "STRIDED"
+
+
+Product = MatmulSizes
+"""The name in releases up to 0.4.0."""

@@ -30,7 +30,7 @@ from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Tensors
-    from solvent.ml.training.weights.base_files import Wanted
+    from solvent.ml.training.weights.base_files import TensorIdentity
 
 PROBE_SECONDS = 20.0
 """The timeout of the request that tests a URL."""
@@ -193,7 +193,7 @@ def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple
     """Return the snapshot that has most bytes of a start state, and the ``roots`` that it has. None if none has any."""
     base_files = training.weights.base_files
     layout = training.tensors.layout_of(state)
-    wanted = frozenset(base_files.Wanted.of(name, *kind, roots[name]) for name, kind in layout.items())
+    wanted = frozenset(base_files.TensorIdentity.of(name, *kind, roots[name]) for name, kind in layout.items())
     sizes = {roots[name]: array.nbytes for name, array in state.items()}
     size_limit = base_files.compute_size_limit(layout)
 
@@ -215,7 +215,7 @@ def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple
 
 
 @lru_cache(maxsize=64)
-def _search(file: Path, wanted: frozenset[Wanted]) -> frozenset[bytes]:
+def _search(file: Path, wanted: frozenset[TensorIdentity]) -> frozenset[bytes]:
     """Return the wanted roots that a file of the hub's cache has. Such files never change, and commits share them."""
     with stage("comparing with the hub's files"), suppress(OSError, training.tensors.ArtifactError):
         return frozenset(root for root, _ in training.weights.base_files.find_tensors(file, wanted))

@@ -31,7 +31,7 @@ LOSS_TOLERANCE = 1e-2
 """The largest relative difference of two such losses that rounding explains."""
 SCALAR_TOLERANCE = 1e-5
 """The largest relative difference of two step scalars, such as learning rates, that rounding explains."""
-MOST_OPERATIONS = 50 * 10**9
+MAX_OPERATIONS = 50 * 10**9
 """The most scalar operations of a training that is replayed in full, which takes seconds."""
 
 
@@ -81,7 +81,7 @@ def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
         return Verdict.DIFFERENT
 
     # Only all steps can show that they are the same.
-    if old_losses != new_losses or step_time(old_program) * steps > MOST_OPERATIONS:
+    if old_losses != new_losses or step_time(old_program) * steps > MAX_OPERATIONS:
         return Verdict.UNKNOWN
     old_replay = _run(old, spec, start, steps)
     new_replay = _run(new, spec, start, steps)
@@ -170,4 +170,8 @@ def _are_equal(first: Tensors, second: Tensors, names: Iterable[str]) -> bool:
 
 
 Run = Replay
+"""The name in releases up to 0.4.0."""
+
+
+MOST_OPERATIONS = MAX_OPERATIONS
 """The name in releases up to 0.4.0."""

@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 
 from solvent.client import Client
-from solvent.extrinsics.sending import Line, describe_refusal, send_and_wait
+from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
 from solvent.keys import account_of
 from solvent.ml.submitter.engine.retry import is_transient
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest
@@ -34,7 +34,7 @@ def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
 
 
 def change_keys(
-    client: Client, seed: bytes, task_id: bytes, without: Collection[bytes], line: Line | None = None
+    client: Client, seed: bytes, task_id: bytes, without: Collection[bytes], line: Sender | None = None
 ) -> int:
     """Rotate a task's key without some workers and those that left its group; return how many workers remain."""
     accounts = [key.account for key in require_readers(client, task_id).keys]
@@ -49,7 +49,7 @@ def change_keys(
     raise ChainRefused(f"another key rotation of task 0x{task_id.hex()} is still in the mempool: try again")
 
 
-def _try_rotation(client: Client, line: Line, seed: bytes, task_id: bytes, without: Collection[bytes]) -> int | None:
+def _try_rotation(client: Client, line: Sender, seed: bytes, task_id: bytes, without: Collection[bytes]) -> int | None:
     """Add a key to a task, and return how many workers get it; None if another process is adding one right now."""
     from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
 
@@ -101,7 +101,7 @@ class KeyWatch:
     """Rotates the keys of an account's tasks when members leave ``group``; without ``seed``, only warns. Mutable."""
 
     def __init__(
-        self, client: Client, group: str, submitter: bytes, seed: bytes = b"", line: Line | None = None
+        self, client: Client, group: str, submitter: bytes, seed: bytes = b"", line: Sender | None = None
     ) -> None:
         self._client = client
         self._group = group
@@ -113,7 +113,7 @@ class KeyWatch:
         """Task id -> the former members that can still read the task."""
 
     @classmethod
-    def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], line: Line | None = None) -> KeyWatch:
+    def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], line: Sender | None = None) -> KeyWatch:
         """Return the watch for tasks whose request has these ``readers``."""
         return cls(client, get_group_name(named), account_of(seed), seed, line)
 

@@ -11,10 +11,10 @@ from solvent.ml.submitter.inputs.start_state import Start, choose_start, fetch_b
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
-    from solvent.ml.training.local import Course
+    from solvent.ml.training.local import StepRange
 
 
-def choose_local_start(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Course]:
+def choose_local_start(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, StepRange]:
     """Return the bundle, steps and start state of a local run. ``url`` is a node's. Raises `SolventError`."""
     source = start.before
     if isinstance(source, bytes):
@@ -22,17 +22,17 @@ def choose_local_start(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, 
             fitted = choose_start(client, bundle, start)
             part = choose_part(client, bundle, start)
             state = fetch_base_state(client, source, "continue that instead of the task")
-        return fitted, training.local.Course(part.first_step, part.first_step + part.steps, state)
+        return fitted, training.local.StepRange(part.first_step, part.first_step + part.steps, state)
 
     first, end = choose_steps(bundle.record.steps, start)
     if source is None:
-        return bundle, training.local.Course(first, end, bundle.start)
+        return bundle, training.local.StepRange(first, end, bundle.start)
     try:
         state = training.weights.weight_cache.read_shared(source)
     except training.tensors.ArtifactError as error:
         raise training.tensors.ArtifactError(f"{source} holds no state: {error}") from None
     fitted = fit_to_state(bundle, start, training.tensors.layout_of(state), f"the state in {source}")
-    return fitted, training.local.Course(first, end, state)
+    return fitted, training.local.StepRange(first, end, state)
 
 
 choose_course = choose_local_start

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     Source = Path | str | Bundle
     """A task file, a compiled folder or the URL of one, or a bundle that was made of any."""
 
-MOST_RECORD_BYTES = 4 * MAX_PROGRAM_BYTES
+MAX_RECORD_BYTES = 4 * MAX_PROGRAM_BYTES
 """The size limit of a bundle's record: three programs, and the hyperparameters."""
 ROOT = Path(__file__).parents[4]
 """The folder that holds `solvent`: the checkout, or site-packages."""
@@ -70,7 +70,7 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
             save_url(file_url(url, name), folder / name, limit, reach)
 
     # The record comes first, because it bounds the size of the other files.
-    fetch(files.RECORD_FILE, MOST_RECORD_BYTES)
+    fetch(files.RECORD_FILE, MAX_RECORD_BYTES)
     record = open_compiled(folder).record
     for name, samples in ((files.DATA_FILE, record.samples), (files.TEST_FILE, record.test_samples)):
         layout = {field.name: (field.dtype, (samples, *field.shape)) for field in record.fields}
@@ -276,3 +276,7 @@ def _link_or_copy(source: str, target: str) -> None:
             os.link(source, target)
             return
     shutil.copy2(source, target)
+
+
+MOST_RECORD_BYTES = MAX_RECORD_BYTES
+"""The name in releases up to 0.4.0."""

@@ -20,7 +20,7 @@ from functools import partial
 from solvent.amounts import show_amount
 from solvent.client import BlobFailed, Client, Outcome
 from solvent.connection.blobs import limit_downloads
-from solvent.extrinsics.sending import Line, describe_refusal, send_and_wait
+from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
 from solvent.formats.half_precision import find_halves
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.engine.budget import price_demand
@@ -75,7 +75,7 @@ class _Notice(Enum):
 class _BudgetedSession(Session):
     """A worker's session whose calls are sent through a ``line``, such as a run's budget."""
 
-    line: Line = field(kw_only=True)
+    line: Sender = field(kw_only=True)
 
     def call(self, pallet: str, args: Record, anchor: Header | None = None) -> Outcome:
         outcome = send_and_wait(self.line, self.seed, pallet, args)
@@ -90,7 +90,9 @@ class Delivery:
     Mutable: it remembers which models are downloaded, and what it has reported.
     """
 
-    def __init__(self, client: Client, seed: bytes = b"", line: Line | None = None, fetch: Fetch | None = None) -> None:
+    def __init__(
+        self, client: Client, seed: bytes = b"", line: Sender | None = None, fetch: Fetch | None = None
+    ) -> None:
         event_log = EventLog("submitter", stream=io.StringIO())
         jobs = ThreadedJobs(1, event_log)
         self._client = client

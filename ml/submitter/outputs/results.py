@@ -155,7 +155,7 @@ def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None, have: T
     if bundle is not None:
         return Trained(task_id, state, bundle)
     spec = take_snapshot(client, task_id).task.spec
-    training.bundle.require_nothing_at_home(spec.data.fields)
+    training.bundle.require_no_local_part(spec.data.fields)
     model_format = find_format(_read_init_programs(client, task_id), name_model(state))
     return Trained(task_id, state, None, model_format)
 
@@ -274,7 +274,7 @@ def fetch_end(
     :param layout: what an unsettled state is checked against; by default the layout of the task's program.
     :raises SolventError: if the state cannot be fetched, or is not the one that the proof names.
     """
-    from solvent.ml.privacy.packs import fetch_elsewhere
+    from solvent.ml.privacy.packs import fetch_omitted
     from solvent.ml.training.checkpoints.partial_checkpoints import read_hashed
 
     def read_local_tensors() -> Tensors:
@@ -283,7 +283,7 @@ def fetch_end(
     readers: groups.Readers | None = client.read(groups.READERS, task_id)
     encrypted_start = readers.start if readers is not None else ()
     blobs = _CachedBlobs(client, task_id, stores_downloads=not end.is_settled)
-    find_frozen = partial(fetch_elsewhere, blobs, encrypted_start, read_local_tensors)
+    find_frozen = partial(fetch_omitted, blobs, encrypted_start, read_local_tensors)
     with suppress(OSError, training.tensors.ArtifactError):
         return read_hashed(_state_file(task_id, end.root).read_bytes(), end.root, find_frozen, layout)
 

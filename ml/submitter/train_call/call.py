@@ -16,7 +16,7 @@ from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.client import Client
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.optim.initial_state import Carried
+from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.engine.cost_cap import Cap
@@ -39,9 +39,9 @@ from solvent.ml.submitter.train_call.model_origin import (
 )
 from solvent.ml.submitter.train_call.optimizer_state import (
     advance_scheduler,
-    digest_carried,
+    digest_optimizer_state,
     load_optimizer,
-    read_carried,
+    read_optimizer_state,
     without_state,
 )
 from solvent.ml.submitter.train_call.user_objects import UserObjects
@@ -73,7 +73,7 @@ class TrainingCall:
     before trains further."""
     own_seed: int | None = None
     """The seed of the batches, if the user's objects have one."""
-    carried: dict[str, Carried] = field(default_factory=dict)
+    carried: dict[str, ParameterState] = field(default_factory=dict)
     """The optimizer state at the start, by parameter name."""
     has_checkpoint: bool = False
     """Whether the model holds a checkpoint. Its weights then identify the training, as those of an earlier task do."""
@@ -129,7 +129,7 @@ class TrainingCall:
         optimizer_digest = None
         if self.advances:
             load_optimizer(optimizer, model, trained, self.carried, updates)
-            optimizer_digest = digest_carried(read_carried(model, optimizer))
+            optimizer_digest = digest_optimizer_state(read_optimizer_state(model, optimizer))
         # By these digests a later call finds the task that its objects come from, and uploads nothing.
         remember_result(trained.name, self.model)
         if optimizer_digest is not None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from solvent.ml.capture.optim.initial_state import Carried, carrying
+from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.optimizer_state import digest_carried, read_carried, without_state
+from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
@@ -29,8 +29,8 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
     """Compile the training and compare it with PyTorch. It also reads the optimizer's state into ``call.carried``."""
     if call.advances and objects.config.mapped:
         raise InvalidRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
-    call.carried = read_carried(unwrap(call.model), objects.trainer.optimizer) if call.advances else {}
-    optimizer_digest = digest_carried(call.carried)
+    call.carried = read_optimizer_state(unwrap(call.model), objects.trainer.optimizer) if call.advances else {}
+    optimizer_digest = digest_optimizer_state(call.carried)
     full_state_task = call.origin.find_full_state(optimizer_digest) if call.advances else None
 
     user_init = {}
@@ -65,7 +65,7 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
 def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start) -> Bundle | None:
     """Compile the training to continue a task's full state; None if that does not fit, as after unfreezing a layer."""
     client = call.payer.client
-    update_counts = {name: Carried(state.updates) for name, state in call.carried.items()}
+    update_counts = {name: ParameterState(state.updates) for name, state in call.carried.items()}
     bundle = _compile_with_state(call, objects, update_counts)
     try:
         fitted = choose_start(client, bundle, start)
@@ -77,8 +77,8 @@ def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start
     return bundle
 
 
-def _compile_with_state(call: TrainingCall, objects: UserObjects, carried: Mapping[str, Carried]) -> Bundle:
-    with carrying(carried), without_state(objects.trainer.optimizer):
+def _compile_with_state(call: TrainingCall, objects: UserObjects, carried: Mapping[str, ParameterState]) -> Bundle:
+    with using_optimizer_state(carried), without_state(objects.trainer.optimizer):
         return objects.compile_quietly(call.folder)
 
 

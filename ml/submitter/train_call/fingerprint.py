@@ -17,7 +17,7 @@ import torch
 
 from solvent.ml.capture.init.initializers import list_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
-from solvent.ml.capture.trace.eager import Training, putting_back
+from solvent.ml.capture.trace.eager import Training, restoring_state
 from solvent.ml.capture.trace.operation_digest import digest_operations
 from solvent.ml.capture.validate.short_batches import list_shorter
 from solvent.ml.progress import stage
@@ -134,7 +134,7 @@ def _describe_settings(objects: UserObjects, training: Training) -> dict[str, An
     config = objects.config
     schedule: Any = learning_rates(config.learning_rates, config.steps)
     if objects.trainer.schedulers:
-        with putting_back(training):
+        with restoring_state(training):
             schedule = read_schedule(objects.trainer.schedulers, training.optimizer, config.steps, config.interval)
     settings = {
         "samples": [config.train.root.hex(), list(config.train.fields), dict(config.train.types)],

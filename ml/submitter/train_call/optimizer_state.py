@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 
-from solvent.ml.capture.optim.initial_state import Carried
+from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.optim.schedules import Interval
 from solvent.ml.capture.trace.eager import KEPT, place_in_schedule
 from solvent.ml.capture.trace.operation_digest import bytes_of
@@ -22,7 +22,7 @@ from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
-def read_carried(model: nn.Module, optimizer: Optimizer) -> dict[str, Carried]:
+def read_optimizer_state(model: nn.Module, optimizer: Optimizer) -> dict[str, ParameterState]:
     """Return the state of each trainable parameter that the optimizer has updated. SGD counts one update."""
     carried = {}
     for name, parameter in model.named_parameters():
@@ -32,11 +32,11 @@ def read_carried(model: nn.Module, optimizer: Optimizer) -> dict[str, Carried]:
         tensors = {prefix: state[key] for key, prefix in KEPT.items() if state.get(key) is not None}
         updates = int(state.get("step", 1 if tensors else 0))
         if updates:
-            carried[name] = Carried(updates, tensors)
+            carried[name] = ParameterState(updates, tensors)
     return carried
 
 
-def digest_carried(carried: Mapping[str, Carried]) -> str:
+def digest_optimizer_state(carried: Mapping[str, ParameterState]) -> str:
     """Return a digest of an optimizer's state. It is stored, so it must never change."""
     digest = hashlib.blake2b(digest_size=32)
     for name, (updates, tensors) in sorted(carried.items()):
@@ -58,7 +58,7 @@ def without_state(optimizer: Optimizer) -> Iterator[None]:
 
 
 def load_optimizer(
-    optimizer: Optimizer, model: nn.Module, trained: Trained, carried: Mapping[str, Carried], updates: int
+    optimizer: Optimizer, model: nn.Module, trained: Trained, carried: Mapping[str, ParameterState], updates: int
 ) -> None:
     """Give an optimizer the state of a task that made ``updates`` after the ``carried`` ones.
 
@@ -76,7 +76,7 @@ def load_optimizer(
             name = names.get(id(parameter))
             if name is None:
                 continue
-            total_updates = carried.get(name, Carried()).updates + updates
+            total_updates = carried.get(name, ParameterState()).updates + updates
             state = _probe_state(type(optimizer), group, parameter, total_updates)
             for key in state.keys() & KEPT.keys():
                 state[key] = torch.tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)
@@ -104,3 +104,8 @@ def advance_scheduler(scheduler: LRScheduler, updates: int, interval: Interval) 
     for number in range(1, updates + 1):
         if number % interval.steps < 1:
             scheduler.step()
+
+
+# The names in releases up to 0.4.0.
+read_carried = read_optimizer_state
+digest_carried = digest_optimizer_state

@@ -21,7 +21,7 @@ from solvent.ml.capture.trace.eager import Training
 from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.objective import find_logits, find_objective
 from solvent.ml.capture.trace.operation_digest import bytes_of
-from solvent.ml.capture.trace.wrappers import Seen, seeing_through, unwrap
+from solvent.ml.capture.trace.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.bundle import Bundle
@@ -97,7 +97,7 @@ class UserObjects:
     def as_captured(self) -> Iterator[None]:
         """Make the model act as float32 on the CPU in this block, as the compiler sees it."""
         model = self.trainer.model
-        with on_cpu(model, self.trainer.loss), seeing_through() as seen, as_float32(model, seen):
+        with on_cpu(model, self.trainer.loss), disabling_wrappers() as seen, as_float32(model, seen):
             yield
 
     def measure(self, metrics: Mapping[str, Callable[..., Any]]) -> dict[str, float]:
@@ -113,7 +113,7 @@ class UserObjects:
         model = self.trainer.model
         device = next(model.parameters()).device
         outputs: list[Tensor] = []
-        with as_float32(model, Seen()), keeping_modes(model), torch.no_grad():
+        with as_float32(model, FoundWrappers()), keeping_modes(model), torch.no_grad():
             model.eval()
             for first in range(0, sample_count, SCORED_AT_ONCE):
                 end = min(first + SCORED_AT_ONCE, sample_count)

@@ -1,8 +1,8 @@
 """Background checkpointing: writes states to disk while training continues.
 
-At a checkpoint the state is copied into a preallocated image of its file (`Picture`). A thread then computes the state
-root, writes the file and computes its root; the next checkpoint waits for it. Most tensor chunks are also file chunks,
-and frozen tensors never change, so nearly everything is hashed only once.
+At a checkpoint the state is copied into a preallocated image of its file (`FileImage`). A thread then computes the
+state root, writes the file and computes its root; the next checkpoint waits for it. Most tensor chunks are also file
+chunks, and frozen tensors never change, so nearly everything is hashed only once.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.trees import root_of_joined
 
 
-class Picture:
+class FileImage:
     """The in-memory image of a state file, reused for each checkpoint. Mutable.
 
     ``untouched`` tensors never change. Those ``left_out`` are only listed
@@ -125,7 +125,7 @@ Saved = Callable[[int, bytes, bytes], None]
 """saved(step, root of the state, root of its file): the file is safe on the disk."""
 
 
-class Saver:
+class CheckpointWriter:
     """Saves the checkpoints of one training, in order. Mutable.
 
     As a context manager it exits when all are on disk. After a failure, later checkpoints are not saved, and the next
@@ -134,7 +134,7 @@ class Saver:
 
     def __init__(self, store: CheckpointStore, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
         self._store = store
-        self._picture = Picture(store.layout, untouched, left_out)
+        self._picture = FileImage(store.layout, untouched, left_out)
         self._thread = ThreadPoolExecutor(1, "saving")
         self._last: Future[None] = self._thread.submit(lambda: None)
 
@@ -177,3 +177,8 @@ class Saver:
         root, blob = self._picture.hash()
         self._picture.write(self._store.path(step, root))
         saved(step, root, blob)
+
+
+# The names in releases up to 0.4.0.
+Picture = FileImage
+Saver = CheckpointWriter

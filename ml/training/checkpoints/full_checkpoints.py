@@ -2,8 +2,8 @@
 
 If such a program could work on a task, its proof names a manifest of full files. These are not stored: their roots are
 computed, and a file is assembled on request. In place of a URL, that manifest names a second one, of the partial files
-(`solvent.ml.training.proof.LEAN`), which is all that newer programs read. Frozen tensors come first in a full file, so
-they are hashed only once.
+(`solvent.ml.training.proof.PARTIAL_PREFIX`), which is all that newer programs read. Frozen tensors come first in a full
+file, so they are hashed only once.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from itertools import chain
 from pathlib import Path
 
 from solvent.ml.training.atomic_files import write_pieces
-from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, Find, is_lean, split_listing
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, Find, is_partial, split_listing
 from solvent.ml.training.checkpoints.store import Manifest, checkpoint_name
 from solvent.ml.training.hashing import tensor_content
-from solvent.ml.training.proof import LEAN, Blobs
+from solvent.ml.training.proof import PARTIAL_PREFIX, Blobs
 from solvent.ml.training.tensor_files import FILE_ORDER, encode_header, parse_tensors
 from solvent.ml.training.tensors import Layout, Tensors, layout_of
 from solvent.runtime.codec import replace
@@ -83,9 +83,9 @@ def list_whole(lean: Manifest, root: bytes, folder: Path, find: Find) -> Manifes
     states = []
     for state in lean.states:
         path = folder / checkpoint_name(state.step, state.root)
-        whole = WholeFile(path, find) if is_lean(path) else None
+        whole = WholeFile(path, find) if is_partial(path) else None
         states.append(replace(state, blob=whole.compute_root(), size=whole.size) if whole else state)
-    return Manifest(lean.task, tuple(states), LEAN + root.hex())
+    return Manifest(lean.task, tuple(states), PARTIAL_PREFIX + root.hex())
 
 
 def put_whole(blobs: Blobs, seed: bytes, lean: Path, find: Find, root: bytes) -> int:

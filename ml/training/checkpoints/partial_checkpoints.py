@@ -55,7 +55,7 @@ Find = Callable[[Sequence[Elsewhere]], Tensors]
 """Returns omitted tensors by name, each checked against its root."""
 
 
-def find_nothing(wanted: Sequence[Elsewhere]) -> Tensors:
+def refuse_omitted(wanted: Sequence[Elsewhere]) -> Tensors:
     """Raise `ArtifactError`: the finder for callers that expect full files."""
     raise ArtifactError(
         f"the file omits {len(wanted)} tensors, such as {wanted[0].name!r}, which are not available locally"
@@ -135,7 +135,7 @@ def note_roots(state: Mapping[str, np.ndarray]) -> Tensors:
     return {name: note_root(state[name], root) for name, root in hash_tensors(state).items()}
 
 
-class LeanStore(CheckpointStore):
+class PartialCheckpointStore(CheckpointStore):
     """A checkpoint store whose files may be partial. Mutable."""
 
     def __init__(self, folder: Path, layout: Layout, find: Find) -> None:
@@ -144,15 +144,21 @@ class LeanStore(CheckpointStore):
 
     def load(self, step: int, root: bytes) -> Tensors:
         """One checkpoint, checked against its root."""
-        if not is_lean(self.path(step, root)):
+        if not is_partial(self.path(step, root)):
             return super().load(step, root)
         return read_state(self.read(step, root), root, self._find, self.layout)
 
 
-def is_lean(path: Path) -> bool:
+def is_partial(path: Path) -> bool:
     """Return whether a state file omits tensors."""
     try:
         with safetensors.safe_open(path, framework="np") as file:
             return LISTING in set(file.keys())
     except (safetensors.SafetensorError, OSError, ValueError):
         return False  # whoever reads it says what is wrong
+
+
+# The names in releases up to 0.4.0.
+LeanStore = PartialCheckpointStore
+is_lean = is_partial
+find_nothing = refuse_omitted

@@ -21,7 +21,7 @@ from solvent.ml.training.datasets.dtypes import narrow, type_in_torch
 from solvent.ml.training.datasets.errors import DataMalformed as DataMalformed
 from solvent.ml.training.datasets.errors import DataMissing as DataMissing
 from solvent.ml.training.datasets.npz import read_npz
-from solvent.ml.training.large_arrays import LARGE, read_in_pieces, room_for
+from solvent.ml.training.large_arrays import LARGE, allocate_array, read_in_pieces
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import sample_roots
 from solvent.runtime.trees import Tree, root_of
@@ -98,7 +98,7 @@ class Dataset:
 def _pick(array: Array, indices: Array | slice) -> Array:
     if isinstance(indices, slice):
         return np.ascontiguousarray(array[indices])
-    picked = room_for((len(indices), *array.shape[1:]), array.dtype)
+    picked = allocate_array((len(indices), *array.shape[1:]), array.dtype)
     rows = max(1, LARGE // max(1, array[:1].nbytes))
     for first in range(0, len(indices), rows):
         part = indices[first : first + rows]

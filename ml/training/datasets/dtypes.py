@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from solvent.ml.training.datasets.errors import DataMalformed
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 
 Array = np.ndarray
 KEPT = (np.dtype(np.uint8), np.dtype(np.int32), np.dtype(np.float32))
@@ -101,7 +101,7 @@ def _narrow_integers(name: str, array: Array) -> Array:
             f"{describe(name, array, _first(outside))}: integers must be between {SMALLEST} and {LARGEST}. Renumber "
             "ids from 0 (numpy.unique with return_inverse), or convert quantities to floats"
         )
-    narrowed = room_for(array.shape, np.int32)
+    narrowed = allocate_array(array.shape, np.int32)
     for first in range(0, len(array) if array.ndim else 0, ROWS_AT_ONCE):
         narrowed[first : first + ROWS_AT_ONCE] = array[first : first + ROWS_AT_ONCE]
     return narrowed if array.ndim else array.astype(np.int32)
@@ -109,7 +109,7 @@ def _narrow_integers(name: str, array: Array) -> Array:
 
 def _narrow_floats(name: str, array: Array) -> Array:
     """Convert floats in blocks of rows, so that only the result takes memory."""
-    narrowed = room_for(array.shape, np.float32)
+    narrowed = allocate_array(array.shape, np.float32)
     if array.dtype == np.float16:
         narrowed[...] = array
         return narrowed

@@ -10,7 +10,7 @@ from typing import IO, Any
 import numpy as np
 from numpy.lib import format as npy
 
-from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.tensor_files import PIECE_BYTES
 
 HEADER_BYTES = 30
@@ -30,7 +30,7 @@ def _read(path: Path, archive: zipfile.ZipFile, info: zipfile.ZipInfo) -> np.nda
             raise ValueError(f"{info.filename} holds Python objects, which could run code")
         begin, order = member.tell(), "F" if is_fortran else "C"
         if info.compress_type != zipfile.ZIP_STORED or 0 in shape:
-            flat = room_for((int(np.prod(shape, dtype=np.int64)),), dtype)
+            flat = allocate_array((int(np.prod(shape, dtype=np.int64)),), dtype)
             content = flat.view("u1")
             for place in range(0, len(content), PIECE_BYTES):
                 piece = member.read(min(PIECE_BYTES, len(content) - place))

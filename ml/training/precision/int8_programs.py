@@ -16,7 +16,7 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operators_int8 import MULTIPLY, QUANTIZE, estimate_int8_gas
 from solvent.runtime.vm.program import Named, Node, Program
 
-MOST_GAS = 0.85
+MAX_GAS_SHARE = 0.85
 """A matmul is converted if that, with the quantization of both operands, takes at most this share of its gas."""
 LARGEST_LOGITS = 1 << 27
 """An output layer with more logits in a step stays in float32, where the schedule never stores them."""
@@ -60,7 +60,8 @@ def choose_matmuls(checked: CheckedProgram) -> dict[int, int]:
     return {
         node: checked.node_gas[node] - gas
         for node in (*layers.with_weights, *layers.gradients)
-        if (gas := estimate_int8_gas(*describe_matmul(checked, node).sizes[2:])) <= MOST_GAS * checked.node_gas[node]
+        if (gas := estimate_int8_gas(*describe_matmul(checked, node).sizes[2:]))
+        <= MAX_GAS_SHARE * checked.node_gas[node]
         and blocked.isdisjoint((*checked.program.nodes[node].inputs, *checked.outputs(node)))
     }
 
@@ -141,3 +142,7 @@ class _Writer:
         if (value, transposed) not in self._quantized:
             self._quantized[value, transposed] = self.append(Node(QUANTIZE, (transposed,), (value,)), 2)
         return self._quantized[value, transposed]
+
+
+MOST_GAS = MAX_GAS_SHARE
+"""The name in releases up to 0.4.0."""

@@ -34,7 +34,7 @@ def download_tensors(
     """
     urls, size, search = [url], 0, base_files.Search(wanted, keep)
     if url.endswith(base_files.INDEX_ENDING):
-        index = fetch_url(url, base_files.MOST_INDEX_BYTES, reach)
+        index = fetch_url(url, base_files.MAX_INDEX_BYTES, reach)
         urls = [urljoin(url, name) for name in base_files.parse_index(index)]
     for file_url in urls:
         if not search.is_complete:

@@ -28,9 +28,9 @@ from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
 INDEX_ENDING = ".index.json"
 """The ending of the file that lists the shards of a model."""
-MOST_INDEX_BYTES = 4 * 1024 * 1024
-MOST_HEADER_BYTES = 4 * 1024 * 1024
-MOST_SHARDS = 256
+MAX_INDEX_BYTES = 4 * 1024 * 1024
+MAX_HEADER_BYTES = 4 * 1024 * 1024
+MAX_SHARDS = 256
 SHARD_NAME = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 FLOATS = ("f32", *HALF_FORMATS)
 SIZE_FACTOR = 3
@@ -67,11 +67,11 @@ def parse_index(data: bytes) -> list[str]:
     """Return the names of the shards that an index lists, which lie beside it. Raises `ArtifactError`."""
     try:
         names = sorted(set(json.loads(data)["weight_map"].values()))
-        if 0 < len(names) <= MOST_SHARDS and all(map(SHARD_NAME.fullmatch, names)):
+        if 0 < len(names) <= MAX_SHARDS and all(map(SHARD_NAME.fullmatch, names)):
             return names
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         pass
-    raise ArtifactError(f"not a safetensors index: its `weight_map` must name 1 to {MOST_SHARDS} files in its folder")
+    raise ArtifactError(f"not a safetensors index: its `weight_map` must name 1 to {MAX_SHARDS} files in its folder")
 
 
 def find_tensors(path: Path, wanted: Iterable[TensorIdentity]) -> Iterator[tuple[bytes, np.ndarray]]:
@@ -118,7 +118,7 @@ class Search:
 
     def _read_length(self, data: bytearray) -> None:
         length = int.from_bytes(data, "little")
-        if length > MOST_HEADER_BYTES:
+        if length > MAX_HEADER_BYTES:
             raise ArtifactError(f"not a safetensors file: its header would have {length} bytes")
         self._ranges.append((LENGTH_BYTES, LENGTH_BYTES + length, self._read_header))
 
@@ -184,3 +184,9 @@ def _cast(array: np.ndarray, source: str, target: str) -> Iterator[np.ndarray]:
 
 Wanted = TensorIdentity
 """The name in releases up to 0.4.0."""
+
+
+# The names in releases up to 0.4.0.
+MOST_INDEX_BYTES = MAX_INDEX_BYTES
+MOST_HEADER_BYTES = MAX_HEADER_BYTES
+MOST_SHARDS = MAX_SHARDS

@@ -15,7 +15,7 @@ from solvent.ml.training.large_arrays import page_out
 
 REMEMBERED = 2**16
 """Files of which a process remembers that it has checked them."""
-LEAST_MAPPED = 1024 * 1024
+MIN_MAPPED_BYTES = 1024 * 1024
 """The size in bytes from which a file is mapped and not read: each mapping holds a file descriptor."""
 _LIVE = WeakValueDictionary[tuple[object, ...], np.ndarray]()
 """The tensors that some job uses now."""
@@ -56,7 +56,11 @@ def _remember(*_: object) -> set[tuple[object, ...]]:
 
 def _read(path: Path) -> bytes | mmap.mmap:
     with path.open("rb") as file:
-        if path.stat().st_size >= LEAST_MAPPED:
+        if path.stat().st_size >= MIN_MAPPED_BYTES:
             with suppress(OSError):  # out of descriptors, or a file system that cannot map
                 return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         return file.read()
+
+
+LEAST_MAPPED = MIN_MAPPED_BYTES
+"""The name in releases up to 0.4.0."""

@@ -20,7 +20,7 @@ from solvent.ml.training.tensor_files import map_file, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.training.weights.mapped_blobs import map_blob
 
-LEAST_SHARED = 64 * 1024
+MIN_SHARED_BYTES = 64 * 1024
 """The size in bytes from which a tensor goes into the cache."""
 
 
@@ -35,7 +35,7 @@ def share_tensors(path: Path, roots: Mapping[str, bytes]) -> None:
     large = [
         Elsewhere(name, *kind, roots[name], roots[name], own[name].nbytes, 0, b"")
         for name, kind in layout_of(own).items()
-        if own[name].nbytes >= LEAST_SHARED and name in roots
+        if own[name].nbytes >= MIN_SHARED_BYTES and name in roots
     ]
     for entry in large:
         array, target = own.pop(entry.name), cache_folder() / entry.root.hex()
@@ -65,3 +65,7 @@ def read_shared(path: Path) -> Tensors:
 def list_shared(path: Path) -> tuple[Elsewhere, ...]:
     """Return the cached tensors that a state file lists."""
     return split_listing(map_file(path))[1]
+
+
+LEAST_SHARED = MIN_SHARED_BYTES
+"""The name in releases up to 0.4.0."""

@@ -8,7 +8,7 @@ from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.workers.audit.commit_reveal import contest_passes
 from solvent.ml.workers.audit.dispute_loop import play_disputes
-from solvent.ml.workers.audit.magnitude_checks import Surveyor
+from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.noise_profiles import Profiler
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
 from solvent.ml.workers.audit.tolerance_reports import Reporter
@@ -29,7 +29,7 @@ class Auditor(Replayer):
 
     def __init__(self, session: Session, runner_of: RunnerOf = honest_runner) -> None:
         super().__init__(session, runner_of)
-        self.surveyor = Surveyor(self)
+        self.surveyor = MagnitudeChecker(self)
         self.reporter = Reporter(self, self.surveyor)
         self.profiler = Profiler(self, self.reporter)
         self._players: dict[tuple[bytes, bytes, str], Challenger | Defender] = {}

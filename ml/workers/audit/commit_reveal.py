@@ -10,7 +10,7 @@ from functools import partial
 from itertools import product
 
 from solvent.errors import InsufficientBalance
-from solvent.extrinsics.balance_checks import require_means
+from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.workers.audit.magnitude_checks import Misstated
 from solvent.ml.workers.common.result_cache import ResultCache
 from solvent.ml.workers.common.session import CallFailed, Session
@@ -25,7 +25,7 @@ from solvent.runtime.vm.tolerance import MAX_REPLAYS
 
 CONTEST_SINCE = 4
 """The first runtime version in which a pass can be disputed. Earlier ones slash the verifier with the solver."""
-MOST_CLAIMS = MAX_REPLAYS + 2
+MAX_CLAIMS = MAX_REPLAYS + 2
 """The most claims of one report: the exact replay, the perturbed ones, and the comparison."""
 
 
@@ -45,7 +45,7 @@ def require_bond(session: Session, task_id: bytes, least: int = 0) -> None:
     network = session.chain.read(system.PARAMETERS)
     replay_cost = task.spec.price_limit * tasks.longest_replay(task.spec, task.estimate)
     bond = tasks.dispute_bond(network, replay_cost)
-    require_means(session.chain, session.account, max(bond, least) + network.disputes.bond, "a dispute")
+    require_balance(session.chain, session.account, max(bond, least) + network.disputes.bond, "a dispute")
 
 
 def commit_challenge(session: Session, task_id: bytes, attempt: int, segment: int) -> None:
@@ -84,7 +84,7 @@ def _find_report(
     if board is None:
         return None
     for audit in board.audits:
-        for segment, part in product(audit.reported, range(MOST_CLAIMS)):
+        for segment, part in product(audit.reported, range(MAX_CLAIMS)):
             if reports.challenge_of(task_id, audit.verifier, segment, part, salt, session.account) == commitment:
                 return reports.Reveal(number, audit.verifier, segment, part, salt)
     return None
@@ -171,7 +171,7 @@ def reveal_profile_challenge(session: Session, key: ProfileKey, profile: Profile
     if profile.status != profiles.REPORTED or not 0 < profile.heard <= session.clock():
         return False
     salt = salt_of(session, key.task, disputes.BEFORE_ANY)
-    for (number, entry), part in product(_own_commitments(session, key.task), range(MOST_CLAIMS + 2)):
+    for (number, entry), part in product(_own_commitments(session, key.task), range(MAX_CLAIMS + 2)):
         if profiles.challenge_of(key.task, key.verifier, part, salt, session.account) == entry.commitment:
             session.call("profiles", profiles.Reveal(number, key.verifier, part, salt))
             session.journal.event("dispute_opened", task=key.task.hex(), verifier=key.verifier.hex(), claim=part)
@@ -200,3 +200,7 @@ def _own_commitments(session: Session, task_id: bytes) -> list[tuple[int, Commit
         for number, entry in session.chain.items(disputes.COMMITMENTS)
         if entry.task == task_id and entry.challenger == session.account
     ]
+
+
+MOST_CLAIMS = MAX_CLAIMS
+"""The name in releases up to 0.4.0."""

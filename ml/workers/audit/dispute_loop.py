@@ -31,7 +31,7 @@ class Player(Protocol):
 PlayerOf = Callable[[Dispute, Game], Player]
 """Builds the player of a dispute when its first move is due; it may replay a whole segment."""
 
-MOST_AT_ONCE = 32
+MAX_MOVES_AT_ONCE = 32
 """The most dispute moves that are sent together."""
 
 
@@ -65,7 +65,7 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf) -> bool
     allocation = session.compute.allocation(task_id)
     quick_turns = [turn for turn in turns if not turn.takes_replay]
     single_replays = [[turn] for turn in turns if turn.takes_replay]
-    for batch in (quick_turns[:MOST_AT_ONCE], *single_replays):
+    for batch in (quick_turns[:MAX_MOVES_AT_ONCE], *single_replays):
         moves = []
         for turn in batch:
             player = player_of(turn.dispute, turn.game)
@@ -96,3 +96,7 @@ def _play(session: Session, head: Header, moves: Sequence[tuple[Turn, Move]]) ->
         level = str(turn.game.cursor.level)
         size = len(encode(move))
         session.journal.event("move", dispute=turn.number, number=turn.dispute.moves, kind=kind, tree=level, bytes=size)
+
+
+MOST_AT_ONCE = MAX_MOVES_AT_ONCE
+"""The name in releases up to 0.4.0."""

@@ -7,7 +7,7 @@ segments that nobody drew, which needs only the checkpoints and no replay. One w
 from __future__ import annotations
 
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.tolerant.magnitudes import Ruler, to_float
+from solvent.ml.tolerant.magnitudes import MagnitudeMeter, to_float
 from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import State
 from solvent.ml.workers.audit.replaying import Replayer
@@ -36,12 +36,12 @@ class Misstated(Record):
         return magnitudes.Reveal(number, self.segment, salt, self.start, self.end)
 
 
-class Surveyor:
+class MagnitudeChecker:
     """Checks magnitudes by replays. Mutable: it keeps the rulers of its tasks, which can be rebuilt."""
 
     def __init__(self, replayer: Replayer) -> None:
         self.replayer = replayer
-        self._rulers: dict[bytes, Ruler] = {}
+        self._rulers: dict[bytes, MagnitudeMeter] = {}
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
@@ -88,8 +88,12 @@ class Surveyor:
         end = self.replayer.state_before(task_id, spec, proof, segment + 1)
         return ExecutorTracer(ruler.runner, job, ruler.lay_out(start, end))
 
-    def _ruler(self, task_id: bytes, spec: TaskSpec) -> Ruler:
+    def _ruler(self, task_id: bytes, spec: TaskSpec) -> MagnitudeMeter:
         if task_id not in self._rulers:
             exact = self.replayer.runner(task_id, spec, 1)
-            self._rulers[task_id] = Ruler(exact.checked, exact.executor.backend)
+            self._rulers[task_id] = MagnitudeMeter(exact.checked, exact.executor.backend)
         return self._rulers[task_id]
+
+
+Surveyor = MagnitudeChecker
+"""The name in releases up to 0.4.0."""

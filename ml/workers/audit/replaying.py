@@ -13,7 +13,7 @@ from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld_checkpoints import fetch_start
 from solvent.ml.workers.common.result_cache import ResultCache
 from solvent.ml.workers.common.session import Session, read_options
-from solvent.ml.workers.common.task_inputs import Materials, fetch_materials
+from solvent.ml.workers.common.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.moved import forward
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import proofs, system, tasks
@@ -25,11 +25,11 @@ from solvent.runtime.pallets.tasks.pricing import count_audited
 __getattr__ = forward(__name__)
 
 T = TypeVar("T")
-RunnerOf = Callable[[Materials, int], StepRunner]
+RunnerOf = Callable[[TaskInputs, int], StepRunner]
 """Returns the runner with which an auditor replays a segment of a task."""
 
 
-def honest_runner(materials: Materials, segment: int) -> StepRunner:
+def honest_runner(materials: TaskInputs, segment: int) -> StepRunner:
     return materials.runner(segment)
 
 
@@ -40,7 +40,7 @@ class Replayer:
         self.session = session
         self.runner_of = runner_of
         self.notebook = ResultCache(session.folder)
-        self._materials: dict[bytes, Materials] = {}
+        self._materials: dict[bytes, TaskInputs] = {}
         self._runners: dict[tuple[bytes, int], StepRunner] = {}
 
     def prepare(self, task_id: bytes, spec: TaskSpec) -> None:
@@ -131,14 +131,14 @@ class Replayer:
         for key in [key for key in self._runners if key[0] not in task_ids]:
             del self._runners[key]
 
-    def adopt(self, materials: Materials) -> None:
+    def adopt(self, materials: TaskInputs) -> None:
         """Use materials that the worker has already fetched, instead of fetching them again."""
         self._materials[materials.task] = materials
 
-    def materials_of(self, task_id: bytes, spec: TaskSpec) -> Materials:
+    def materials_of(self, task_id: bytes, spec: TaskSpec) -> TaskInputs:
         """Return a task's programs and data, fetched once."""
         if task_id not in self._materials:
-            self._materials[task_id] = fetch_materials(self.session, task_id, spec)
+            self._materials[task_id] = fetch_task_inputs(self.session, task_id, spec)
             bytes_before_restart = _kept_bytes(self._materials[task_id])
             self.session.room.keep(task_id, bytes_before_restart, is_taken=True)
         return self._materials[task_id]
@@ -165,7 +165,7 @@ class Replayer:
             return fetch_start(self.session, materials, proof, segment)
 
 
-def _kept_bytes(materials: Materials) -> int:
+def _kept_bytes(materials: TaskInputs) -> int:
     return sum(path.stat().st_size for path in materials.folder.glob("*.safetensors"))
 
 

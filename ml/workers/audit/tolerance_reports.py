@@ -15,7 +15,7 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
-from solvent.ml.workers.audit.magnitude_checks import Surveyor
+from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.common.session import CallFailed
 from solvent.runtime.codec import Hash, Record, decode, encode
@@ -43,7 +43,7 @@ class Noted(Record):
 class Reporter:
     """Measures segments for an auditor. Mutable: it keeps the meters of its tasks, which can be rebuilt."""
 
-    def __init__(self, replayer: Replayer, surveyor: Surveyor) -> None:
+    def __init__(self, replayer: Replayer, surveyor: MagnitudeChecker) -> None:
         self.replayer = replayer
         self.surveyor = surveyor
         self._meters: dict[bytes, Meter] = {}

@@ -31,7 +31,7 @@ from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.ml.workers.common.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.runtime.commitments import chunk_count, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
@@ -78,7 +78,7 @@ class StateForged(StateMissing):
         self.shown = shown
 
 
-def fetch_start(session: Session, materials: Materials, proof: Proof, segment: int) -> Tensors:
+def fetch_start(session: Session, materials: TaskInputs, proof: Proof, segment: int) -> Tensors:
     """Fetch a segment's registered start state: from its holders if it is placed, otherwise from the solver.
 
     For the state that a task continues, the task's own start will do.
@@ -147,7 +147,7 @@ def ask_for_all(session: Session, task_id: bytes, spec: TaskSpec, proof: Proof, 
                 session.chain.get_blob(manifest.states[segment - 1].blob, max_bytes=0)
 
 
-def _fetch_served(session: Session, url: str, stored: StoredState, materials: Materials) -> Tensors | None:
+def _fetch_served(session: Session, url: str, stored: StoredState, materials: TaskInputs) -> Tensors | None:
     """Fetch a state from the solver's URL; None if it serves none, or this worker may not follow it. The node is then
     asked, and the solver uploads the state."""
     from solvent.downloads.remote import fetch_checked

@@ -31,7 +31,7 @@ from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
 from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.gpus import measure_reservation
-from solvent.ml.workers.common.tolerant_runner import Learner
+from solvent.ml.workers.common.tolerant_runner import TolerantRunner
 from solvent.runtime.errors import SolventError
 
 T = TypeVar("T")
@@ -250,7 +250,7 @@ class RemoteAllocation(Allocation):
                 raise NoGpuMemory(f"no GPU of the cluster has {self._gpu_memory:,} bytes free", is_lasting=True)
 
     def wrap(self, runner: Runner, checkpoints: Sequence[int]) -> Runner:
-        return SegmentRunner(self, cast(StepRunner | Learner, runner), checkpoints)
+        return SegmentRunner(self, cast(StepRunner | TolerantRunner, runner), checkpoints)
 
     def run(self, function: Callable[..., T], *arguments: Any) -> T:
         if self._is_abandoned:

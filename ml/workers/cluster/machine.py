@@ -21,7 +21,7 @@ from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.gpus import Gpus, open_compute
-from solvent.ml.workers.common.tolerant_runner import Learner
+from solvent.ml.workers.common.tolerant_runner import TolerantRunner
 from solvent.runtime.errors import SolventError
 
 MEMORY = "solvent-memory"
@@ -145,7 +145,7 @@ class Resident:
                 if not isinstance(self._subject, PLAYERS):  # Dask counts memory only while a task runs
                     for executor in list(unpacker.executors):
                         executor.release()
-                    if isinstance(self._subject, Learner):
+                    if isinstance(self._subject, TolerantRunner):
                         self._subject.release()
             return pack(self._result, self._storage, freezes=True), self._allocation.failure
 

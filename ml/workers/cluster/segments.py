@@ -8,14 +8,14 @@ from collections.abc import Sequence
 from solvent.ml.training.replay import State, StepRunner, keep_unchanged
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.tolerant_runner import Learner
+from solvent.ml.workers.common.tolerant_runner import TolerantRunner
 
 
 class SegmentRunner:
     """A `Runner` that computes all steps up to the next checkpoint in one call. Mutable. It has a state only at
     checkpoints."""
 
-    def __init__(self, allocation: Allocation, runner: StepRunner | Learner, checkpoints: Sequence[int]) -> None:
+    def __init__(self, allocation: Allocation, runner: StepRunner | TolerantRunner, checkpoints: Sequence[int]) -> None:
         self._allocation = allocation
         self._runner = runner
         self._checkpoints = checkpoints
@@ -37,7 +37,7 @@ class SegmentRunner:
         return dict(self._state)
 
 
-def train_steps(runner: StepRunner | Learner, start: State, steps: range) -> tuple[Tensors, deque[Tensors]]:
+def train_steps(runner: StepRunner | TolerantRunner, start: State, steps: range) -> tuple[Tensors, deque[Tensors]]:
     """Return the state after these steps, and the metrics of each."""
     runner.load(start)
     metrics = deque(runner.advance(number) for number in steps)

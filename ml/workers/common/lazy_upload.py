@@ -22,12 +22,12 @@ from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.checkpoints.full_checkpoints import put_whole
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.checkpoints.store import StoredState, checkpoint_name
-from solvent.ml.training.proof import checkpoint_steps, find_lean, read_manifest
+from solvent.ml.training.proof import checkpoint_steps, find_partial_manifest, read_manifest
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.private_tasks import blobs_of, find_readers
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, system, tasks
@@ -66,7 +66,7 @@ class LazyUploader:
         self._kept: dict[bytes, dict[bytes, LocalFile] | None] = {}
         """Task -> blob -> file; None where that is not known yet."""
 
-    def takes(self, materials: Materials) -> bool:
+    def takes(self, materials: TaskInputs) -> bool:
         """Return whether a task's states stay on this disk until they are requested.
 
         They do not if nobody could demand them, unless the chain has one author: an offline solver would cost its
@@ -121,7 +121,7 @@ class LazyUploader:
         try:
             blobs = blobs_of(self._session, task_id)
             named = read_manifest(blobs, proof.manifest)
-            on_disk = find_lean(blobs, named)
+            on_disk = find_partial_manifest(blobs, named)
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn, which has other duties, too
             return None
         files = self._find_inputs(task_id)

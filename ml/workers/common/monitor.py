@@ -45,7 +45,7 @@ BLAMED_SECONDS = 3600.0
 """An obstacle is given as the cause of a fine up to this long after it ended."""
 KEPT = 20
 """How many past obstacles and fines the status file lists."""
-MOST_PAGES = 20
+MAX_PAGES = 20
 """The most pages of earnings that one search for fines reads."""
 OWN_ROLES = ("solver", "verifier", "holder")
 """Roles with a process of their own, which reports their fines."""
@@ -199,7 +199,7 @@ class Monitor:
         self._asked_at = now
         self._block = height if self._block < 0 else min(self._block, height)  # a development chain may be new
         try:
-            fines, self._block = read_fines(self._client, self._session.address, self._block, MOST_PAGES)
+            fines, self._block = read_fines(self._client, self._session.address, self._block, MAX_PAGES)
         except RateLimited:
             raise
         except RpcFailed:  # the node keeps no index
@@ -265,3 +265,7 @@ class _EventLogHandler(logging.Handler):
         event = getattr(record, "event", "connection")
         if event != RATE_LIMITED:
             self._journal.warn(event, detail=record.getMessage())
+
+
+MOST_PAGES = MAX_PAGES
+"""The name in releases up to 0.4.0."""

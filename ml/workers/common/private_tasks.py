@@ -8,7 +8,7 @@ from solvent.keys import ProxySeed
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.keys import Keys, open_keys
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-from solvent.ml.training.proof import Name, name_plainly
+from solvent.ml.training.proof import Name, plain_blob_root
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import groups
@@ -43,7 +43,7 @@ def blobs_of(session: Session, task_id: bytes, blobs: PlainBlobs | None = None) 
 def naming_of(session: Session, task_id: bytes) -> Name:
     """Return the function that computes the blob roots of a task's files."""
     blobs = blobs_of(session, task_id)
-    return blobs.name if isinstance(blobs, SealedBlobs) else name_plainly
+    return blobs.name if isinstance(blobs, SealedBlobs) else plain_blob_root
 
 
 def find_keys(session: Session, task_id: bytes) -> Keys:

@@ -7,7 +7,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Condition, Thread
 
-from solvent.ml.training.proof import Blobs, Name, name_plainly
+from solvent.ml.training.proof import Blobs, Name, plain_blob_root
 from solvent.ml.workers.common.event_log import EventLog
 from solvent.runtime.errors import SolventError
 
@@ -25,7 +25,7 @@ class Publisher:
         seed: bytes,
         journal: EventLog,
         is_kept: Callable[[int], bool] = lambda step: False,
-        name: Name = name_plainly,
+        name: Name = plain_blob_root,
     ) -> None:
         """Create a publisher. For a step whose state ``is_kept`` locally, ``name`` only computes the blob's root."""
         self._blobs = blobs

@@ -19,7 +19,12 @@ import numpy as np
 from solvent.connection.blobs import root_of_file
 from solvent.machine.resources import count_cores
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, LeanStore, find_nothing, is_worth_listing
+from solvent.ml.training.checkpoints.partial_checkpoints import (
+    Elsewhere,
+    PartialCheckpointStore,
+    is_worth_listing,
+    refuse_omitted,
+)
 from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.proof import Blobs, state_layout
@@ -34,7 +39,7 @@ from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, d
 from solvent.ml.workers.common.private_tasks import blobs_of
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.start_state import StartState, fetch_cached
-from solvent.ml.workers.common.tolerant_runner import Learner
+from solvent.ml.workers.common.tolerant_runner import TolerantRunner
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import system, tasks, workers
@@ -49,7 +54,7 @@ from solvent.runtime.vm.schedule import Schedule
 
 
 @dataclass(frozen=True)
-class Materials:
+class TaskInputs:
     """A task's programs and data, ready to be computed.
 
     ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
@@ -78,7 +83,7 @@ class Materials:
 
     def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
         """Return the tensors that a checkpoint leaves out."""
-        return self.start_state.find(wanted) if self.start_state else find_nothing(wanted)
+        return self.start_state.find(wanted) if self.start_state else refuse_omitted(wanted)
 
     @cached_property
     def left_out(self) -> Sequence[Elsewhere]:
@@ -103,7 +108,7 @@ class Materials:
 
     @property
     def store(self) -> CheckpointStore:
-        return LeanStore(self.folder, self.layout, self.find)
+        return PartialCheckpointStore(self.folder, self.layout, self.find)
 
     @cached_property
     def trainer(self) -> StepRunner:
@@ -121,7 +126,7 @@ class Materials:
         """The runner that a solver trains with: ordinary PyTorch kernels if the task allows them."""
         if self.spec.mode != tasks.TOLERANT:
             return self.trainer
-        return Learner(self.program, self._job(1), self.inputs, self.spec.precision, self.allocation)
+        return TolerantRunner(self.program, self._job(1), self.inputs, self.spec.precision, self.allocation)
 
     def reserve(self) -> None:
         """Set GPU memory aside for training or replaying, before the job is accepted. Raises `NoGpuMemory`."""
@@ -171,9 +176,9 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
     return Inputs(fields, scalars)
 
 
-def fetch_materials(
+def fetch_task_inputs(
     session: Session, task_id: bytes, spec: TaskSpec, trains: bool = False, is_taken: bool = False
-) -> Materials:
+) -> TaskInputs:
     """Fetch a task's programs, samples and scalars, reserving space before anything large is downloaded.
 
     A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
@@ -221,7 +226,7 @@ def fetch_materials(
         start.read()  # do not accept a task whose start state is unavailable
     allocation = session.compute.allocation(task_id)
     allocation.memory = need.memory
-    return Materials(
+    return TaskInputs(
         task=task_id,
         spec=spec,
         program=program,
@@ -242,3 +247,8 @@ def _read_program(session: Session, root: bytes) -> CheckedProgram:
     if not isinstance(data, bytes):
         raise TaskRefused(f"the chain holds no program {root.hex()}")
     return check_program(decode_program(data))
+
+
+# The names in releases up to 0.4.0.
+Materials = TaskInputs
+fetch_materials = fetch_task_inputs

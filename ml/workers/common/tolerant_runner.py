@@ -13,7 +13,7 @@ from solvent.runtime.vm.job import Job
 
 
 @dataclass(eq=False)
-class Learner:
+class TolerantRunner:
     """Trains with PyTorch's kernels, on the device that the allocation has when a state is loaded. Mutable."""
 
     checked: CheckedProgram
@@ -43,4 +43,8 @@ class Learner:
         vars(self).pop("_runner", None)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Learner, (self.checked, self.job, self.inputs, self.precision, self.allocation)
+        return TolerantRunner, (self.checked, self.job, self.inputs, self.precision, self.allocation)
+
+
+Learner = TolerantRunner
+"""The name in releases up to 0.4.0."""

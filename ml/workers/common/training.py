@@ -11,14 +11,14 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.training.checkpoints.checkpoint_writer import Saver
+from solvent.ml.training.checkpoints.checkpoint_writer import CheckpointWriter
 from solvent.ml.training.checkpoints.loss_log import LossLog
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, keep_unchanged, replay
 from solvent.ml.training.tensors import Tensors, has_nan
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.runtime.pallets.tasks import MAXIMUM_CURVE_STEPS, segment_job
 
 HEARTBEAT_SECONDS = (0.2, 30.0)
@@ -34,7 +34,7 @@ Saved = Callable[[int, Path, bytes], None]
 class Trainer:
     """Trains one task; ``runner`` decides how a step is computed (honestly, or not)."""
 
-    materials: Materials
+    materials: TaskInputs
     runner: Runner
     journal: EventLog
     heartbeat: Heartbeat
@@ -44,10 +44,10 @@ class Trainer:
     def train(self) -> bool:
         """Bring the checkpoints on disk up to the last step; False when told to stop before. Resumable at any time."""
         materials = self.materials
-        with Saver(materials.store, find_untouched(materials.program), materials.left_out) as saver:
+        with CheckpointWriter(materials.store, find_untouched(materials.program), materials.left_out) as saver:
             return self._advance(saver, self._begin(saver))
 
-    def _begin(self, saver: Saver) -> int:
+    def _begin(self, saver: CheckpointWriter) -> int:
         """Load the last state on disk, or else the first one, and return its step."""
         last = self.materials.store.last()
         if last is None:
@@ -67,7 +67,7 @@ class Trainer:
         if loss is not None:
             self.journal.event("checkpoint", step=step, root=root.hex(), loss=loss)
 
-    def _advance(self, saver: Saver, step: int) -> bool:
+    def _advance(self, saver: CheckpointWriter, step: int) -> bool:
         """Train from a step to the end. Return False if told to stop before."""
         checkpoints = checkpoint_steps(self.materials.spec)
         first = checkpoints[0]
@@ -104,7 +104,7 @@ class Trainer:
         return True
 
 
-def initial_state(materials: Materials) -> Tensors:
+def initial_state(materials: TaskInputs) -> Tensors:
     """Return the state of the first checkpoint: that of the task's base, or what the init program makes of it and the
     seed."""
     start = materials.start()

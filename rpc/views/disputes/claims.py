@@ -11,7 +11,7 @@ from solvent.rpc.causes import find_cause
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, place_of, proof_key
 from solvent.rpc.views import blocks
-from solvent.rpc.views.blocks import Found
+from solvent.rpc.views.blocks import ExecutedBlock
 from solvent.rpc.views.disputes.recall import find_program, find_spec
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import SolventError
@@ -130,13 +130,13 @@ def _registered(case: _Case) -> proofs.RegisterProof:
     return call
 
 
-def read_call(executed: Found, position: int, kind: Any) -> tuple[Any, bytes]:
+def read_call(executed: ExecutedBlock, position: int, kind: Any) -> tuple[Any, bytes]:
     """Return the arguments of the call that caused an event, and the extrinsic's bytes."""
     raw = executed.block.body[executed.outcome.events[position].extrinsic]
     return decode(find_cause(executed.block.body, executed.outcome.events, position).arguments, kind), raw
 
 
-def _opening(case: _Case) -> tuple[Found, int]:
+def _opening(case: _Case) -> tuple[ExecutedBlock, int]:
     """Return the block and the event in which the dispute began."""
     key = next(iter(case.indexes.rows(b"d" + dispute_key(case.number), newest_first=False)), None)
     if key is None:
@@ -145,7 +145,7 @@ def _opening(case: _Case) -> tuple[Found, int]:
     return blocks.at_height(case.ledger, height), position
 
 
-def _latest(case: _Case, before: tuple[int, int], kind: Any) -> tuple[Found, int, Any]:
+def _latest(case: _Case, before: tuple[int, int], kind: Any) -> tuple[ExecutedBlock, int, Any]:
     """Return the last event of that kind by the dispute's defender about its task, before a place."""
     for key, _ in case.indexes.rows(b"t" + case.dispute.task):
         height, position = place_of(key)

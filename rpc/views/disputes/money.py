@@ -10,7 +10,7 @@ from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, place_key, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks
-from solvent.rpc.views.blocks import Found
+from solvent.rpc.views.blocks import ExecutedBlock
 from solvent.rpc.views.disputes.replay import Replay
 from solvent.runtime import registry
 from solvent.runtime.codec import Record
@@ -48,7 +48,7 @@ def read_money(
 
 def _find_punishment(
     node: NodeView, indexes: Indexes, dispute: Dispute, ended: tuple[int, int]
-) -> tuple[Found, int] | None:
+) -> tuple[ExecutedBlock, int] | None:
     """Return the event after the end of a dispute that says what its loser paid."""
     prefix = b"t" + dispute.task
     for key, _ in indexes.rows(prefix, prefix + place_key(*ended), newest_first=False):
@@ -75,7 +75,7 @@ def _loser(record: Record) -> bytes | None:
     return next((getattr(record, field) for field in fields), None)
 
 
-def _read_punishment(task: bytes, executed: Found, position: int) -> tuple[list[SumJson], list[SumJson]]:
+def _read_punishment(task: bytes, executed: ExecutedBlock, position: int) -> tuple[list[SumJson], list[SumJson]]:
     """Return an event's payments and slashes: from the previous event of its kind to the payments right after it."""
     records = [_decode(event) for event in executed.outcome.events]
     before = list(takewhile(lambda record: _loser(record) is None, reversed(records[:position])))

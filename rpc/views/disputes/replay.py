@@ -15,7 +15,7 @@ from solvent.chain.ledger import Ledger
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, place_of
 from solvent.rpc.views import blocks
-from solvent.rpc.views.blocks import Found
+from solvent.rpc.views.blocks import ExecutedBlock
 from solvent.rpc.views.disputes.claims import NotReplayable, read_call, read_claim
 from solvent.rpc.views.disputes.recall import find_program
 from solvent.runtime.block import extrinsic_hash
@@ -96,7 +96,7 @@ def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, lat
     return Replay(claim, checked, tuple(played), ended)
 
 
-def _events(ledger: Ledger, indexes: Indexes, number: int) -> Iterator[tuple[Found, int, str]]:
+def _events(ledger: Ledger, indexes: Indexes, number: int) -> Iterator[tuple[ExecutedBlock, int, str]]:
     for key, _ in indexes.rows(b"d" + dispute_key(number), newest_first=False):
         height, position = place_of(key)
         executed = blocks.at_height(ledger, height)

@@ -154,10 +154,10 @@ def test_the_undecided_are_decided_with_300_bits() -> None:
 
 
 def test_a_run_goes_on_where_it_was_broken_off(tmp_path: Path) -> None:
-    journal = exhaustive.Journal(tmp_path, "exp")
+    journal = exhaustive.ChunkLog(tmp_path, "exp")
     journal.add(3, exhaustive.Count(checked=5, wrong=1, examples=("00000000: 1 for 2",)))
     journal.path.write_text(journal.path.read_text() + '{"chunk": 4, "cou')  # killed while writing
-    again = exhaustive.Journal(tmp_path, "exp")
+    again = exhaustive.ChunkLog(tmp_path, "exp")
     assert list(again.done) == [3]
     assert again.total() == exhaustive.Count(checked=5, wrong=1, examples=("00000000: 1 for 2",))
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from solvent.bench.network import cluster_docker, recovery, referendum, upgrade
-from solvent.bench.network.cluster import NODES, VALIDATORS, ClusterError, Sight
+from solvent.bench.network.cluster import NODES, VALIDATORS, ChainView, ClusterError
 from solvent.bench.network.recovery import Fault, Observer, Outcome
 from solvent.bench.network.throughput import (
     SLOT_SECONDS,
@@ -34,11 +34,11 @@ class ScriptedCluster:
 
     kind, can_cut, poll_seconds = "script", True, 0.0
 
-    def __init__(self, sights: dict[str, list[Sight | None]]) -> None:
+    def __init__(self, sights: dict[str, list[ChainView | None]]) -> None:
         self.sights = sights
         self.done: list[tuple[str, str]] = []
 
-    def look(self, node: str, heights: Sequence[int]) -> Sight | None:
+    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
         script = self.sights[node]
         return script.pop(0) if len(script) > 1 else script[0]
 
@@ -67,7 +67,7 @@ class ScriptedCluster:
         self.note("mend", node)
 
 
-def observe(sights: dict[str, list[Sight | None]]) -> Observer:
+def observe(sights: dict[str, list[ChainView | None]]) -> Observer:
     return Observer(ScriptedCluster(sights), ThreadPoolExecutor(1))
 
 
@@ -84,30 +84,30 @@ def observe(sights: dict[str, list[Sight | None]]) -> Observer:
 def test_every_fault_is_healed_by_its_opposite(kind: str, hurt: str, healed: str) -> None:
     cluster = ScriptedCluster({})
     fault = Fault(kind, ("validator-1", "validator-2"), 0.0)
-    recovery.hurt(cluster, fault)
+    recovery.inject_fault(cluster, fault)
     recovery.heal(cluster, fault)
     assert cluster.done == [(act, node) for act in (hurt, healed) for node in fault.nodes]
 
 
 def test_recovery_means_that_the_slowest_node_is_past_what_the_fastest_had() -> None:
-    slow: list[Sight | None] = [Sight(3, {}), None, Sight(5, {}), Sight(6, {})]
-    observer = observe({node: slow if node == "rpc" else [Sight(5, {}), Sight(6, {})] for node in NODES})
+    slow: list[ChainView | None] = [ChainView(3, {}), None, ChainView(5, {}), ChainView(6, {})]
+    observer = observe({node: slow if node == "rpc" else [ChainView(5, {}), ChainView(6, {})] for node in NODES})
     assert None not in observer.until_advanced()
-    assert slow == [Sight(6, {})]
+    assert slow == [ChainView(6, {})]
     assert not observer.contradictions
 
 
 def test_a_finalized_block_that_another_node_lacks_counts_as_lost() -> None:
-    first = observe({node: [Sight(7, {7: "aa"})] for node in NODES})
+    first = observe({node: [ChainView(7, {7: "aa"})] for node in NODES})
     first.look()
     first.remember()
-    first.cluster = ScriptedCluster({node: [Sight(9, {7: "bb" if node == "rpc" else "aa"})] for node in NODES})
+    first.cluster = ScriptedCluster({node: [ChainView(9, {7: "bb" if node == "rpc" else "aa"})] for node in NODES})
     first.look()
     assert first.contradictions == {("rpc", 7)}
 
 
 def test_a_finalized_height_that_falls_counts_as_lost() -> None:
-    observer = observe({node: [Sight(7, {}), Sight(6 if node == "rpc" else 8, {})] for node in NODES})
+    observer = observe({node: [ChainView(7, {}), ChainView(6 if node == "rpc" else 8, {})] for node in NODES})
     observer.look()
     observer.look()
     assert observer.contradictions == {("rpc", 6)}

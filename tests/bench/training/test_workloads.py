@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.bench.market.workloads import play_tales
+from solvent.bench.market.workloads import play_faults
 from solvent.bench.training.workloads import Timed, add_up, length_for, speeds_of, steps_for
 from solvent.ml.workloads.estimate import seconds_of_round
 from solvent.runtime.parameters import TESTNET
@@ -42,7 +42,7 @@ def test_a_training_is_long_enough_when_its_steps_outweigh_the_waits() -> None:
 
 @pytest.mark.slow
 def test_among_validators_every_training_ends_proven_and_who_cheats_pays(tmp_path: Path) -> None:
-    found = play_tales(tmp_path)
+    found = play_faults(tmp_path)
     assert [one.is_proven for one in found.values()] == [True] * 3
     for title in ("a cheat in a shard", "a cheat in a merge"):
         assert found[title].lost > 0

@@ -31,7 +31,7 @@ from solvent.chain.network.messages import (
     decode_message,
     encode_message,
 )
-from solvent.chain.network.peer_status import MOST_SILENCES, STATUS_SECONDS
+from solvent.chain.network.peer_status import MAX_UNANSWERED, STATUS_SECONDS
 from solvent.chain.network.serve import build_status
 from solvent.chain.sync.block_sync import RANGES_PER_PEER
 from solvent.runtime.block import IMMORTAL, Block, Call, sign_extrinsic
@@ -354,7 +354,7 @@ def test_a_peer_that_never_tells_its_status_gives_way_to_others(network: Passive
     """As a node of another chain does, which knows none of this one's protocols."""
     chain, now = network.nodes["Alice"].chain, network.now
     effects = chain.on_peer_connected("Mallory", now)
-    for _ in range(2 * MOST_SILENCES):  # between the questions she also makes blocks
+    for _ in range(2 * MAX_UNANSWERED):  # between the questions she also makes blocks
         assert Leave not in map(type, effects)
         asked = [one for one in effects if isinstance(one, Ask) and (one.peer, one.protocol) == ("Mallory", STATUS)]
         if any(isinstance(one, Leave) for ask in asked for one in chain.on_response(ask.ticket, None, now)):

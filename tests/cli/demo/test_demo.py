@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from solvent.cli.demo import main as demo
 from solvent.cli.demo.environment import WHISTLEBLOWER, account
-from solvent.cli.demo.misbehaviour_scenarios import TALES, tell_field
+from solvent.cli.demo.misbehaviour_scenarios import SCENARIOS, format_field
 from solvent.cli.output import Printer
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.dispute.records import Reason
@@ -36,16 +36,16 @@ def test_the_chain_stays_until_somebody_presses_ctrl_c(monkeypatch: pytest.Monke
 def test_without_a_name_the_stories_are_listed_and_none_is_told() -> None:
     done = CliRunner().invoke(demo.command, ["--story"])
     assert done.exit_code == 0
-    assert set(demo.STORIES) == {demo.CHEATED, demo.VOTED, *TALES}
+    assert set(demo.STORIES) == {demo.CHEATED, demo.VOTED, *SCENARIOS}
     assert all(name in done.output for name in demo.STORIES)
 
 
 def test_numbers_without_a_gap_are_told_as_a_range() -> None:
-    assert tell_field("segments", ["0", "1", "2", "3"]) == "0 to 3"
-    assert tell_field("segments", ["0", "2", "3"]) == "0, 2, 3"
-    assert tell_field("failed", []) == "none"
-    assert tell_field("winners", [to_ss58(account(WHISTLEBLOWER))]) == "Whistleblower"
-    assert tell_field("evidence", {"step": "1"}) == "{'step': '1'}"
+    assert format_field("segments", ["0", "1", "2", "3"]) == "0 to 3"
+    assert format_field("segments", ["0", "2", "3"]) == "0, 2, 3"
+    assert format_field("failed", []) == "none"
+    assert format_field("winners", [to_ss58(account(WHISTLEBLOWER))]) == "Whistleblower"
+    assert format_field("evidence", {"step": "1"}) == "{'step': '1'}"
 
 
 def test_a_played_dispute_is_shown_rather_than_a_timeout() -> None:

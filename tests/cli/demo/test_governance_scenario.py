@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.demo.environment import Stage
+from solvent.cli.demo.environment import DemoEnvironment
 from solvent.cli.demo.governance_scenario import COURSE, draw_bar, play
 from solvent.cli.output import Printer
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.runtime.pallets import payments
 from solvent.runtime.releases.versions import newest_version
 
@@ -20,8 +20,8 @@ BLOCK_SECONDS = 0.12
 @pytest.mark.story
 def test_people_pay_for_work_change_the_rules_and_lower_a_fee(tmp_path: Path) -> None:
     said = io.StringIO()
-    with Family(tmp_path / "logs") as family:
-        stage = Stage(tmp_path, tmp_path, Printer(file=said, width=200), family)
+    with ChildProcesses(tmp_path / "logs") as family:
+        stage = DemoEnvironment(tmp_path, tmp_path, Printer(file=said, width=200), family)
         told = play(stage, BLOCK_SECONDS)
     assert [(vote["decision"]["kind"], vote["status"]) for vote in told["referenda"]] == [
         ("SetParameters", "enacted"),

@@ -21,7 +21,7 @@ def test_workers_get_the_given_threads_or_the_usable_cores(
     monkeypatch.setattr(dev, "run_node", lambda node, start, stop: start())
     for quiet in ("print_welcome", "configure_logging"):
         monkeypatch.setattr(dev, quiet, lambda *_: None)
-    monkeypatch.setattr(dev.Family, "start", lambda _, *arguments: started.append(arguments))
+    monkeypatch.setattr(dev.ChildProcesses, "start", lambda _, *arguments: started.append(arguments))
     assert CliRunner().invoke(dev.command, ["--tmp", "--workers", *given], catch_exceptions=False).exit_code == 0
     assert [one[one.index("--threads") + 1] for one in started] == [threads] * 3
 

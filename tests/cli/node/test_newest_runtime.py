@@ -26,7 +26,7 @@ from solvent.node import networks
 from solvent.node.networks import LATEST
 from solvent.runtime.codec import encode
 from solvent.runtime.releases.versions import newest_sealed
-from tests.scenarios.market import AtOnce
+from tests.scenarios.market import InlineJobs
 from tests.support import validators
 from tests.support.chain import seed
 
@@ -140,7 +140,7 @@ def test_a_worker_and_a_submitter_warn_once(
     chain.skip(blocks)
     journal = EventLog("solver", stream=io.StringIO())
     turns = [True, True, True]
-    session = Session(chain, seed("//Solver"), Path(), journal, AtOnce(), stopped=lambda: not turns)
+    session = Session(chain, seed("//Solver"), Path(), journal, InlineJobs(), stopped=lambda: not turns)
     run(cast(Any, SimpleNamespace(session=session, turn=turns.pop)))
     assert journal.names().count("runtime_outdated") == warnings
 

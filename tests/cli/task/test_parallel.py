@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.amounts import show_amount
-from solvent.bench.market.shard_faults import HONEST, REQUEST, SOURCE, VERIFIERS, InTurns
+from solvent.bench.market.shard_faults import HONEST, REQUEST, SOURCE, VERIFIERS, TurnTakingClient
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
@@ -41,7 +41,9 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
         stage.enter(name, SolverStrategy(), 4)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
     for module in ("train", "list"):
-        monkeypatch.setattr(f"solvent.cli.task.{module}.Client", lambda url: InTurns(stage.market.chain, stage.turn))
+        monkeypatch.setattr(
+            f"solvent.cli.task.{module}.Client", lambda url: TurnTakingClient(stage.market.chain, stage.turn)
+        )
     return stage
 
 
@@ -51,7 +53,7 @@ def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: 
     division, out = Division(4, 2, "momentum", 40), tmp_path / "model.safetensors"
     typed = ["train", str(file), "--parallel", "4", "--rounds", "2", "--merge", "momentum", "--steps", "40"]
     typed += ["--price-limit", "100", "--suri", SUBMITTER, "--yes", "--out", str(out)]
-    with Submitter(SUBMITTER, cast(Client, InTurns(stage.market.chain, stage.turn))) as me:
+    with Submitter(SUBMITTER, cast(Client, TurnTakingClient(stage.market.chain, stage.turn))) as me:
         said = " ".join(CliRunner().invoke(command, typed, catch_exceptions=False).output.split())
         assert "A single solver trains the first 2 steps, with the whole batch" in said
         assert "4 shards train 38 steps each, on batches of 5 of their own samples, and are merged 2 times with" in said
@@ -84,7 +86,7 @@ def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_pa
 
     file, readers = tmp_path / "model.py", tuple(to_ss58(account(f"//{name}")) for name in (*HONEST, *VERIFIERS))
     file.write_text(SOURCE + "MAPPED = True")
-    with Submitter(SUBMITTER, cast(Client, InTurns(stage.market.chain, stage.turn))) as me:
+    with Submitter(SUBMITTER, cast(Client, TurnTakingClient(stage.market.chain, stage.turn))) as me:
         closed, division = replace(REQUEST, readers=readers), Division(2, 2, "mean", 4, 8)
         with pytest.raises(KeyboardInterrupt):
             train_together(me, file, division, request=closed, max_fee=50 * TOKEN, tell=interrupt)

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.market.shard_faults import InTurns
+from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.cli.task.main import command
 from solvent.cli.task.options import in_options
 from solvent.cli.task.report import describe_part
@@ -143,7 +143,7 @@ def test_a_state_that_nodes_have_lost_is_submitted_by_its_url(
     base = task_id(settle(market, bundle, Start(until=2)).spec)
     state = encode_tensors(market.final_state(base))
     monkeypatch.setattr(market.chain, "blobs", {})
-    monkeypatch.setattr("solvent.cli.task.submit.Client", lambda url: InTurns(market.chain))
+    monkeypatch.setattr("solvent.cli.task.submit.Client", lambda url: TurnTakingClient(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     submission = ["submit", str(bundle.folder), "--suri", SUBMITTER, "--yes", "--json"]
     stacked = [*submission, "--continue", base.hex()]

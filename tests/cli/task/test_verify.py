@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.processes import Child, Family
+from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.story
 class Stage:
     """A node with a verifier that replays nothing, and a task that waits for a solver. Mutable."""
 
-    def __init__(self, family: Family, client: Client, folder: Path) -> None:
+    def __init__(self, family: ChildProcesses, client: Client, folder: Path) -> None:
         self.family, self.client, self.folder = family, client, folder
         tiny, seed = tiny_task(), derive_seed("//Submitter")
         self.task = tasks.task_id(tiny.spec)
@@ -50,7 +50,10 @@ class Stage:
 @pytest.fixture
 def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    with Family(tmp_path / "logs") as family, connect_to_new_node(family, tmp_path, "--block-time", "0.2") as client:
+    with (
+        ChildProcesses(tmp_path / "logs") as family,
+        connect_to_new_node(family, tmp_path, "--block-time", "0.2") as client,
+    ):
         wait(lambda: answers(client) and client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE)
         yield Stage(family, client, tmp_path)
 

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.market.shard_faults import InTurns
+from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.downloads.url_policy import Reach
@@ -99,7 +99,7 @@ def ask(*arguments: object) -> str:
 def test_a_submitter_is_told_what_it_brings(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.cli.task.estimate.Client", lambda url: InTurns(market.chain))
+    monkeypatch.setattr("solvent.cli.task.estimate.Client", lambda url: TurnTakingClient(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     said = "Uploads 2 tensors of initial weights, 0.0 MB; initialized at random: 2.bias, 2.weight."
     assert said in ask("compile", bundle.folder.parent / "model.py")
@@ -125,7 +125,7 @@ def test_a_network_under_the_first_rules_takes_no_weights_yet(
 def test_weights_may_be_hosted_with_the_compiled_task(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.cli.task.submit.Client", lambda url: InTurns(market.chain))
+    monkeypatch.setattr("solvent.cli.task.submit.Client", lambda url: TurnTakingClient(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     files = {f"/mine/{path.name}": path.read_bytes() for path in bundle.folder.iterdir()}
     before = dict(market.chain.blobs)

@@ -55,6 +55,6 @@ def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Pat
 
 
 def test_a_busy_machine_fails_only_a_memory_limit_that_was_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(readiness, "available_memory", lambda: readiness.LEAST_MEMORY)
+    monkeypatch.setattr(readiness, "available_memory", lambda: readiness.MIN_MEMORY_BYTES)
     assert readiness._check_memory(None).is_good
-    assert "--max-memory 768MiB" in readiness._check_memory(2 * readiness.LEAST_MEMORY).advice
+    assert "--max-memory 768MiB" in readiness._check_memory(2 * readiness.MIN_MEMORY_BYTES).advice

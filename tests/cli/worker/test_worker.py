@@ -26,7 +26,7 @@ from solvent.runtime.pallets.workers import Worker
 from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
 from tests.rpc.transport.test_protocol import View, ask
-from tests.scenarios.market import BALANCE, HOLDERS, AtOnce, Market
+from tests.scenarios.market import BALANCE, HOLDERS, InlineJobs, Market
 from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, seed
@@ -109,7 +109,7 @@ def test_options_above_a_containers_limits_are_named(
 def session_of(folder: Path) -> Session:
     chain: Any = None
     journal = EventLog("solver", stream=io.StringIO())
-    return Session(chain, seed("//Solver1"), folder, journal, AtOnce(), limits=Limits(1000, 2000))
+    return Session(chain, seed("//Solver1"), folder, journal, InlineJobs(), limits=Limits(1000, 2000))
 
 
 def scrape(port: int) -> dict[tuple[str, ...], float]:

@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from solvent.bench.market.harness.market import AtOnce
+from solvent.bench.market.harness.market import InlineJobs
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.adversaries.garbling import garble
 from solvent.ml.adversaries.silence import KeptSilent, with_silence
@@ -29,7 +29,7 @@ OFFER = Offer(10, 1_000)
 
 
 def open_session(folder: Path, **more: Any) -> Session:
-    return Session(mock.Mock(), bytes(32), folder, EventLog(SOLVER, stream=io.StringIO()), AtOnce(), **more)
+    return Session(mock.Mock(), bytes(32), folder, EventLog(SOLVER, stream=io.StringIO()), InlineJobs(), **more)
 
 
 def test_the_honest_strategy_runs_the_honest_classes(tmp_path: Path) -> None:

@@ -18,8 +18,8 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.trace.float32_models import as_float32
-from solvent.ml.capture.trace.lazy_weights import LazyWeight, Numbers, find_stored
-from solvent.ml.capture.trace.wrappers import Seen
+from solvent.ml.capture.trace.lazy_weights import LazyStorage, LazyWeight, find_stored
+from solvent.ml.capture.trace.wrappers import FoundWrappers
 from solvent.ml.capture.validate import short_batches
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.bundle import Bundle
@@ -78,7 +78,7 @@ def test_a_half_precision_model_trains_to_the_bits_of_its_float32_copy(
     model = pretrained(dtype)
     before = {name: (weight, weight.data_ptr()) for name, weight in model.named_parameters()}
     wide = compile_task(configure(copy.deepcopy(model).float(), compare=False), tmp_path / "wide")
-    monkeypatch.setattr(Numbers, "make_writable", lambda _: pytest.fail("a frozen weight was copied as float32"))
+    monkeypatch.setattr(LazyStorage, "make_writable", lambda _: pytest.fail("a frozen weight was copied as float32"))
     half = compile_task(configure(model), tmp_path / "half")
     assert half.compared_steps == 4
     assert all(before[name] == (one, one.data_ptr()) and one.dtype == dtype for name, one in model.named_parameters())
@@ -167,7 +167,7 @@ def test_a_model_on_the_meta_device_has_the_program_of_the_real_one_and_cannot_b
 @pytest.fixture
 def large(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the small model count as a large one."""
-    monkeypatch.setattr(short_batches, "MOST_ACTIVATIONS", 50_000)
+    monkeypatch.setattr(short_batches, "MAX_ACTIVATION_BYTES", 50_000)
     monkeypatch.setattr(short_batches, "LARGE_MODEL", 1)
     monkeypatch.setattr(short_batches, "TRIAL_TOKENS", LENGTH)
 
@@ -219,5 +219,5 @@ def test_a_lazy_weight_is_copied_only_when_it_is_written_and_its_views_follow() 
 
 def test_a_tensor_on_the_meta_device_may_be_larger_than_this_machines_memory() -> None:
     model = nn.Linear(1 << 17, 1 << 17, device="meta")
-    with as_float32(model, Seen()) as has_weights:
+    with as_float32(model, FoundWrappers()) as has_weights:
         assert (has_weights, model.weight.shape, model.weight.is_meta) == (False, (1 << 17, 1 << 17), False)

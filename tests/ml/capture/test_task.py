@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from solvent.ml.capture.task import CapturedTask, capture_task
-from solvent.ml.capture.trace.source_lines import noting_birthplaces
+from solvent.ml.capture.trace.source_lines import recording_layer_lines
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import Dataset, load_mnist
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
@@ -226,7 +226,7 @@ def test_an_unknown_operator_is_refused_by_name_with_the_users_line() -> None:
 
 
 def test_a_layer_that_runs_without_a_line_of_the_users_is_told_with_the_line_that_made_it() -> None:
-    with noting_birthplaces():
+    with recording_layer_lines():
         model = nn.Sequential(nn.Linear(12, 3), nn.RReLU(), nn.Linear(3, 3))  # the line in question
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     lines = Path(__file__).read_text().splitlines()

@@ -16,15 +16,15 @@ from solvent.runtime.dispute.records import Reason, Verdict
 from solvent.runtime.pallets.tasks import segment_job
 from solvent.runtime.vm.interpreter import element_bits
 from solvent.runtime.vm.job import Claim, Job
-from tests.scenarios.tiny import INTERVAL, Tiny, tiny_task
+from tests.scenarios.tiny import INTERVAL, TinyTask, tiny_task
 
 
-def start_of(tiny: Tiny) -> Tensors:
+def start_of(tiny: TinyTask) -> Tensors:
     job = segment_job(tiny.spec, (EMPTY_STATE_ROOT,), 0)
     return replay(StepRunner(tiny.init_program, job, tiny.inputs), job, {})
 
 
-def job_of(tiny: Tiny) -> tuple[Job, Tensors]:
+def job_of(tiny: TinyTask) -> tuple[Job, Tensors]:
     """The first training segment and its start state."""
     start = start_of(tiny)
     root = compute_state_root(start)
@@ -32,7 +32,7 @@ def job_of(tiny: Tiny) -> tuple[Job, Tensors]:
 
 
 def play(
-    tiny: Tiny, claim: Claim, defender: ExecutorTracer, challenger: ExecutorTracer
+    tiny: TinyTask, claim: Claim, defender: ExecutorTracer, challenger: ExecutorTracer
 ) -> tuple[Verdict | None, list[Move]]:
     """The verdict and all moves; no verdict where the challenger finds nothing left to dispute."""
     players = {Party.DEFENDER: Defender(defender).next_move, Party.CHALLENGER: Challenger(challenger).next_move}

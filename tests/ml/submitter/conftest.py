@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from solvent.cli.processes import Family
+from solvent.cli.processes import ChildProcesses
 from solvent.ml.submitter import Submitter
 from solvent.runtime.pallets import workers
 from tests.scenarios.test_processes import connect_to_new_node, wait
@@ -25,7 +25,7 @@ def url(tmp_path_factory: pytest.TempPathFactory, home: None) -> Iterator[str]:
     """A node beside which a solver and a verifier wait for work."""
     folder = tmp_path_factory.mktemp("market")
     fast_blocks = ("--block-time", "0.2")  # nobody here is ever away
-    with Family(folder / "logs") as family, connect_to_new_node(family, folder, *fast_blocks) as client:
+    with ChildProcesses(folder / "logs") as family, connect_to_new_node(family, folder, *fast_blocks) as client:
         for role in ("solver", "verifier"):
             options = ("--url", client.url, "--work-dir", str(folder / "workers"))
             family.start(role, "worker", role, "--suri", f"//{role.title()}", *options)

@@ -28,11 +28,11 @@ from solvent.ml.workers.common.monitor import Monitor
 from solvent.ml.workers.common.publishing import Heartbeats
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.status_file import STATUS_FILE, read_status
-from solvent.ml.workers.registration import Offer, attend
+from solvent.ml.workers.registration import Offer, refresh_registration
 from solvent.ml.workers.solver import Solver
 from solvent.node.service import Node
 from solvent.pacing import Pacer
-from solvent.rpc.transport.connections import Gate
+from solvent.rpc.transport.connections import ConnectionLimiter
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.errors import SolventError
@@ -108,7 +108,7 @@ def proxied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxied
         proxied.start()
         verifier = Session(direct, derive_seed("//Verifier"), tmp_path / "verifier", proxied.journal, proxied.jobs)
         for _ in range(2):
-            attend(verifier, workers.VERIFIER, OFFER)
+            refresh_registration(verifier, workers.VERIFIER, OFFER)
             proxied.turn()
         yield proxied
 
@@ -175,7 +175,7 @@ def test_a_solver_under_a_rate_limit_accepts_its_tasks_and_gives_its_calls_their
     monkeypatch.setattr(pacing, "FIRST_RATE", 10_000.0)
     monkeypatch.setattr(pacing, "LOWEST_RATE", 1000.0)
     monkeypatch.setattr(Pacer, "admit", lambda *given: queued.add(pacing._DEADLINE.get()) or admit(*given))
-    monkeypatch.setattr(Gate, "may_call", lambda *_: next(verdicts))
+    monkeypatch.setattr(ConnectionLimiter, "may_call", lambda *_: next(verdicts))
     proxied.turn()
     assert sorted(one["task"] for one in proxied.events("accepted")) == sorted(name.hex() for name in names)
     assert proxied.events("refused") == []
@@ -248,7 +248,7 @@ def test_a_fine_during_a_restart_is_reported_once_with_its_reason_and_cause(
     reason = "acceptance missed" if has_index else "unknown"
     for expected in ([(amount, reason, "the worker was not running")], []):
         proxied.start()
-        attend(proxied.session, workers.SOLVER, OFFER)
+        refresh_registration(proxied.session, workers.SOLVER, OFFER)
         for look in (proxied.monitor.look_for_fines, proxied.monitor.look) * 2:
             look()
         assert [(one["amount"], one["reason"], one["cause"]) for one in proxied.events("fined")] == expected

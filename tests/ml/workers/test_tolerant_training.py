@@ -13,7 +13,7 @@ import solvent.ml.workers.tolerant_training
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.tolerant_training import CautiousLearner, TooCoarse
+from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.tolerance import PARTS, Judgement
 from tests.ml.tolerant.test_measuring import meter_of
@@ -33,10 +33,10 @@ class Skewed(TorchRunner):
         return found
 
 
-def cautious(ordinary: TorchRunner, task: Task, tau_max: int) -> CautiousLearner:
+def cautious(ordinary: TorchRunner, task: Task, tau_max: int) -> SelfCheckingRunner:
     """Who trains three segments of three steps."""
     spec = replace(tolerant_task("fp32", tau_max).spec, steps=9, checkpoint_interval=3)
-    learner = CautiousLearner(ordinary, meter_of(task, "fp32"), spec, EventLog("solver", stream=io.StringIO()))
+    learner = SelfCheckingRunner(ordinary, meter_of(task, "fp32"), spec, EventLog("solver", stream=io.StringIO()))
     learner.load(task.start)
     return learner
 

@@ -25,7 +25,7 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, system, tasks
-from tests.scenarios.market import BALANCE, BOND, AtOnce, DirectChain, Market
+from tests.scenarios.market import BALANCE, BOND, DirectChain, InlineJobs, Market
 from tests.scenarios.tiny import STEPS, tiny_task
 from tests.support.chain import seed
 
@@ -37,7 +37,7 @@ class Script:
         self.turns = list(turns)
         self.journal = EventLog("script", as_json=True, stream=io.StringIO())
         self.session = Session(
-            DirectChain(), seed("//Solver1"), Path(), self.journal, AtOnce(), stopped=lambda: not self.turns
+            DirectChain(), seed("//Solver1"), Path(), self.journal, InlineJobs(), stopped=lambda: not self.turns
         )
 
     def turn(self) -> bool:
@@ -71,7 +71,7 @@ def test_without_such_a_limit_a_worker_waits_longer_and_longer_and_says_so_once(
     assert 30 * 35 < sum(rests) < 30 * 40
 
 
-class Resting(AtOnce):
+class Resting(InlineJobs):
     """Notes how long the worker rests, and returns at once."""
 
     def __init__(self, rests: list[float]) -> None:

@@ -20,7 +20,7 @@ from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import parse_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.ml.workloads.merging import Base, Mix, trace_ends
-from solvent.ml.workloads.round_schedule import Course, Scheme, plan_course, suited_merging
+from solvent.ml.workloads.round_schedule import RoundSchedule, Scheme, plan_rounds, suited_merging
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.trees import verify_path
@@ -52,14 +52,16 @@ def train(bundle: Bundle) -> Tensors:
 
 
 @pytest.fixture(scope="module")
-def trained(whole: Bundle, tmp_path_factory: pytest.TempPathFactory) -> tuple[Course, dict[int, Tensors]]:
+def trained(whole: Bundle, tmp_path_factory: pytest.TempPathFactory) -> tuple[RoundSchedule, dict[int, Tensors]]:
     """The first of two rounds of two shards."""
-    course = Course(whole, Scheme(2, 2), tmp_path_factory.mktemp("workload"))
+    course = RoundSchedule(whole, Scheme(2, 2), tmp_path_factory.mktemp("workload"))
     return course, {shard: train(course.bundle(0, shard, {})) for shard in range(2)}
 
 
 @pytest.mark.extended
-def test_shards_share_every_batch_and_the_samples(whole: Bundle, trained: tuple[Course, dict[int, Tensors]]) -> None:
+def test_shards_share_every_batch_and_the_samples(
+    whole: Bundle, trained: tuple[RoundSchedule, dict[int, Tensors]]
+) -> None:
     course, _ = trained
     assert whole.record.batch_size == 5, "half of 9, rounded up"
     assert [shard.record.samples for shard in course.shards] == [20, 20]
@@ -67,7 +69,7 @@ def test_shards_share_every_batch_and_the_samples(whole: Bundle, trained: tuple[
     assert [course.steps_of(number) for number in range(2)] == [(0, 20), (20, 40)]
 
 
-def test_the_next_round_starts_from_the_mean_of_the_models(trained: tuple[Course, dict[int, Tensors]]) -> None:
+def test_the_next_round_starts_from_the_mean_of_the_models(trained: tuple[RoundSchedule, dict[int, Tensors]]) -> None:
     course, ends = trained
     merged = course.merged(ends)
     for name, (dtype, _) in layout_of(merged).items():
@@ -81,7 +83,7 @@ def test_the_next_round_starts_from_the_mean_of_the_models(trained: tuple[Course
     assert all((final[name] == merged[name]).all() for name in final)
 
 
-def test_what_a_merge_reads_is_shown_to_lie_in_the_ends(trained: tuple[Course, dict[int, Tensors]]) -> None:
+def test_what_a_merge_reads_is_shown_to_lie_in_the_ends(trained: tuple[RoundSchedule, dict[int, Tensors]]) -> None:
     course, ends = trained
     bundle, roots = course.bundle(1, 1, ends), {number: compute_state_root(end) for number, end in ends.items()}
     bases = [Base(bytes([number]) * 32, ends[number], hash_tensors(ends[number])) for number in sorted(ends)]
@@ -96,17 +98,17 @@ def test_what_a_merge_reads_is_shown_to_lie_in_the_ends(trained: tuple[Course, d
 
 
 @pytest.fixture(scope="module")
-def momentum(whole: Bundle, tmp_path_factory: pytest.TempPathFactory) -> tuple[Course, list[dict[int, Tensors]]]:
+def momentum(whole: Bundle, tmp_path_factory: pytest.TempPathFactory) -> tuple[RoundSchedule, list[dict[int, Tensors]]]:
     """A start by one trainer, and the first of two rounds of two shards."""
     folder, file = tmp_path_factory.mktemp("momentum"), whole.folder.parent / "model.py"
-    course = plan_course(lambda target, shards: capture(file, target, shards=shards), folder, 2, 2, "momentum")
+    course = plan_rounds(lambda target, shards: capture(file, target, shards=shards), folder, 2, 2, "momentum")
     start = {0: train(course.bundle(0, 0))}
     return course, [start, {shard: train(course.bundle(1, shard, start)) for shard in range(2)}]
 
 
 @pytest.mark.extended
 def test_one_trainer_begins_with_whole_batches_where_merges_have_momentum(
-    momentum: tuple[Course, list[dict[int, Tensors]]],
+    momentum: tuple[RoundSchedule, list[dict[int, Tensors]]],
 ) -> None:
     course, (start, first) = momentum
     assert course.scheme == Scheme(2, 2, alone=2, momentum=0.5), "6 % of 40 steps"
@@ -119,7 +121,7 @@ def test_one_trainer_begins_with_whole_batches_where_merges_have_momentum(
 
 @pytest.mark.extended
 def test_momentum_leads_the_weights_beyond_their_mean_and_nothing_else(
-    momentum: tuple[Course, list[dict[int, Tensors]]],
+    momentum: tuple[RoundSchedule, list[dict[int, Tensors]]],
 ) -> None:
     course, (start, first) = momentum
     bundle = course.bundle(2, 1, first, start)
@@ -139,10 +141,10 @@ def test_a_training_goes_on_as_it_was_begun(whole: Bundle, tmp_path: Path) -> No
     def compile_for(target: Path, shards: int) -> Bundle:
         return capture(whole.folder.parent / "model.py", target, shards=shards)
 
-    begun = plan_course(compile_for, tmp_path, 2, 2, "mean")
+    begun = plan_rounds(compile_for, tmp_path, 2, 2, "mean")
     assert begun.scheme == Scheme(2, 2)
     with pytest.raises(InvalidRequest, match="`merging` is 'median'; it must be mean or momentum"):
-        plan_course(compile_for, tmp_path / "other", 2, 2, cast(Any, "median"))
+        plan_rounds(compile_for, tmp_path / "other", 2, 2, cast(Any, "median"))
 
 
 @pytest.mark.extended
@@ -161,7 +163,7 @@ def test_momentum_is_for_few_passes_with_optimizers_that_divide_by_the_size_of_g
         plain = capture(tmp_path / "sgd.py", tmp_path / str(momentum), 20, shards=2)
         assert suited_merging(plain, 2) == "mean"
     with pytest.raises(InvalidRequest, match="per-weight state"):
-        Course(plain, Scheme(2, 2, 2, momentum=0.5), tmp_path)
+        RoundSchedule(plain, Scheme(2, 2, 2, momentum=0.5), tmp_path)
 
 
 def test_shards_begin_with_the_same_weights_and_then_draw_numbers_of_their_own() -> None:
@@ -173,15 +175,15 @@ def test_shards_begin_with_the_same_weights_and_then_draw_numbers_of_their_own()
 
 def test_a_division_that_makes_no_sense_is_refused_with_the_figures(whole: Bundle, tmp_path: Path) -> None:
     with pytest.raises(InvalidRequest, match="40 steps in 41 rounds"):
-        Course(whole, Scheme(2, 41), tmp_path)
+        RoundSchedule(whole, Scheme(2, 41), tmp_path)
     with pytest.raises(InvalidRequest, match="40 samples in 10 parts leave 4 for each, and a batch has 5"):
-        Course(whole, Scheme(10, 2), tmp_path).bundle(0, 0, {})
+        RoundSchedule(whole, Scheme(10, 2), tmp_path).bundle(0, 0, {})
     with pytest.raises(InvalidRequest, match="1 shards in 1 rounds"):
         Scheme(1, 1)
 
 
 def test_rounds_that_are_shorter_than_a_pass_see_every_sample_equally_often(whole: Bundle, tmp_path: Path) -> None:
-    course = Course(whole, Scheme(2, 14), tmp_path)
+    course = RoundSchedule(whole, Scheme(2, 14), tmp_path)
     dealt = [parse_tensors(course.bundle(number, shard).data)["x"] for number in range(14) for shard in range(2)]
     assert [len(one) for one in dealt[::2]] == [5 * course.length_of(number) for number in range(14)]
     assert np.unique(np.concatenate(dealt), axis=0, return_counts=True)[1].tolist() == [10] * 40
@@ -192,7 +194,7 @@ def test_rounds_that_are_shorter_than_a_pass_see_every_sample_equally_often(whol
 def test_frozen_weights_are_read_once_and_keep_their_bits(tmp_path: Path) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE.replace("    return model,", "    model[0].requires_grad_(False)\n    return model,"))
-    course = Course(capture(file, tmp_path / "whole", 4, shards=3), Scheme(3, 2), tmp_path)
+    course = RoundSchedule(capture(file, tmp_path / "whole", 4, shards=3), Scheme(3, 2), tmp_path)
     ends = {shard: train(course.bundle(0, shard)) for shard in range(3)}
     later = course.bundle(1, 2, ends)
     assert [name for name in later.start_layout if name.endswith("model.0.weight")] == ["2/model.0.weight"]

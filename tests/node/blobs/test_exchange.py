@@ -26,7 +26,7 @@ from solvent.chain.network.messages import (
 from solvent.node.blobs.errors import BlobBusy, BlobMissing, BlobQuotaExceeded, BlobUnavailable
 from solvent.node.blobs.exchange import FETCHES, BlobExchange
 from solvent.node.blobs.fetch import HEDGE_SECONDS
-from solvent.node.blobs.server import BURST_BYTES, BYTES_PER_SECOND, STREAMS_PER_PEER, Allowances
+from solvent.node.blobs.server import BURST_BYTES, BYTES_PER_SECOND, STREAMS_PER_PEER, BandwidthLimits
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UnitHasher, unit_tree
 from solvent.node.blobs.window import LARGEST
@@ -482,7 +482,7 @@ async def test_malformed_questions_cost_points_and_one_peer_has_only_so_many_str
 
 
 def test_a_peer_gets_a_burst_and_then_so_many_bytes_a_second() -> None:
-    allowances = Allowances()
+    allowances = BandwidthLimits()
     assert allowances.wait_for("a", BURST_BYTES, 0.0) == 0.0
     assert allowances.wait_for("a", BYTES_PER_SECOND, 0.0) == 1.0
     assert allowances.wait_for("b", 1, 0.0) == 0.0

@@ -24,7 +24,7 @@ from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks import task_id
 from solvent.runtime.trees import verify_path
-from tests.scenarios.tiny import Tiny, program_bytes, tiny_task
+from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.node import running_node
 
 TINY = tiny_task()
@@ -62,7 +62,7 @@ def wait(happened: Callable[[], bool]) -> None:
         pause.wait(0.05)
 
 
-def place(client: Client, upload: bool = True, size: int | None = None, tiny: Tiny = TINY) -> bytes:
+def place(client: Client, upload: bool = True, size: int | None = None, tiny: TinyTask = TINY) -> bytes:
     """Submit a task and have its data placed."""
     if upload:
         for blob in (tiny.data_blob, tiny.scalars_blob):

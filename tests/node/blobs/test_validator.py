@@ -14,7 +14,7 @@ from solvent.client import Client
 from solvent.node.blobs.errors import BlobQuotaExceeded, BlobTooLarge
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.blobs.store import BlobStore
-from solvent.node.blobs.validator import STATES, Asked, ValidatorHolder, admit
+from solvent.node.blobs.validator import STATES, DemandedState, ValidatorHolder, admit
 from solvent.node.config import development_genesis
 from solvent.node.keystore import SeedSigner
 from solvent.node.service import Node
@@ -157,7 +157,7 @@ def test_a_solver_that_stalls_many_states_delays_only_its_own() -> None:
 
 def test_the_oldest_state_that_fits_is_admitted_and_then_the_smallest() -> None:
     sizes = {b"huge": 21, b"old": 16, b"slow": 4, b"large": 16, b"small": 1}
-    asked = [Asked(since, name, name, size) for since, (name, size) in enumerate(sizes.items())]
+    asked = [DemandedState(since, name, name, size) for since, (name, size) in enumerate(sizes.items())]
     assert admit(asked, 20) == [b"old", b"small"]
     assert admit([one for one in asked if one.placement != b"old"], 20) == [b"slow", b"small"]
     assert admit(asked[3:], 16) == [b"large"]

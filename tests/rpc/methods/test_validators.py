@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.rpc.transport.connections import Gate
+from solvent.rpc.transport.connections import ConnectionLimiter
 from solvent.rpc.transport.metrics import NodeCollector
 from solvent.rpc.transport.settings import RpcLimits
 from solvent.runtime.block import slot_of
@@ -44,7 +44,7 @@ def test_each_validator_is_shown_with_the_newest_rules_that_it_is_ready_for(tmp_
         assert ready == {to_ss58(account(f"//{name}")): 2 if name == "Bob" else 1 for name in NAMES}
         (upgrade,) = ask(view, "system_rules")["result"]["upgrades"]
         assert 4 * int(upgrade["readyStake"]) == int(upgrade["totalStake"])
-        metrics = NodeCollector(view, Gate(RpcLimits())).collect()
+        metrics = NodeCollector(view, ConnectionLimiter(RpcLimits())).collect()
         found = {sample.name: sample.value for metric in metrics for sample in metric.samples}
         names = ("rules_version", "next_upgrade_height", "next_upgrade_ready_ratio")
         assert [found[f"solvent_{name}"] for name in names] == [1, 50, 0.25]

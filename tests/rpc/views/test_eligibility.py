@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from solvent.rpc.views.eligibility import BY_LOT, LATE
-from solvent.rpc.views.workers import standings_of
+from solvent.rpc.views.workers import list_eligibilities
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
@@ -11,7 +11,7 @@ from tests.support.chain import account
 
 
 def why(market: Market, suri: str) -> str:
-    (standing,) = standings_of(market.state, account(suri))
+    (standing,) = list_eligibilities(market.state, account(suri))
     return standing.passed_by(market.state, market.task)
 
 

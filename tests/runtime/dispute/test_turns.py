@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any, cast
 
-from solvent.ml.workers.audit.dispute_loop import MOST_AT_ONCE, play_disputes
+from solvent.ml.workers.audit.dispute_loop import MAX_MOVES_AT_ONCE, play_disputes
 from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import Record
@@ -62,4 +62,4 @@ def test_moves_that_wait_together_share_a_block() -> None:
     for number in numbers:
         market.play(number, moves=1)
     assert RecordingSession(market).turn() == numbers
-    assert len(numbers) < MOST_AT_ONCE
+    assert len(numbers) < MAX_MOVES_AT_ONCE

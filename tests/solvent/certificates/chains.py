@@ -15,7 +15,7 @@ from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
 from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.bench.market.harness.market import BALANCE, Market
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.harness.tasks import TaskPlan, Tiny, build_order, build_task, key_of, trace_start
+from solvent.bench.market.harness.tasks import TaskPlan, TinyTask, build_order, build_task, key_of, trace_start
 from solvent.certificates.evidence import Evidence
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.statement import CERTIFICATE_FILE, SCALARS_FILE, build_claims, parse_statement
@@ -51,7 +51,7 @@ class Site:
         self.client: Client = client_of(Node(ledger, genesis))
         self.client._transport.url = "http://node"  # type: ignore[misc]
         self.ends: dict[bytes, Tensors] = {}
-        self.tasks: dict[bytes, tuple[Tiny, Tensors]] = {}
+        self.tasks: dict[bytes, tuple[TinyTask, Tensors]] = {}
         market.solver(SOLVER, "corrupt" if false_step else HONEST, step=false_step)
         market.verifier(VERIFIER, "accomplice" if false_step else HONEST, friend=SOLVER)
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from solvent.bench.market.harness.network import NetworkMarket, first_morning
+from solvent.bench.market.harness.network import NetworkMarket, initial_snapshot
 from tests.solvent.certificates.chains import PEOPLE, PLAN, Site, start_development
 
 
@@ -37,6 +37,8 @@ def dev(tmp_path_factory: pytest.TempPathFactory) -> Settled:
 def network(tmp_path_factory: pytest.TempPathFactory) -> Settled:
     """Three validators, whose set changes every 16 slots."""
     folder, consensus = tmp_path_factory.mktemp("network"), {"epoch_slots": 8, "era_sessions": 2}
-    market = NetworkMarket(folder, first_morning(PEOPLE, {"consensus": consensus, "market": {"challenge_blocks": 4}}))
+    market = NetworkMarket(
+        folder, initial_snapshot(PEOPLE, {"consensus": consensus, "market": {"challenge_blocks": 4}})
+    )
     market.run(lambda: market.number >= 2)
     return settle(Site(market, market.machines[0].ledger, market.genesis), folder)

@@ -12,7 +12,7 @@ from solvent import pacing
 from solvent.client import Client, RateLimited
 from solvent.node.service import Node
 from solvent.pacing import DeadlineLock, Pacer, due_at
-from solvent.rpc.transport.connections import Gate
+from solvent.rpc.transport.connections import ConnectionLimiter
 from solvent.rpc.transport.settings import RpcLimits
 from solvent.runtime.crypto import derive_seed
 from tests.support.front import in_front_of
@@ -36,7 +36,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Node, Cl
 
 @pytest.mark.parametrize("limit", [5, 60, 300, 6000])
 def test_a_busy_client_gets_nearly_all_of_a_limit_that_it_was_not_told(clock: SimpleNamespace, limit: int) -> None:
-    gate, pacer, served, refused = Gate(RpcLimits(rate=limit)), Pacer(), 0, 0
+    gate, pacer, served, refused = ConnectionLimiter(RpcLimits(rate=limit)), Pacer(), 0, 0
     while served < 2000 + limit:
         sent_at = pacer.admit()
         if gate.may_call("", clock.now):
@@ -80,7 +80,7 @@ def test_only_the_refused_calls_of_a_batch_are_sent_again(
     running: tuple[Node, Client], clock: SimpleNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verdicts = [True, False, True, False, False, True, True]
-    monkeypatch.setattr(Gate, "may_call", lambda *_: verdicts.pop(0))
+    monkeypatch.setattr(ConnectionLimiter, "may_call", lambda *_: verdicts.pop(0))
     with Client(running[1].url) as client:
         assert client.batch([("system_name", []), ("system_chainType", [])] * 2) == ["solvent", "Development"] * 2
     assert not verdicts
@@ -90,7 +90,7 @@ def test_a_subscription_waits_out_the_limit(
     running: tuple[Node, Client], clock: SimpleNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verdicts = [False, False, True]
-    monkeypatch.setattr(Gate, "may_call", lambda *_: verdicts.pop(0))
+    monkeypatch.setattr(ConnectionLimiter, "may_call", lambda *_: verdicts.pop(0))
     with Client(running[1].url) as client, client.subscribe("chain_subscribeNewHeads") as heads:
         assert "number" in heads.next_within(10)
 
@@ -98,7 +98,7 @@ def test_a_subscription_waits_out_the_limit(
 def test_a_client_gives_up_on_a_node_that_refuses_everything(
     running: tuple[Node, Client], clock: SimpleNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Gate, "may_call", lambda *_: False)
+    monkeypatch.setattr(ConnectionLimiter, "may_call", lambda *_: False)
     with Client(running[1].url, rate_patience=30) as client, pytest.raises(RateLimited):
         client.head()
     assert 30 <= clock.now < 70

@@ -70,7 +70,7 @@ def test_redirects_in_a_circle_end() -> None:
     with serving(lambda request: reply(request, b"", 307, Location="/again")) as site:
         with pytest.raises(FetchFailed, match="redirects"):
             fetch_url(site.url, LIMIT, trusting(site))
-        assert len(site.seen) == remote.MOST_HOPS
+        assert len(site.seen) == remote.MAX_REDIRECTS
 
 
 def test_a_transfer_that_breaks_off_goes_on_where_it_ended() -> None:
@@ -108,7 +108,7 @@ def test_a_server_may_give_less_at_a_time_than_it_was_asked_for() -> None:
 
     with serving(answer) as site:
         assert fetch_url(site.url, LIMIT, trusting(site)) == DATA
-        assert len(site.seen) == -(-len(DATA) // 5000) > remote.MOST_RESUMES
+        assert len(site.seen) == -(-len(DATA) // 5000) > remote.MAX_RESUMES
 
 
 @pytest.mark.parametrize("status", [429, 503])

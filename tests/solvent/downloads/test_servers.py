@@ -119,7 +119,7 @@ def test_nginx_gives_a_file_redirects_and_asks_for_patience(
     nginx: tuple[int, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     port, _ = nginx
-    monkeypatch.setattr(remote, "MOST_RESUMES", 2)
+    monkeypatch.setattr(remote, "MAX_RESUMES", 2)
     site = f"http://127.0.0.1:{port}/"
     reach = Reach(allowed=(site,))
     assert fetch_url(site + "moved/data", LIMIT, reach) == DATA

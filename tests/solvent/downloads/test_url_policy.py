@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.downloads.url_policy import PUBLIC_ONLY, Reach, admit, is_public
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach, admit_url, is_public
 from solvent.errors import UrlRefused
 
 CID = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi"
@@ -34,7 +34,7 @@ REFUSED = {
 @pytest.mark.parametrize("url", REFUSED.values(), ids=REFUSED.keys())
 def test_a_url_that_a_stranger_may_not_name_is_refused(url: str) -> None:
     with pytest.raises(UrlRefused):
-        admit(url, PUBLIC_ONLY)
+        admit_url(url, PUBLIC_ONLY)
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_an_address_of_the_internet_is_public(address: str) -> None:
 
 def test_an_owner_allows_folders_of_servers_and_nothing_beside_them() -> None:
     reach = Reach(allowed=("http://10.0.0.5:9000/data/", "s3://mine/"))
-    assert admit("http://10.0.0.5:9000/data/x", reach).is_trusted
+    assert admit_url("http://10.0.0.5:9000/data/x", reach).is_trusted
     near_misses = (
         "http://10.0.0.5/data/x",
         "http://10.0.0.5:9000/database",
@@ -82,9 +82,9 @@ def test_an_owner_allows_folders_of_servers_and_nothing_beside_them() -> None:
         "https://10.0.0.5:9000/data/x",
     )
     for url in near_misses:
-        assert not admit(url, reach).is_trusted
-    assert admit("s3://mine/x", reach).is_trusted
-    assert not admit("s3://mine2/x", reach).is_trusted
+        assert not admit_url(url, reach).is_trusted
+    assert admit_url("s3://mine/x", reach).is_trusted
+    assert not admit_url("s3://mine2/x", reach).is_trusted
 
 
 def test_a_file_is_read_from_an_allowed_folder_and_no_link_leads_out_of_it(tmp_path: Path) -> None:
@@ -93,12 +93,12 @@ def test_a_file_is_read_from_an_allowed_folder_and_no_link_leads_out_of_it(tmp_p
     (tmp_path / "secret").write_text("secret")
     (folder / "link").symlink_to(tmp_path / "secret")
     reach = Reach(allowed=(f"file://{folder}/",))
-    assert admit(f"file://{folder}/x", reach).url == str(folder / "x")
+    assert admit_url(f"file://{folder}/x", reach).url == str(folder / "x")
     for outside in (f"file://{folder}/link", f"file://{folder}/../secret", f"file://{tmp_path}/secret"):
         with pytest.raises(UrlRefused):
-            admit(outside, reach)
+            admit_url(outside, reach)
 
 
 def test_content_is_asked_of_the_owners_gateway() -> None:
     reach = Reach(gateway="http://127.0.0.1:8080/")
-    assert admit(f"ipfs://{CID}/a b".replace(" ", "%20"), reach).url == f"http://127.0.0.1:8080/ipfs/{CID}/a%20b"
+    assert admit_url(f"ipfs://{CID}/a b".replace(" ", "%20"), reach).url == f"http://127.0.0.1:8080/ipfs/{CID}/a%20b"

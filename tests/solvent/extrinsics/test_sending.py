@@ -11,10 +11,10 @@ import pytest
 from solvent.client import Client
 from solvent.errors import RpcFailed, SubmissionRefused
 from solvent.extrinsics.sending import describe_refusal, send, send_all, send_and_wait
-from solvent.outcomes import foresee_failure
+from solvent.outcomes import dry_run_error
 from solvent.rpc.errors import RpcError
 from solvent.rpc.transport import rate_limit
-from solvent.rpc.transport.rate_limit import DryRunLimiter, Share, Validations
+from solvent.rpc.transport.rate_limit import DryRunLimiter, TimeBudget, Validations
 from solvent.rpc.transport.settings import RpcSettings
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, groups, system, tasks
@@ -63,7 +63,7 @@ def test_a_released_node_is_asked_in_its_own_way() -> None:
             raise RpcFailed(-32601, "Method not found")
         return {"error": {"pallet": "tasks", "code": "UnknownTask", "message": ""}}
 
-    assert foresee_failure(call, b"") is not None
+    assert dry_run_error(call, b"") is not None
 
 
 @pytest.mark.extended
@@ -109,7 +109,7 @@ def test_only_fee_queries_and_refused_extrinsics_use_up_an_address_s_time_for_va
 
 
 def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rate_limit, "ONE", Share(1e-9, 0.0))
+    monkeypatch.setattr(rate_limit, "ONE", TimeBudget(1e-9, 0.0))
     assert client.foresee(ALICE, "tasks", tasks.Cancel(bytes(32))) is not None
     signed = client._sign(ALICE, "system", system.Remark(b""), 0)
     with pytest.raises(RpcFailed, match="Rate limit"):
@@ -122,6 +122,6 @@ def test_a_node_that_tries_a_call_out_gets_none_that_holds_on_other_forks(
 ) -> None:
     anchor, shown = client.header(send_and_wait(client, ALICE, "system", system.Remark(b"first")).block_hash), []
     send_and_wait(client, ALICE, "system", system.Remark(b"later"))
-    monkeypatch.setattr("solvent.client.foresee_failure", lambda _, raw: shown.append(raw))
+    monkeypatch.setattr("solvent.client.dry_run_error", lambda _, raw: shown.append(raw))
     sent = send(client, ALICE, "system", system.Remark(b"on this fork"), anchor=anchor)
     assert shown == [sent.raw]

@@ -47,7 +47,7 @@ from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
 from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.variables import keeping_generators
-from solvent.ml.capture.trace.side_effects import AsTraced
+from solvent.ml.capture.trace.side_effects import TraceableSideEffects
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.moved import forward
 
@@ -419,7 +419,7 @@ class LibraryLoop(ABC):
     def loss(self, _: nn.Module, fields: Mapping[str, Any]) -> Tensor:
         """Compute the library's own loss of a recorded batch, with each layer in the mode that the loop gives it."""
         is_traced = any(isinstance(value, Tensor) and is_fake(value) for value in fields.values())
-        with _keeping_modes(self.model), AsTraced({}) if is_traced else nullcontext():
+        with _keeping_modes(self.model), TraceableSideEffects({}) if is_traced else nullcontext():
             for layer, mode in zip(self.model.modules(), self._observed.modes, strict=True):
                 layer.training = mode
             batch = nest(fields, self._observed.first_batch)

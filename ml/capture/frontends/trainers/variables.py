@@ -19,9 +19,9 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import has_unkn
 from solvent.ml.capture.trace.python_state import PythonState
 
 PLAIN = (bool, int, float, str, type(None))
-MOST_COPIED_BYTES = 64 * 2**20
+MAX_COPIED_BYTES = 64 * 2**20
 """The most that a `Snapshot` copies of tensors and arrays, the smallest first."""
-MOST_NAMED_ELEMENTS = 100
+MAX_NAMED_ELEMENTS = 100
 
 
 class Snapshot:
@@ -35,7 +35,7 @@ class Snapshot:
                 for buffer in place.holder.get("_buffers", {}).values():
                     arrays.pop(id(buffer), None)
         self._copies: list[tuple[Any, Any]] = []
-        bytes_left = MOST_COPIED_BYTES
+        bytes_left = MAX_COPIED_BYTES
         for array in sorted(arrays.values(), key=lambda array: array.nbytes):
             bytes_left -= array.nbytes
             if bytes_left >= 0:
@@ -167,7 +167,7 @@ def read_variables(model: nn.Module, roots: Iterable[Any], counters: Mapping[str
         variables[identity] = Variable("training", f"the train() mode of {type(layer).__name__}", layer.training, True)
     for place, by_name in PythonState([model, *roots]).read().items():
         for key, value in by_name.items():
-            is_small = _is_writable(value) and np.prod(value.shape) <= MOST_NAMED_ELEMENTS
+            is_small = _is_writable(value) and np.prod(value.shape) <= MAX_NAMED_ELEMENTS
             if is_small or type(value) in PLAIN:
                 name = place.name(key)
                 name = str(key) if name.startswith("[") else name

@@ -20,7 +20,7 @@ from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.request import DEFAULT_REQUEST
-from solvent.ml.training.bundle import HOME_FILE
+from solvent.ml.training.bundle import LOCAL_TENSORS_FILE
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import map_tensors
 from solvent.ml.training.tensors import ArtifactError
@@ -76,7 +76,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
     with torch.no_grad():
         assert np.allclose(backbone.eval()(torch.tensor(x)).numpy(), seen, atol=1e-5)
     accuracy = bundle.accuracy(state)
-    (bundle.folder / HOME_FILE).unlink()
+    (bundle.folder / LOCAL_TENSORS_FILE).unlink()
     assert keeps_samples_local(bundle)
     assert not bundle.is_whole
     with pytest.raises(ArtifactError, match=r"ran locally, .* in home\.safetensors"):

@@ -15,7 +15,7 @@ from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.start_state import require_same_map
 from solvent.ml.submitter.inputs.task_files import keep_bundle
 from solvent.ml.submitter.outputs.results import Trained
-from solvent.ml.training.bundle import HOME_FILE, Bundle, Terms
+from solvent.ml.training.bundle import LOCAL_TENSORS_FILE, Bundle, Terms
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import map_tensors
 from solvent.ml.training.tensors import ArtifactError
@@ -76,7 +76,7 @@ def test_the_network_sees_mapped_samples_and_a_plain_model_comes_back(tmp_path: 
     assert isinstance(model[0], nn.Flatten), "the user's model stays as it is"
     assert "20 values per sample" in bundle.comparison_note
     assert "not encryption" in bundle.comparison_note
-    assert (tmp_path / HOME_FILE).stat().st_mode & 0o077 == 0
+    assert (tmp_path / LOCAL_TENSORS_FILE).stat().st_mode & 0o077 == 0
 
     x, y = samples()
     plain = prepare(torch.tensor(x)).numpy()
@@ -97,7 +97,7 @@ def test_the_network_sees_mapped_samples_and_a_plain_model_comes_back(tmp_path: 
 
 def test_without_the_map_no_model_is_returned_that_reads_nothing(tmp_path: Path) -> None:
     bundle = compile_mapped(tmp_path, nn.Sequential(*head()))
-    (tmp_path / HOME_FILE).unlink()
+    (tmp_path / LOCAL_TENSORS_FILE).unlink()
     with pytest.raises(ArtifactError, match=r"the map is in home\.safetensors"):
         bundle.export(bundle.blank_state())
 

@@ -11,7 +11,7 @@ from torch import nn
 
 from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
-from solvent.ml.capture.trace.eager import Training, putting_back
+from solvent.ml.capture.trace.eager import Training, restoring_state
 from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
@@ -348,7 +348,7 @@ def test_the_users_own_objects_are_as_they_were() -> None:
     training = Training(model, find_objective(model, nn.MSELoss(), ["x", "y"]), optimizer, rates=[0.5])
     before = {name: tensor.clone() for name, tensor in model.state_dict().items()}
     batch = {"x": torch.rand(4, 3).numpy(), "y": torch.rand(4, 3).numpy()}
-    with putting_back(training):
+    with restoring_state(training):
         model[0].register_forward_hook(lambda *_: None)
         training.step(0, batch, ())
         assert any(not torch.equal(tensor, before[name]) for name, tensor in model.state_dict().items())

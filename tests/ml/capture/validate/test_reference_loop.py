@@ -135,8 +135,8 @@ def long_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     runs, run = list[int](), reference_loop._run_loop
     for module in (comparison, reference_loop):
         monkeypatch.setattr(module, "LONG_STEP", 0)
-    monkeypatch.setattr(offloading, "MOST_KEPT", 0)
-    monkeypatch.setattr(offloading, "LEAST_MOVED", 8)
+    monkeypatch.setattr(offloading, "MAX_KEPT_BYTES", 0)
+    monkeypatch.setattr(offloading, "MIN_MOVED_BYTES", 8)
     monkeypatch.setattr(reference_loop, "_run_loop", lambda *given: runs.append(given[-2]) or run(*given))  # type: ignore[func-returns-value]
     return runs
 

@@ -28,7 +28,7 @@ from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import Materials
+from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.common.training import initial_state
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
@@ -208,7 +208,7 @@ class Check:
 def plant(market: PalletMarket, segment: int, **plan: Any) -> bytes:
     """Return a task whose solver has planted weights in one segment, once its audits have missed that."""
 
-    def checkpoints(session: Session, materials: Materials) -> Iterator[Tensors]:
+    def checkpoints(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
         state = initial_state(materials)
         yield state
         for one in range(1, tasks.segment_count(materials.spec)):

@@ -17,13 +17,13 @@ from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_c
 
 import solvent
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.optim.initial_state import carrying
+from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE
-from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, read_carried, without_state
+from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, read_optimizer_state, without_state
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
@@ -92,8 +92,8 @@ def test_an_optimizer_goes_in_as_it_is_and_comes_back_as_in_pytorch(kind: str, t
     plain, theirs = copy.deepcopy((model, optimizer))
     step_locally(plain, theirs, 3)
 
-    carried = read_carried(model, optimizer)
-    with carrying(carried), without_state(optimizer):
+    carried = read_optimizer_state(model, optimizer)
+    with using_optimizer_state(carried), without_state(optimizer):
         bundle = UserObjects(from_objects(model, LOSS, optimizer, (X, Y), steps=3)).compile_quietly(tmp_path)
     trained = Trained(bytes(32), run_locally(bundle, 0, 1, lambda *_: None)[1], bundle)
     load_optimizer(optimizer, trained.load_into(model), trained, carried, 3)

@@ -118,7 +118,7 @@ def test_a_note_with_a_later_field_is_read(tmp_path: Path, monkeypatch: pytest.M
 @pytest.mark.extended
 def test_a_new_field_and_another_compiler_cost_nothing(submit: Submit, monkeypatch: pytest.MonkeyPatch) -> None:
     first = submit()
-    monkeypatch.setattr(equivalence, "MOST_OPERATIONS", 0)  # as for a training that is too long to replay
+    monkeypatch.setattr(equivalence, "MAX_OPERATIONS", 0)  # as for a training that is too long to replay
     change_compiler(monkeypatch)
     round_otherwise(monkeypatch)
     assert submit(request=LaterRequest()) == first
@@ -211,7 +211,7 @@ def test_what_cannot_be_told_is_not_paid_until_the_user_decides(
     first, count = submit(), len(payer.tasks())
     forget_fingerprint(first)
     if is_long:
-        monkeypatch.setattr(equivalence, "MOST_OPERATIONS", 0)
+        monkeypatch.setattr(equivalence, "MAX_OPERATIONS", 0)
     (change_compiler if is_long else round_otherwise)(monkeypatch)
     with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='0x{first.hex()}' confirms"):
         submit()

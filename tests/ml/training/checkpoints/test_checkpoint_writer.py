@@ -12,9 +12,9 @@ import pytest
 from solvent.connection.blobs import root_of_file
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.checkpoints import checkpoint_writer as saving
-from solvent.ml.training.checkpoints.checkpoint_writer import Saver
+from solvent.ml.training.checkpoints.checkpoint_writer import CheckpointWriter
 from solvent.ml.training.checkpoints.full_checkpoints import WholeFile
-from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, LeanStore
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, PartialCheckpointStore
 from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.tensor_files import decode_state, parse_tensors
@@ -55,7 +55,7 @@ def test_every_checkpoint_is_stored_under_its_root_and_the_files_root_is_told(st
         assert root_of_file(store.path(step, root)) == blob
         told[step] = root, blob
 
-    with Saver(store, FROZEN) as saver:
+    with CheckpointWriter(store, FROZEN) as saver:
         saver.begin(first)
         saver.save(0, saved)
         for step, state in enumerate(later, 1):
@@ -85,7 +85,7 @@ def test_training_goes_on_while_a_state_is_written_and_may_use_its_memory_only_t
         return room
 
     monkeypatch.setattr(saving, "write_pieces", slow)
-    with Saver(store, ()) as saver:
+    with CheckpointWriter(store, ()) as saver:
         saver.begin(first)
         saver.save(0, lambda *_: None)
         saver.check()
@@ -101,7 +101,7 @@ def test_a_disk_that_is_full_ends_the_training(store: CheckpointStore, monkeypat
         raise OSError(28, "No space left on device")
 
     def train() -> None:
-        with Saver(store, ()) as saver:
+        with CheckpointWriter(store, ()) as saver:
             saver.begin(next(states(1)))
             saver.save(0, lambda *_: None)
             saver.take(lambda room: room)
@@ -141,8 +141,8 @@ def test_a_lean_file_has_the_root_of_its_state_and_can_be_made_whole(names: list
     def find(wanted: Sequence[Elsewhere]) -> Tensors:
         return {one.name: frozen[one.name] for one in wanted}
 
-    store, root = LeanStore(tmp_path, layout, find), compute_state_root(state)
-    with Saver(store, frozen, left_out) as saver:
+    store, root = PartialCheckpointStore(tmp_path, layout, find), compute_state_root(state)
+    with CheckpointWriter(store, frozen, left_out) as saver:
         saver.begin(state)
         saver.save(0, lambda *_: None)
     assert frozen.keys().isdisjoint(parse_tensors(store.read(0, root)))

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from solvent.errors import BlobFailed
-from solvent.ml.privacy.packs import fetch_elsewhere
+from solvent.ml.privacy.packs import fetch_omitted
 from solvent.ml.training.checkpoints.partial_checkpoints import (
     LISTING,
     Elsewhere,
@@ -49,7 +49,7 @@ def fetch(data: bytes, is_result: bool = True, find: Find | None = None) -> Tens
     for array in FROZEN.values():
         blobs.put_blob(array.tobytes(), b"")
     stored = StoredState(0, ROOT, blobs.put_blob(data, b""), len(data))
-    finder = find or partial(fetch_elsewhere, blobs, (), dict)
+    finder = find or partial(fetch_omitted, blobs, (), dict)
     if not is_result:
         return fetch_state(blobs, stored, LAYOUT, finder)
     return fetch_hashed(blobs, upload_manifest(blobs, b"", Manifest(TASK, (stored,), "")), TASK, ROOT, finder)[0]

@@ -25,12 +25,12 @@ from solvent.ml.workers.common.limits import (
     usable_disk,
 )
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import fetch_materials
-from solvent.ml.workers.registration import Offer, attend
+from solvent.ml.workers.common.task_inputs import fetch_task_inputs
+from solvent.ml.workers.registration import Offer, refresh_registration
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import system, workers
 from solvent.runtime.pallets.tasks import compute_footprint, segment_count
-from tests.scenarios.market import BOND, AtOnce, DirectChain, Market
+from tests.scenarios.market import BOND, DirectChain, InlineJobs, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import seed
 from tests.support.node import ROOT
@@ -123,19 +123,21 @@ def session_of(folder: Path, limits: Limits) -> Session:
     chain = DirectChain()
     programs = {checked.root: program_bytes(checked) for checked in (TINY.program, TINY.init_program)}
     chain.read = lambda one, key=None, at=None: programs.get(key) if key else one.default  # type: ignore[method-assign, assignment, misc]
-    return Session(chain, seed("//Solver1"), folder, EventLog("solver", stream=io.StringIO()), AtOnce(), limits=limits)
+    return Session(
+        chain, seed("//Solver1"), folder, EventLog("solver", stream=io.StringIO()), InlineJobs(), limits=limits
+    )
 
 
 def test_nothing_is_fetched_for_a_task_that_does_not_fit(tmp_path: Path) -> None:
     greedy = replace(TINY.spec, data=replace(TINY.spec.data, sample_count=2**40))
     with pytest.raises(TaskRefused, match="disk"):
-        fetch_materials(session_of(tmp_path, Limits(NEED.memory, 2**30)), name_of(1), greedy)
+        fetch_task_inputs(session_of(tmp_path, Limits(NEED.memory, 2**30)), name_of(1), greedy)
     assert not list(tmp_path.iterdir())
 
 
 def test_a_task_that_fits_gets_as_far_as_its_download(tmp_path: Path) -> None:
     with pytest.raises(BlobFailed):
-        fetch_materials(session_of(tmp_path, Limits(NEED.memory, NEED.disk)), name_of(1), TINY.spec)
+        fetch_task_inputs(session_of(tmp_path, Limits(NEED.memory, NEED.disk)), name_of(1), TINY.spec)
 
 
 def test_a_solver_that_comes_back_with_lower_limits_refuses_the_task_it_was_drawn_for(tmp_path: Path) -> None:
@@ -199,7 +201,7 @@ def test_a_worker_that_was_stopped_asks_for_tasks_again_with_other_limits_and_a_
     market.solver("//Solver1").leave()
     session = market.session("//Solver1", "solver", Limits(2**30, 2**30), "honest")
     for _ in range(2):
-        attend(session, "solver", Offer(10, BOND + 1))
+        refresh_registration(session, "solver", Offer(10, BOND + 1))
     record = market.chain.read(workers.WORKERS, (session.account, "solver"))
     assert (record.bond, record.capacity) == (BOND + 1, 4)
 

@@ -16,12 +16,12 @@ from solvent.ml.workers.common.session import Session, run
 from solvent.ml.workers.common.wakeups import Notifications, watched_prefixes
 from solvent.rpc.methods.subscriptions import MAX_KEYS
 from solvent.runtime.pallets import system, tasks
-from tests.scenarios.market import AtOnce, DirectChain
+from tests.scenarios.market import DirectChain, InlineJobs
 from tests.support.chain import seed
 from tests.support.node import running_node
 
 
-class Clock(AtOnce):
+class Clock(InlineJobs):
     """Time that passes only while the worker rests. ``rings`` are the moments at which something is to be told."""
 
     def __init__(self, *rings: float) -> None:

@@ -14,7 +14,7 @@ from solvent.ml.capture.frontends.trainers.guards.placeholders import Operation
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
 from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
 
-MOST_NAMED = 3
+MAX_NAMED = 3
 TRACED_UPDATE = 2
 """The last update whose branches the tracer or the comparison with PyTorch decides about."""
 ONE_PROGRAM = (
@@ -124,4 +124,8 @@ def _join_names(variables: Iterable[Variable]) -> str:
     names: dict[str, str] = {}
     for variable in variables:
         names.setdefault(variable.key, variable.name)
-    return ", ".join(list(names.values())[:MOST_NAMED])
+    return ", ".join(list(names.values())[:MAX_NAMED])
+
+
+MOST_NAMED = MAX_NAMED
+"""The name in releases up to 0.4.0."""

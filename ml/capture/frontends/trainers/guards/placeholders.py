@@ -35,7 +35,7 @@ FILLED = ("zeros_like", "ones_like", "full_like", "new_zeros", "new_ones", "new_
 """The operators that give a constant, since they read only the shape or the dtype of their argument."""
 RUNNING_STATISTICS = ((3, "running_mean"), (4, "running_var"))
 """The arguments that batch norm writes to, although its schema does not say so."""
-MOST_CACHED_LAYOUTS = 20_000
+MAX_CACHED_LAYOUTS = 20_000
 ENTRY = "StepDigester._run"
 """The function above which the stack is not the step's."""
 
@@ -81,7 +81,7 @@ class Placeholders:
     def call(self, key: str, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Return placeholders for the results of a call, which ``key`` describes but for the values of tensors."""
         if key not in self._results:
-            if len(self._results) >= MOST_CACHED_LAYOUTS:
+            if len(self._results) >= MAX_CACHED_LAYOUTS:
                 self._results.clear()
             self._results[key] = _infer_results(func, args, kwargs)
         return self._fill(self._results[key], args, kwargs)

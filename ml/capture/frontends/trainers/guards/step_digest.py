@@ -29,14 +29,14 @@ from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.capture.trace.branches import without_branches
 from solvent.ml.capture.trace.coin_flips import flipping_coins
 from solvent.ml.capture.trace.composites import by_definition
-from solvent.ml.capture.trace.conditions import Assuming
-from solvent.ml.capture.trace.eager_step import unheard
+from solvent.ml.capture.trace.conditions import AssumeNonEmptyMasks
+from solvent.ml.capture.trace.eager_step import suppressing_output
 from solvent.ml.capture.trace.experts import asking_every_expert
 from solvent.ml.capture.trace.masks import Selecting
 from solvent.ml.capture.trace.packed_sequences import packing
-from solvent.ml.capture.trace.side_effects import AsTraced
+from solvent.ml.capture.trace.side_effects import TraceableSideEffects
 from solvent.ml.capture.trace.source_lines import locate_error
-from solvent.ml.capture.trace.wrappers import NARROW, seeing_through
+from solvent.ml.capture.trace.wrappers import NARROW, disabling_wrappers
 from solvent.runtime.errors import SolventError
 
 Shapes = tuple[tuple[str, np.dtype[Any], tuple[int, ...]], ...]
@@ -57,7 +57,7 @@ class StepDigest:
     """The user's lines that branch on a placeholder. The digest covers only one side of each."""
 
 
-class _NotingReads(AsTraced):
+class _NotingReads(TraceableSideEffects):
     """Also notes whether Python takes the values of a placeholder, which are made up. Mutable."""
 
     def __init__(self, stand_ins: Mapping[int, Tensor], flow: Dataflow) -> None:
@@ -106,7 +106,7 @@ class StepDigester:
         """
         while True:
             flow = Dataflow(self._placeholders, self._assertions)
-            assuming = Assuming(Selecting(), self._denied)
+            assuming = AssumeNonEmptyMasks(Selecting(), self._denied)
             written = len(self.written)
             try:
                 digest = self._run(flow, assuming, compute_loss, shapes, constants)
@@ -139,7 +139,7 @@ class StepDigester:
     def _run(
         self,
         flow: Dataflow,
-        assuming: Assuming,
+        assuming: AssumeNonEmptyMasks,
         compute_loss: ComputeLoss,
         shapes: Shapes,
         constants: Mapping[str, Any],
@@ -209,10 +209,10 @@ class StepDigester:
         return nn.Parameter(placeholder, requires_grad=False) if isinstance(tensor, nn.Parameter) else placeholder
 
     @contextmanager
-    def _as_traced(self, assuming: Assuming) -> Iterator[None]:
+    def _as_traced(self, assuming: AssumeNonEmptyMasks) -> Iterator[None]:
         """Replace in this block what the tracer replaces, and turn off mixed precision, compilation and output."""
         with ExitStack() as stack:
-            stack.enter_context(unheard())
+            stack.enter_context(suppressing_output())
             stack.enter_context(warnings.catch_warnings(action="ignore"))
             stack.enter_context(torch.enable_grad())
             stack.enter_context(torch._C._DisableAutocast())
@@ -227,7 +227,7 @@ class StepDigester:
             stack.enter_context(by_definition())
             stack.enter_context(torch.backends.mkldnn.flags(enabled=False))
             # Last, or it would also see each of the many calls that the modes above make themselves.
-            stack.enter_context(seeing_through()).is_building = False
+            stack.enter_context(disabling_wrappers()).is_building = False
             library = sys.modules.get("transformers.utils.import_utils")
             if hasattr(library, "is_fake_tensor"):  # so that it does not look into masks
                 stack.enter_context(assigning(library, is_fake_tensor=lambda _: True))

@@ -17,7 +17,7 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from solvent.ml.capture.frontends.trainers.callers import name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import Unlogged
-from solvent.ml.capture.trace.side_effects import UNREAD_NAN, Unread
+from solvent.ml.capture.trace.side_effects import UNREAD_NAN, UnreadItem
 
 DECISIONS = ("__bool__", "__int__", "__index__")
 SCALINGS = ("mul", "div")
@@ -39,7 +39,7 @@ class Unknown(Tensor):
         if name in ("ne", "__ne__") and args[0] is args[1]:  # as `json` and loggers ask for NaN
             return torch.tensor(True)
         if func is Tensor.item:
-            return Unread(args[0])
+            return UnreadItem(args[0])
         with torch._C.DisableTorchFunctionSubclass():
             args, kwargs = tree_map_only(Unknown, _as_nan, (args, kwargs or {}))
             return tree_map_only(Tensor, lambda tensor: tensor.detach().as_subclass(Unknown), func(*args, **kwargs))
@@ -93,7 +93,7 @@ class BatchLoss(UnknownMetric):
         return loss if isinstance(estimate, Tensor) else _PrintedAs(loss)
 
 
-class _PrintedAs(Unread):
+class _PrintedAs(UnreadItem):
     """The ``item()`` of a `BatchLoss`."""
 
     tensor: BatchLoss
@@ -178,4 +178,4 @@ class KeptTensors:
 
 def has_unknown(value: Any) -> bool:
     """Return whether a value is, or is a container of, something that only the worker knows."""
-    return any(isinstance(leaf, Unknown | Unread | Unlogged) for leaf in tree_leaves(value))
+    return any(isinstance(leaf, Unknown | UnreadItem | Unlogged) for leaf in tree_leaves(value))

@@ -49,7 +49,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.trace.fused_heads import with_plain_heads
-from solvent.ml.capture.trace.side_effects import Unread
+from solvent.ml.capture.trace.side_effects import UnreadItem
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.moved import forward
 
@@ -193,7 +193,7 @@ class TransformersLoop(LibraryLoop):
         return control
 
     def _as_incomplete(self, logs: dict[str, Any]) -> IncompleteLogs:
-        return IncompleteLogs(logs, self._unlogged_names, lambda: Unread(UnknownMetric.of_shape()))
+        return IncompleteLogs(logs, self._unlogged_names, lambda: UnreadItem(UnknownMetric.of_shape()))
 
     def _make_history_plain(self) -> None:
         history = self.trainer.state.log_history

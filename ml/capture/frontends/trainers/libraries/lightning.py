@@ -281,7 +281,7 @@ class LightningLoop(LibraryLoop):
                     "such as CosineAnnealingLR"
                 )
             if is_quiet:
-                stack.enter_context(PythonState([self._configured]).putting_back())
+                stack.enter_context(PythonState([self._configured]).restoring())
             stack.enter_context(self._watching(optimizers.pop(), is_quiet))
             return self._configured
 

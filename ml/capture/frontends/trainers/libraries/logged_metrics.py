@@ -27,7 +27,7 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
 )
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.capture.trace.side_effects import UNREAD_NAN, Unread, is_unread
+from solvent.ml.capture.trace.side_effects import UNREAD_NAN, UnreadItem, is_unread
 
 DEFAULT_NAME = "train_loss"
 """The name of the loss in the logs, if the module logs nothing by that name."""
@@ -81,7 +81,7 @@ class LoggedMetrics:
         for call in calls:
             self._step_names.add(call.name)
             options = (*call.args, *call.kwargs.values())
-            if any(isinstance(option, Tensor | Unread) for option in options):
+            if any(isinstance(option, Tensor | UnreadItem) for option in options):
                 self._note_unknown(call)
             elif _is_same_number(call.value, loss):
                 self._loss_names.add(call.name)
@@ -195,7 +195,7 @@ def _list_entries(dictionary: Any) -> list[tuple[str, Any]]:
 
 def _is_same_number(value: Any, loss: Tensor) -> bool:
     """Return whether a value is the loss, also after ``detach()`` or ``item()``."""
-    tensor = value.tensor if isinstance(value, Unread) else value
+    tensor = value.tensor if isinstance(value, UnreadItem) else value
     if not isinstance(tensor, Tensor):
         return False
     with torch._C.DisableTorchFunction():
