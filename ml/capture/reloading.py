@@ -28,7 +28,7 @@ import torch
 from torch import Tensor, nn
 
 from solvent.certificates.redirects import ADAPTER_CONFIG, BASE_KEY, TOKENIZER_CONFIG
-from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, ModelFormat, is_storable
+from solvent.formats.model_format import ADAPTER_FILE, ADAPTER_NAME, ALTERED_MODEL, ModelFormat, is_storable
 from solvent.ml.capture.model_comparison import compare_layers, compare_tokenizers, have_same_values
 from solvent.ml.capture.saving import FIRST_MARKER, MODULE_COPY, find_saver, list_modules
 
@@ -188,7 +188,7 @@ def _compare_model_type(model: nn.Module) -> Iterator[str]:
 def _load_sentence_model(model: Any, model_format: ModelFormat, folder: Path) -> Any:
     if ADAPTER_CONFIG in model_format.files:  # the public name of a local base is only the last part of its path
         settings = json.loads(model_format.files[ADAPTER_CONFIG])
-        settings[BASE_KEY] = find_saver(model, set()).name_or_path
+        settings[BASE_KEY] = _name_base(find_saver(model, set()))
         (folder / ADAPTER_CONFIG).write_bytes(json.dumps(settings).encode())
     library_class = next(kind for kind in type(model).__mro__ if kind.__module__.startswith("sentence_transformers."))
     return library_class(str(folder), device="cpu", local_files_only=True, model_kwargs={"dtype": torch.float32})
@@ -204,7 +204,7 @@ def _load_adapter(model: Any, folder: Path) -> Generator[str, None, Any]:
     base_class = _find_library_class(base)
     if base_class is None:
         return None
-    loaded_base = _load_named_base(base, base_class) if base.name_or_path else None
+    loaded_base = _load_named_base(model, base, base_class) if _name_base(model) else None
     if loaded_base is None:
         with torch.device("meta"):
             loaded_base = base_class(copy.deepcopy(base.config))
@@ -214,20 +214,28 @@ def _load_adapter(model: Any, folder: Path) -> Generator[str, None, Any]:
     return loaded if is_wrapped else loaded.get_base_model()
 
 
-def _load_named_base(base: Any, base_class: Any) -> Any:
-    """Load the model from which an adapter's base was loaded; None if this machine no longer finds its files."""
-    options = {"local_files_only": True, "revision": getattr(base.config, "_commit_hash", None) or "main"}
-    try:
-        # An adapter does not record its number of labels, but cannot be loaded onto a head of another size.
-        loaded = base_class.from_pretrained(
-            base.name_or_path, num_labels=base.config.num_labels, ignore_mismatched_sizes=True, **options
-        )
-    except OSError:
-        return None
-    vocabulary_size = getattr(base.config, "vocab_size", None)
-    if vocabulary_size != getattr(loaded.config, "vocab_size", None):
-        loaded.resize_token_embeddings(vocabulary_size, mean_resizing=False)
-    return loaded
+def _name_base(adapted: Any) -> str:
+    """Return the base that ``save_pretrained`` writes into an adapter's configuration, with its whole path."""
+    name: str = adapted.peft_config[ADAPTER_NAME].base_model_name_or_path or adapted.name_or_path
+    return name
+
+
+def _load_named_base(adapted: Any, base: Any, base_class: Any) -> Any:
+    """Load the base that an adapter's configuration names; None if this machine does not have its files."""
+    # An adapter does not record its number of labels, but cannot be loaded onto a head of another size.
+    options = {"local_files_only": True, "num_labels": base.config.num_labels, "ignore_mismatched_sizes": True}
+    # A machine that downloaded a base by its commit does not know which branch has it.
+    revisions = [adapted.peft_config[ADAPTER_NAME].revision or "main", getattr(base.config, "_commit_hash", None)]
+    for revision in filter(None, revisions):
+        try:
+            loaded = base_class.from_pretrained(_name_base(adapted), revision=revision, **options)
+        except OSError:
+            continue
+        vocabulary_size = getattr(base.config, "vocab_size", None)
+        if vocabulary_size != getattr(loaded.config, "vocab_size", None):
+            loaded.resize_token_embeddings(vocabulary_size, mean_resizing=False)
+        return loaded
+    return None
 
 
 def _compare_settings(base: Any, loaded: Any) -> Iterator[str]:

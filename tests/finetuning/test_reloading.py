@@ -11,6 +11,7 @@ import pytest
 import tokenizers
 import torch
 import transformers
+from huggingface_hub import constants
 from peft import LoraConfig, get_peft_model
 from sentence_transformers import SentenceTransformer
 from sentence_transformers.sentence_transformer.modules import Dense
@@ -83,6 +84,19 @@ class AlwaysDropping(nn.Dropout):
         return nn.functional.dropout(states, self.p, training=True)
 
 
+def build_other_llama() -> Any:
+    model = tiny.build_llama()
+    model.model.norm.weight.data += 1
+    return model
+
+
+def name_other_base() -> Any:
+    build_other_llama().save_pretrained("other")
+    model = adapt(load_llama())
+    model.peft_config["default"].base_model_name_or_path = "other"
+    return model
+
+
 def check(model: Any, tokenizer: Any = None) -> str:
     generator_state = torch.get_rng_state()
     model_format, warning = check_reloading(model, tokenizer, fix(model, tokenizer, "files"), Path("files"))
@@ -123,6 +137,7 @@ DIFFERENT: dict[str, Callable[[], Any]] = {
     "pooler.dense": lambda: adapt(load_classifier(tiny.build_bert("BertForMaskedLM")), task_type="SEQ_CLS"),
     "pad_token_id=2": lambda: adapt(load_classifier(tiny.build_llama(), pad_token_id=2), task_type="SEQ_CLS"),
     "q_proj.base_layer.weight": lambda: adapt(adapt(load_llama(), init_lora_weights=False).merge_and_unload()),
+    "has no base_model.model.model.norm.weight": name_other_base,
     "negative_slope": lambda: load_encoder(nn.LeakyReLU(0.5)),
 }
 
@@ -143,3 +158,19 @@ def test_a_tokenizer_whose_class_rebuilds_it_differently_is_marked() -> None:
     assert check(tiny.build_bert(), tokenizer) == ""
     tokenizer.backend_tokenizer.normalizer = tokenizers.normalizers.Lowercase()
     assert "encodes" in check(tiny.build_bert(), tokenizer)
+
+
+def test_an_adapter_is_marked_unless_it_names_the_revision_of_its_base(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(constants, "HF_HUB_CACHE", str(Path("hub").absolute()))
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
+    repository = Path("hub/models--me--llama")
+    (repository / "refs").mkdir(parents=True)
+    for branch, commit, model in (("main", "a" * 40, tiny.build_llama()), ("early", "b" * 40, build_other_llama())):
+        model.save_pretrained(repository / "snapshots" / commit)
+        (repository / "refs" / branch).write_text(commit)
+
+    def load_early() -> Any:
+        return AutoModelForCausalLM.from_pretrained("me/llama", revision="early")
+
+    assert "norm.weight" in check(adapt(load_early()))
+    assert check(adapt(load_early(), revision="early")) == ""
