@@ -29,6 +29,7 @@ from torch import Tensor, nn
 
 from solvent.certificates.redirects import ADAPTER_CONFIG, BASE_KEY, TOKENIZER_CONFIG
 from solvent.formats.model_format import ADAPTER_FILE, ADAPTER_NAME, ALTERED_MODEL, ModelFormat, is_storable
+from solvent.machine.resources import available_memory
 from solvent.ml.capture.model_comparison import compare_layers, compare_tokenizers, have_same_values
 from solvent.ml.capture.saving import FIRST_MARKER, MODULE_COPY, find_saver, list_modules
 
@@ -49,6 +50,8 @@ def check_reloading(
     :param companions: the folder with the files that the format fixes by digest.
     """
     if model_format is None or model_format.unfixed or "transformers" not in sys.modules:
+        return model_format, ""
+    if any(parameter.is_meta for parameter in model.parameters()):  # it is only priced, and may be too large to map
         return model_format, ""
     with TemporaryDirectory(prefix="solvent-", ignore_cleanup_errors=True) as scratch, _quietly():
         folder = Path(scratch)
@@ -186,12 +189,16 @@ def _compare_model_type(model: nn.Module) -> Iterator[str]:
 
 
 def _load_sentence_model(model: Any, model_format: ModelFormat, folder: Path) -> Any:
-    if ADAPTER_CONFIG in model_format.files:  # the public name of a local base is only the last part of its path
+    # Weights that are loaded in the dtype of their file stay mapped. Converted ones would take memory.
+    dtype: torch.dtype | str = torch.float32
+    if ADAPTER_CONFIG in model_format.files:
+        dtype = "auto"
         settings = json.loads(model_format.files[ADAPTER_CONFIG])
+        # The public name of a local base is only the last part of its path.
         settings[BASE_KEY] = _name_base(find_saver(model, set()))
         (folder / ADAPTER_CONFIG).write_bytes(json.dumps(settings).encode())
     library_class = next(kind for kind in type(model).__mro__ if kind.__module__.startswith("sentence_transformers."))
-    return library_class(str(folder), device="cpu", local_files_only=True, model_kwargs={"dtype": torch.float32})
+    return library_class(str(folder), device="cpu", local_files_only=True, model_kwargs={"dtype": dtype})
 
 
 def _load_adapter(model: Any, folder: Path) -> Generator[str, None, Any]:
@@ -204,7 +211,9 @@ def _load_adapter(model: Any, folder: Path) -> Generator[str, None, Any]:
     base_class = _find_library_class(base)
     if base_class is None:
         return None
-    loaded_base = _load_named_base(model, base, base_class) if _name_base(model) else None
+    # The named base is mapped from its files, unless the library converts it, as it does to join experts.
+    has_room = sum(parameter.nbytes for parameter in base.parameters()) < available_memory()
+    loaded_base = _load_named_base(model, base, base_class) if _name_base(model) and has_room else None
     if loaded_base is None:
         with torch.device("meta"):
             loaded_base = base_class(copy.deepcopy(base.config))

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import wraps
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import tokenizers
@@ -19,6 +20,7 @@ from torch import nn
 from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification
 
 from solvent.formats.model_format import ALTERED_MODEL
+from solvent.ml.capture import reloading
 from solvent.ml.capture.reloading import check_reloading
 from tests.finetuning import tiny
 from tests.finetuning.test_complete_folders import fix
@@ -174,3 +176,29 @@ def test_an_adapter_is_marked_unless_it_names_the_revision_of_its_base(monkeypat
 
     assert "norm.weight" in check(adapt(load_early()))
     assert check(adapt(load_early(), revision="early")) == ""
+
+
+def test_a_model_that_is_only_priced_is_not_loaded() -> None:
+    shape = {"hidden_size": 2**16, "intermediate_size": 2**20, "num_hidden_layers": 4}  # terabytes
+    with torch.device("meta"):
+        model = transformers.LlamaForCausalLM(transformers.LlamaConfig(**shape))
+    assert check(model) == ""
+
+
+def test_the_trial_makes_no_copy_of_a_base_that_memory_could_not_hold(monkeypatch: pytest.MonkeyPatch) -> None:
+    model = adapt(load_llama())
+    monkeypatch.setattr(reloading, "available_memory", lambda: 1000)
+    with mock.patch.object(transformers.LlamaForCausalLM, "from_pretrained") as from_pretrained:
+        assert check(model) == ""
+    from_pretrained.assert_not_called()
+
+
+def test_the_trial_does_not_widen_the_base_of_a_sentence_models_adapter() -> None:
+    tiny.build_bert("BertModel").bfloat16().save_pretrained("bert")
+    tiny.build_tokenizer().save_pretrained("bert")
+    model = SentenceTransformer("bert")
+    model.add_adapter(LoraConfig(r=2))
+    with mock.patch.object(reloading, "compare_layers", wraps=reloading.compare_layers) as compare_layers:
+        assert check(model) == ""
+    _, loaded = compare_layers.call_args.args
+    assert next(loaded.parameters()).dtype == torch.bfloat16
