@@ -16,7 +16,7 @@ from peft import AutoPeftModelForCausalLM, LoraConfig, get_peft_model
 from safetensors import SafetensorError, safe_open
 from safetensors.torch import load_file, save_file
 from sentence_transformers import SentenceTransformer
-from transformers import AutoModelForCausalLM, AutoTokenizer
+from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification, AutoTokenizer
 
 import solvent
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
@@ -98,6 +98,15 @@ def build():
     model = AutoModelForCausalLM.from_pretrained("llama")
     callbacks = [EarlyStoppingCallback()]
     return Trainer(model, TrainingArguments(**OPTIONS), train_dataset=rows, eval_dataset=rows, callbacks=callbacks)
+"""
+CLASSIFIER = """
+from transformers import AutoModelForSequenceClassification
+
+def build():
+    model = AutoModelForSequenceClassification.from_pretrained("llama", pad_token_id=None)
+    rows = [{"input_ids": row[: 2 + number % 3], "label": number % 2} for number, row in enumerate(TOKENS.tolist())]
+    tokenizer = AutoTokenizer.from_pretrained("llama", pad_token="<end>")
+    return Trainer(model, TrainingArguments(**OPTIONS), train_dataset=rows, processing_class=tokenizer)
 """
 LABELLED = """
 from random import Random
@@ -423,3 +432,17 @@ def test_a_configuration_with_22000_labels_is_certified(gallery: CertifiedFolder
     assert verify(gallery.notebook.site, folder)["verdict"] == "failed"
     (folder / "config.json").unlink()
     assert verify(gallery.notebook.site, folder)["missing"] == ["config.json"]
+
+
+def test_the_configuration_has_the_token_ids_that_the_trainer_takes_from_the_tokenizer(
+    gallery: CertifiedFolders, tmp_path: Path
+) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(COMMON + CLASSIFIER)
+    trainer = runpy.run_path(str(file))["build"]()
+    folder = tmp_path / "model"
+    solvent.train(trainer, certify=folder, compare=False, **gallery.notebook.terms)
+    assert verify_folder(folder, gallery.notebook.site.genesis).ok
+    inputs = AutoTokenizer.from_pretrained(folder)(TEXTS, padding=True, return_tensors="pt")
+    loaded = AutoModelForSequenceClassification.from_pretrained(folder)
+    assert torch.equal(loaded(**inputs).logits, trainer.model.eval()(**inputs).logits)

@@ -13,7 +13,8 @@ from unittest import mock
 
 import torch
 from torch import Tensor, nn
-from transformers import Trainer, TrainerCallback, TrainerControl
+from transformers import PreTrainedTokenizerBase, ProcessorMixin, Trainer, TrainerCallback, TrainerControl
+from transformers.trainer_utils import align_special_tokens
 
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
@@ -78,6 +79,10 @@ class TransformersLoop(LibraryLoop):
 
     def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
         processor = self.trainer.processing_class
+        # `Trainer.train` begins with this, and a dry run would undo it. The loss may read these token ids, and the
+        # task fixes the configuration that has them.
+        if isinstance(processor, PreTrainedTokenizerBase | ProcessorMixin) and hasattr(self.trainer.model, "config"):
+            align_special_tokens(self.trainer.model, processor)
         if processor is None:  # `Trainer.save_model` then takes the collator's too
             processor = getattr(self.trainer.data_collator, "tokenizer", None)
         return super().record(seed, order_seed, processor=processor, **settings)
