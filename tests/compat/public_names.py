@@ -19,7 +19,7 @@ from typing import Any
 REFERENCE = Path(__file__).parents[2] / "docs" / "python-api.md"
 ENTRY = re.compile(r"^::: (\S+)\n((?: +.*\n)*)", re.MULTILINE)
 """An mkdocstrings entry: the path of an object, and its indented options."""
-OPTION = re.compile(r"options:|(heading|toc_label): .+|members: (false|\[.*])|filters: \[[^!]*]")
+OPTION = re.compile(r"options:|(heading|toc_label|show_attribute_values): .+|members: (false|\[.*])|filters: \[[^!]*]")
 """The options that `find_listed` understands. Any other might change which names the site shows."""
 PALLETS = "solvent.runtime.pallets"
 
