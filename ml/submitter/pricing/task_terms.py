@@ -109,7 +109,7 @@ def avoid_single_step(interval: int, steps: int) -> int:
 
 
 def usable_interval(request: Request, default_interval: int, steps: int) -> int:
-    """Return the requested checkpoint interval, or else the default ``default_interval``, within the limits."""
+    """Return the requested checkpoint interval, or else ``default_interval``, within the limits."""
     interval = request.checkpoint_interval or default_interval
     minimum = MINIMUM_EXACT_INTERVAL if request.mode == tasks.EXACT else 1
     return min(max(interval, minimum), steps)
