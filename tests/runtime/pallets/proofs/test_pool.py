@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.block import header_hash
+from solvent.runtime.codec import Record, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import proofs, tasks, workers
@@ -243,15 +244,15 @@ def test_a_pool_stays_unknown_if_an_earlier_runtime_drew_a_verifier() -> None:
     assert not proofs.POOLS.contains(market.state, market.task)
 
 
-def test_only_the_pool_of_a_settled_task_outlasts_pruning(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_last_block_that_has_a_pruned_pool_is_a_milestone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tasks.storage, "RETENTION", 2)
     market = VerifierPoolMarket().to_settled()
-    record = market.drawn_pool
-    market.skip(4)
+    while proofs.POOLS.contains(market.state, market.task):
+        last_with_pool = (market.number, header_hash(market.head))
+        market.skip(1)
     assert not proofs.PROOFS.contains(market.state, market.task)
     assert not tasks.REQUIREMENTS.contains(market.state, market.task)
-    assert market.drawn_pool == record
-    assert len(encode(record)) < 100
+    assert proofs.MILESTONES.get(market.state) == (last_with_pool,)
 
 
 @pytest.mark.parametrize(
