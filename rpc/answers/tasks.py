@@ -63,12 +63,14 @@ class VerifierPoolJson(TypedDict):
 
 class DrawnPoolJson(TypedDict):
     """Of all draws for one attempt's proof, the pool with the lowest share. ``required`` is the stake that the task
-    asked for. If the wait for it was ``waited_out``, a draw went ahead without it."""
+    asked for. If the wait for it was ``waited_out``, a draw went ahead without it. Once the task has settled,
+    ``replaced`` is how many drawn verifiers declined, missed a deadline or were refuted."""
 
     attempt: AmountJson
     pool: VerifierPoolJson
     required: AmountJson
     waited_out: bool
+    replaced: AmountJson
 
 
 class TaskSummaryJson(TypedDict):

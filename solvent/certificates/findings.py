@@ -8,7 +8,7 @@ from itertools import groupby
 
 from solvent.amounts import show_amount
 from solvent.certificates.evidence import quote, show_hash
-from solvent.certificates.pools import describe_pool, is_narrow
+from solvent.certificates.pools import describe_pool, describe_replaced, is_narrow
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
 from solvent.certificates.weights import Weights, is_partly_local
@@ -266,8 +266,11 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
 
 
 def warn_of_pools(lineage: Iterable[SettledTask]) -> Iterator[str]:
-    """Yield a warning for each task whose pool had under half of the stake, or less than it required."""
+    """Yield a warning for each task whose pool had under half of the stake, or less than it required, and for each
+    whose verifiers were replaced."""
     for task in lineage:
+        if task.replaced:
+            yield f"For task {show_hash(task.id)}, {describe_replaced(task.replaced)}"
         if task.drawn is None:
             continue
         if is_narrow(task.drawn.pool):

@@ -62,6 +62,15 @@ def describe_pool(pool: tasks.Pool, spec: tasks.TaskSpec, estimate: tasks.Estima
     return f"{sentence} Left out: {'; '.join(causes)}." if causes else sentence
 
 
+def describe_replaced(replaced: int) -> str:
+    """Say that so many verifiers of a proof were replaced, and why that matters."""
+    verifiers = "1 verifier that was" if replaced == 1 else f"{replaced:,} verifiers that were"
+    return (
+        f"{verifiers} drawn declined, missed a deadline or lost a dispute. Each such draw is repeated, so colluding "
+        "verifiers had a better chance than their share of the pool's stake."
+    )
+
+
 def render_pool(pool: tasks.Pool) -> dict[str, Any]:
     """Return a pool as JSON, with stakes as decimal strings of units. Certificates hold this layout, so it is fixed."""
     return {
@@ -79,4 +88,8 @@ def render_pool(pool: tasks.Pool) -> dict[str, Any]:
 
 def render_drawn(drawn: proofs.DrawnPool) -> dict[str, Any]:
     """Return the pool of a draw as JSON, with the stake that the task required of it. This layout is fixed, too."""
-    return render_pool(drawn.pool) | {"required_stake": str(drawn.required), "waited_out": drawn.waited_out}
+    return render_pool(drawn.pool) | {
+        "required_stake": str(drawn.required),
+        "waited_out": drawn.waited_out,
+        "replaced": drawn.replaced,
+    }

@@ -20,7 +20,7 @@ from solvent.certificates.evidence import (
 from solvent.certificates.finality import Chain, verify_chain
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.pallets import groups, proofs, tasks
-from solvent.runtime.pallets.proofs.pools import find_milestone
+from solvent.runtime.pallets.proofs.pools import count_replaced, find_milestone
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS, hash_record
 from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
@@ -68,6 +68,7 @@ class SettledTask:
     :ivar base_url: The published weights that its submitter named as its base model; empty for none.
     :ivar drawn: The narrowest pool that a verifier of it was drawn from. It is None for a draw before runtime version
         5, and if the certificate leaves it out.
+    :ivar replaced: How many drawn verifiers declined, missed a deadline or were refuted; 0 if that is unknown.
     """
 
     id: bytes
@@ -81,6 +82,7 @@ class SettledTask:
     stake: int | None
     base_url: str = ""
     drawn: proofs.DrawnPool | None = None
+    replaced: int = 0
 
     @property
     def spec(self) -> tasks.TaskSpec:
@@ -191,8 +193,9 @@ def add_pruned_pools(
     )
     completed = dict(lineage)
     for name, milestone in milestones.items():
-        if milestone is not None and milestone in past_states and lineage[name].drawn is None:
-            completed[name] = replace(lineage[name], drawn=_read_pool(past_states[milestone], name))
+        drawn = _read_pool(past_states[milestone], name) if milestone and milestone in past_states else None
+        if drawn is not None:
+            completed[name] = replace(lineage[name], drawn=drawn, replaced=drawn.replaced)
     return completed
 
 
@@ -228,6 +231,7 @@ def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:
         stake=settlement.stake if settlement else None,
         base_url=tasks.options_of(state, name).base_url,
         drawn=_read_pool(state, name),
+        replaced=count_replaced(board) if board else 0,
     )
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from solvent.amounts import show_amount
+from solvent.certificates.pools import describe_replaced
 from solvent.client import Client
 from solvent.errors import InsufficientBalance
 from solvent.ml.progress import stage
@@ -24,6 +25,7 @@ from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
+from solvent.runtime.pallets.proofs.pools import count_replaced
 from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
 
@@ -111,6 +113,9 @@ class Verification(Whistleblower):
             task, board, _ = self._read_chain()
             assert board is not None
         yield from self._secure_model(task)
+        replaced = count_replaced(board)
+        if replaced:
+            yield from self._notify_once(f"Warning: {describe_replaced(replaced)}")
         if has_challenges(self.session, self.task_id) or self._has_solver_lost():
             return False
 

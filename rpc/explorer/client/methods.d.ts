@@ -705,9 +705,10 @@ export interface DisputeSummary { dispute: number; task: string; attempt: number
 
 /**
  * Of all draws for one attempt's proof, the pool with the lowest share. `required` is the stake that the task asked
- * for. If the wait for it was `waited_out`, a draw went ahead without it.
+ * for. If the wait for it was `waited_out`, a draw went ahead without it. Once the task has settled, `replaced` is how
+ * many drawn verifiers declined, missed a deadline or were refuted.
  */
-export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean }
+export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean; replaced: string }
 
 /** The result of a dry run. */
 export interface DryRun { ok: boolean; error: Error | null; fee: string; weight: string; events: Array<Emitted> }

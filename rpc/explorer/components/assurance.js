@@ -20,6 +20,9 @@ function poolNotes({ pool: drawn, shortage, requirements }) {
     outside.length ? `Verifier stake that could not be drawn: ${outside.join(", ")}.` : null,
     shortage ? "The audit is waiting for the pool of verifiers that the submitter requires." : null,
     drawn?.waited_out ? "The pool that the submitter required did not return in time." : null,
+    Number(drawn?.replaced)
+      ? `Drawn verifiers that were replaced: ${drawn.replaced}. Each gave colluding verifiers another chance.`
+      : null,
     requirements?.slashable === false
       ? "The task takes solvers of releases before 0.4.0, which may keep their stake if they withhold a checkpoint."
       : null,

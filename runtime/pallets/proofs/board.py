@@ -12,6 +12,7 @@ from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.proofs.events import HearingBegan, RevealingBegan, VerifierReplaced, WindowOpened
 from solvent.runtime.pallets.proofs.lineage import note_footing
 from solvent.runtime.pallets.proofs.losses import LOSSES, LossKey
+from solvent.runtime.pallets.proofs.pools import note_replaced
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.settlements import note_settlement
 from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares
@@ -327,6 +328,7 @@ def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
 def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
     """Settle a proof that nothing stands against, and pay everyone."""
     note_settlement(ctx, proof, board)
+    note_replaced(ctx.state, name, board)
     passed = [audit for audit in board.audits if audit.status == PASSED]
     checked = (checked_segments(task.spec, tasks.options_of(ctx.state, name), audit) for audit in passed)
     witnessed = sum(witnessed_gas(task.spec, task.estimate, segments) for segments in checked)

@@ -17,7 +17,7 @@ from solvent.runtime.codec import U32, U63, Hash, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
-from solvent.runtime.pallets.proofs.storage import PALLET, Board
+from solvent.runtime.pallets.proofs.storage import PALLET, REPLACED, Board
 from solvent.runtime.pallets.tasks import Pool, Task
 from solvent.runtime.pallets.tasks.pool import count_towards_floor
 from solvent.runtime.state import Map, State, Value
@@ -25,12 +25,17 @@ from solvent.runtime.state import Map, State, Value
 
 class DrawnPool(Record):
     """Of all draws of verifiers for the proof of one ``attempt``, the ``pool`` with the lowest share. ``required`` is
-    the task's ``pool_stake``. If the wait for that was ``waited_out``, a draw went ahead without it."""
+    the task's ``pool_stake``. If the wait for that was ``waited_out``, a draw went ahead without it.
+
+    ``replaced`` is set when the task settles: how many drawn verifiers declined, missed a deadline or were refuted.
+    Each gives a cheat's accomplices another draw, which the pool's share hardly shows.
+    """
 
     attempt: U32
     pool: Pool
     required: U63
     waited_out: bool
+    replaced: U32 = 0
 
 
 class Shortage(Record):
@@ -93,6 +98,18 @@ def note_pool(state: State, name: bytes, board: Board, pool: Pool) -> None:
     worst = pool if pool.share < record.pool.share else record.pool
     waited_out = record.waited_out or count_towards_floor(pool) < required
     POOLS.put(state, name, replace(record, pool=worst, waited_out=waited_out))
+
+
+def count_replaced(board: Board) -> int:
+    """Return how many of a proof's verifiers declined, missed a deadline or were refuted."""
+    return sum(audit.status == REPLACED for audit in board.audits)
+
+
+def note_replaced(state: State, name: bytes, board: Board) -> None:
+    """Complete the record of a task that settles."""
+    record = POOLS.get(state, name)
+    if record is not None and count_replaced(board):
+        POOLS.put(state, name, replace(record, replaced=count_replaced(board)))
 
 
 def forget_draws(state: State, name: bytes) -> None:

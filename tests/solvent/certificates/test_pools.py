@@ -20,13 +20,16 @@ from solvent.certificates.records import TASK_MAPS
 from solvent.certificates.statement import CERTIFICATE_FILE, POOL_PREDICATE_TYPE, PREDICATE_TYPE
 from solvent.cli.verify import command
 from solvent.errors import RpcFailed
+from solvent.ml.submitter.outputs.task_verify import verify_task
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import balances, proofs, system
+from solvent.runtime.pallets import balances, proofs, system, workers
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
+from solvent.runtime.releases.versions import draft_version
 from tests.solvent.certificates.chains import PLAN, edit_statement, read_evidence, start_development, write_evidence
 from tests.solvent.certificates.conftest import Settled
 
 RICH = "//Rich"
+DECLINER = "//Decliner"
 NARROW = "Under half of all verifier stake could audit task"
 UNKNOWN = "The pool of verifiers is unknown for"
 
@@ -146,3 +149,39 @@ def test_a_pruned_pool_is_proved_by_an_archive_node_and_unknown_elsewhere(tmp_pa
     assert "only an archive node can confirm it" in " ".join(renewed.findings.warnings)
     reduced = verify_folder(site.certify(name, tmp_path / "pruned"), site.genesis)
     assert f"{UNKNOWN} all 2 tasks" in " ".join(reduced.findings.warnings)
+
+
+@pytest.mark.parametrize("version", [4, system.RULES_VERSION])
+def test_a_verifier_that_declined_is_warned_of_although_the_pool_was_wide(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    site = start_development(tmp_path, version if version == 4 else draft_version())
+    market = site.market
+    connection: Any = market.connection(SUBMITTER)
+    connection.submit(seed(SUBMITTER), "balances", balances.Transfer(account(DECLINER), 2 * BOND))
+    assert connection.submit(seed(DECLINER), "workers", workers.Register("verifier", BOND * 9 // 10, 1, 8)).ok
+
+    def is_drawn(task: bytes) -> bool:
+        return workers.locked(market.state, account(DECLINER), task) > 0
+
+    for salt in range(20):
+        name = site.submit(PLAN._replace(salt=salt))
+        market.run(lambda name=name: is_drawn(name) or market.task(name).status == "settled")  # type: ignore[misc]
+        if is_drawn(name):
+            break
+    assert connection.submit(seed(DECLINER), "proofs", proofs.Decline(name)).ok
+    with forgetting_after(version, 10), mock.patch.object(site, "submit", return_value=name):
+        site.settle()
+        notices: list[str] = []
+        verify_task(connection, seed(SUBMITTER), name, say=notices.append)
+        assert "Warning: 1 verifier that was drawn declined" in " ".join(notices)
+        folders = [site.certify(name, tmp_path / "fresh")]
+        market.play(lambda: False, 15)
+    if version > 4:
+        folders.append(site.certify(name, tmp_path / "archive"))
+        assert read_statement(folders[-1])["predicate"]["tasks"][0]["pool"]["replaced"] == 1
+    for folder in folders:
+        warnings = " ".join(verify_folder(folder, site.genesis).findings.warnings)
+        assert f"For task 0x{name.hex()}, 1 verifier that was drawn declined" in warnings
+        assert NARROW not in warnings
