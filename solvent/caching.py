@@ -8,19 +8,21 @@ import time
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from typing import Any, NamedTuple
 
-from solvent.client import ERA_BLOCKS, Client, Submitted, _decode_entry
+from solvent.client import ERA_BLOCKS, Client, Submitted, _decode_entry, _Sent
 from solvent.connection.failover import Failover
 from solvent.connection.inclusion import is_unknown_block
 from solvent.connection.storage_snapshots import Snapshot, Snapshots
-from solvent.errors import ClientError, RpcFailed
+from solvent.errors import ClientError, RpcFailed, SubmissionRefused
 from solvent.extrinsics.arguments import NO_KEY, storage_key
 from solvent.outcomes import Outcome
 from solvent.pacing import NOW, due_at
-from solvent.runtime.block import Header, header_hash
-from solvent.runtime.codec import Record
+from solvent.runtime.block import Header, extrinsic_hash, header_hash, sign_extrinsic
+from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key, to_ss58
+from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, Value
 
 FRESH_SECONDS = 1.0
@@ -175,6 +177,51 @@ class CachingClient(Client):
         self._height = max(self._height, outcome.block_number)
         self._included_at = self._thread.floor = time.monotonic()
         return outcome
+
+    def count_waiting(self, seed: bytes) -> int:
+        """Return how many extrinsics of a signer are in no block yet."""
+        signer = public_key(seed)
+        next_nonce, _, _ = self._prepare(signer, None)
+        return next_nonce - self._read_nonce(signer)
+
+    def _read_nonce(self, signer: bytes) -> int:
+        """Return the nonce that the chain expects. It is not cached, or each change would wake a worker."""
+        return super().read(system.NONCES, signer) or 0
+
+    def overtake(self, seed: bytes, submitted: Submitted) -> Submitted:
+        """Sign a waiting operational call again, with the nonce of the signer's first extrinsic that is in no block.
+
+        A pool replaces an ordinary extrinsic by an operational one. If the pool keeps the first copy too, both can be
+        included, so the call must not be able to take effect twice.
+
+        :returns: The extrinsic to wait for: ``submitted`` itself if nothing holds it up, or the pool refuses the copy.
+        """
+        original = _Sent(submitted).extrinsic
+        with self._signing, due_at(NOW):
+            nonce = self._read_nonce(original.signer)
+            if nonce >= submitted.nonce:
+                return submitted
+            facts = self._facts()
+            signed = sign_extrinsic(
+                seed,
+                original.call,
+                nonce,
+                original.tip,
+                original.era,
+                facts.genesis_hash,
+                submitted.anchor,
+                facts.spec_version,
+            )
+            raw = encode(signed)
+            copy = _Sent(replace(submitted, hash=extrinsic_hash(raw), raw=raw, nonce=nonce))
+            try:
+                self._hand_in(copy)
+            except SubmissionRefused:
+                return submitted
+            self._sent.pop(submitted.hash, None)
+            self._keep(copy)
+            self._nonces.clear()  # the pool may have dropped the first copy, which leaves a gap
+        return copy.submitted
 
     def _prepare(self, signer: bytes, anchor: Header | None) -> tuple[int, Header, Header]:
         head = self._best()

@@ -33,12 +33,13 @@ from solvent.ml.workers.common.metrics import Metrics, PendingCall
 from solvent.ml.workers.common.wakeups import Notifications, WakeTimer
 from solvent.moved import forward
 from solvent.outcomes import describe_failure
+from solvent.runtime import registry
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
-from solvent.runtime.pallets import disputes, system, tasks
+from solvent.runtime.pallets import disputes, profiles, system, tasks
 
 __getattr__ = forward(__name__)
 
@@ -49,6 +50,10 @@ LONGEST_SLEEP = 30.0
 """The longest sleep if the node reports changes, in case a notification was lost."""
 FORGOTTEN_SECONDS = 120.0
 """A call that is in no block after this long is no longer tracked."""
+HELD_UP_SECONDS = 12.0
+"""After this long, a duty takes the place of the earlier call that it waits behind."""
+MAX_WAITING_CALLS = 64
+"""Optional calls are left out while so many others wait. A node keeps 256 of an account, and duties need places too."""
 RETRY_SECONDS = 1.0
 """The pause after a failed turn. While the node is unreachable, it doubles up to `LONGEST_RETRY_SECONDS`."""
 LONGEST_RETRY_SECONDS = 30.0
@@ -181,9 +186,10 @@ class Session:
                     raise
                 break
         outcomes: list[Outcome] = []
+        held_up_at = time.monotonic() + HELD_UP_SECONDS
         try:
-            for handle in submitted:
-                outcomes.append(self.chain.wait(handle))
+            for handle, args in zip(submitted, calls, strict=False):
+                outcomes.append(self._wait(handle, pallet, args, held_up_at))
         finally:
             answered = len(outcomes)
             for handle, name in zip(submitted[answered:], names[answered:], strict=False):
@@ -197,6 +203,15 @@ class Session:
             raise CallFailed("; ".join(refusals))
         return outcomes
 
+    def _wait(self, submitted: Any, pallet: str, args: Record, held_up_at: float) -> Outcome:
+        """Wait for a call's block. Anybody can keep this account's ordinary calls, such as heartbeats, out of blocks by
+        outbidding them, while the clock runs. So a duty does not stay behind those."""
+        if isinstance(self.chain, CachingClient) and _may_overtake(pallet, args):
+            with suppress(WaitTimedOut):
+                return self.chain.wait(submitted, timeout=max(held_up_at - time.monotonic(), 0.0))
+            submitted = self.chain.overtake(self.seed, submitted)
+        return self.chain.wait(submitted)
+
     def _send(self, pallet: str, args: Record, anchor: Header | None = None) -> Any:
         """Submit a call after a dry run, which raises `CallFailed` before a fee is paid. Dispute moves, whose clock
         runs, skip the dry run as long as the chain accepts them."""
@@ -209,8 +224,15 @@ class Session:
 
     def post(self, pallet: str, args: Record) -> None:
         """Submit a call that nothing depends on, unless it would fail, without waiting. Its fee is counted later."""
+        if self._has_backlog():
+            return
         with suppress(CallFailed):
             self._leave_behind(self._send(pallet, args), f"{pallet}.{type(args).__name__}")
+
+    def _has_backlog(self) -> bool:
+        if not self.figures.unseen or not isinstance(self.chain, CachingClient):
+            return False
+        return self.chain.count_waiting(self.seed) >= MAX_WAITING_CALLS
 
     def _leave_behind(self, submitted: Any, name: str) -> None:
         self.figures.unseen.append(PendingCall(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))
@@ -226,6 +248,13 @@ class Session:
                     self.figures.unseen.append(pending)
             except ExtrinsicExpired:
                 continue
+
+
+def _may_overtake(pallet: str, args: Record) -> bool:
+    """Return whether a call can be operational, and a second copy does no harm. A second commitment loses its bond."""
+    if isinstance(args, disputes.Commit | profiles.Commit):
+        return False
+    return bool(registry.BY_NAME[pallet].call_of(args).operational)
 
 
 def read_options(session: Session, task_id: bytes) -> tasks.Options:

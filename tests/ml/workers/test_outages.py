@@ -17,11 +17,13 @@ import pytest
 
 from solvent import caching, pacing
 from solvent.caching import CachingClient
+from solvent.chain.pool import PoolLimits
 from solvent.cli.worker.metrics import WorkerCollector
 from solvent.cli.worker.obstacles import read_processes
 from solvent.cli.worker.status import print_status, status_document
 from solvent.client import Client, NodeUnreachable
 from solvent.ml.workers.common import monitor as monitors
+from solvent.ml.workers.common import session as sessions
 from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.monitor import Monitor
@@ -33,11 +35,14 @@ from solvent.ml.workers.solver import Solver
 from solvent.node.service import Node
 from solvent.pacing import Pacer
 from solvent.rpc.transport.connections import ConnectionLimiter
+from solvent.runtime import executive
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
-from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import proofs, system, tasks, workers
+from solvent.runtime.errors import InvalidExtrinsic, SolventError
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.validity import CheckedExtrinsic
 from tests.scenarios.tiny import STEPS, program_bytes, tiny_task
 from tests.support.front import Front, in_front_of
 from tests.support.node import running_node
@@ -272,3 +277,36 @@ def test_a_damaged_status_file_is_ignored_or_read_with_the_right_types(tmp_path:
         (tmp_path / STATUS_FILE).write_text(text[: draw.choice([len(text)] * 3 + [draw.randrange(len(text))])])
         found = read_status(tmp_path)
         assert found is None or type(found["time"]) is type(found["obstacles"][0]["since"]) is float
+
+
+def fill_ordinary_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Leave no room for ordinary calls in any block, as somebody does who outbids them."""
+    require_room = executive._require_room
+
+    def require_operational(ctx: Context, checked: CheckedExtrinsic) -> None:
+        if not checked.operational:
+            raise InvalidExtrinsic("block_full", "calls with higher tips have filled the block")
+        require_room(ctx, checked)
+
+    monkeypatch.setattr(executive, "_require_room", require_operational)
+
+
+@pytest.mark.extended
+def test_a_proof_and_an_answer_do_not_wait_behind_heartbeats_that_find_no_room(
+    proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = proxied.assign(1)
+    proxied.turn()
+    fill_ordinary_share(monkeypatch)
+    monkeypatch.setattr(sessions, "HELD_UP_SECONDS", 0.0)
+    proxied.turn()
+    assert proxied.direct.read(proofs.PROOFS, task) is not None
+
+    monkeypatch.setattr(sessions, "MAX_WAITING_CALLS", 4)
+    proxied.node.pool.limits = PoolLimits(per_sender=8)
+    for _ in range(8):
+        proxied.session.post("system", system.Remark(b""))
+    assert proxied.direct.submit_and_wait(ALICE, "disputes", disputes.DemandState(task, 1, b"")).ok
+    proxied.turn()
+    assert proxied.direct.read(disputes.DEMANDS, disputes.DemandKey(task, 1)).answered
+    assert proxied.direct.read(tasks.PROGRESS, task) is None
