@@ -38,6 +38,9 @@ def losses(name: bytes, plot: Path | None, url: str, as_json: bool) -> None:
         except OSError as error:
             raise click.FileError(str(plot), error.strerror) from None
     if as_json:
-        print_json([{"step": step, "loss": loss if math.isfinite(loss) else None} for step, loss in curve.items()])
+        points = []
+        for step, loss in curve.items():
+            points.append({"step": step, "loss": loss if math.isfinite(loss) else None})  # JSON has no NaN
+        print_json(points)
     elif plot is None:
         print_document("step,loss\n" + "".join(f"{step},{loss:.9g}\n" for step, loss in curve.items()))

@@ -222,7 +222,10 @@ def _print_fees(offer: Offer, is_private: bool) -> None:
     fees.append(_FeeRow(jackpot_label, 0, estimate.jackpot_fee))
     fees.append(_FeeRow("listing fee, refunded if the task is trained", 0, estimate.listing_fee))
 
-    rows: list[list[Line]] = [[label, f"{gas:,}" if gas else "", show_amount(fee)] for label, gas, fee in fees]
+    rows: list[list[Line]] = []
+    for label, gas, fee in fees:
+        shown_gas = f"{gas:,}" if gas else ""
+        rows.append([label, shown_gas, show_amount(fee)])
     escrow = show_amount(estimate.escrow, "up")
     rows.append([Styled("escrow; the unused part is refunded", "bold"), "", Styled(escrow, "bold")])
     print_table("", ["", ">gas", ">fee"], rows)

@@ -83,7 +83,8 @@ def take_rows(fields: Fields, rows: Sequence[int] | Array) -> dict[str, Array]:
 
 def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangement:
     """Store the steps of each update, whose batches have one shape. Raises `DataMalformed`."""
-    steps = MicroSteps.of([[weight for weight, _ in update] for update in updates], is_recorded=True)
+    weights_by_update = [[weight for weight, _ in update] for update in updates]
+    steps = MicroSteps.of(weights_by_update, is_recorded=True)
     makers = [make for update in updates for _, make in update]
     first = makers[0]()
     sizes = {len(array) for array in first.values() if array.ndim}

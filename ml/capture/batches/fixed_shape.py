@@ -159,8 +159,11 @@ def _pack(recording: Recording, packing: Packing, held_out: Sequence[Fields]) ->
     def as_samples(fields: Fields) -> Fields:
         rows = [packing.join(fields, [span]) for span in list_spans(fields)]
         # The empty row gives the fields their shapes even if the batch has no labelled sequence.
-        empty = packing.join(fields, [])
-        return {name: np.concatenate([array[:0], *(row[name] for row in rows)]) for name, array in empty.items()}
+        samples = {}
+        for name, empty in packing.join(fields, []).items():
+            arrays = [row[name] for row in rows]
+            samples[name] = np.concatenate([empty[:0], *arrays])
+        return samples
 
     padding = 1 - tokens / (len(arranged.steps) * packing.length)
     return replace(arranged, is_packed=True, as_samples=as_samples, padding=padding)

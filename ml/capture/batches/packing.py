@@ -85,7 +85,10 @@ class Packing:
 
     def join(self, like: Fields, spans: Sequence[Span]) -> Fields:
         """Put sequences into one row. What remains of it is another sequence, without labels."""
-        row = {name: np.zeros((1, self.length), array.dtype) if array.ndim else array for name, array in like.items()}
+        row = dict(like)
+        for name, array in like.items():
+            if array.ndim:  # a scalar field belongs to the whole batch
+                row[name] = np.zeros((1, self.length), array.dtype)
         row.pop(MASK, None)
         row[LABELS][:] = IGNORED
         end = 0

@@ -45,8 +45,12 @@ class Padding:
 
 def find_shapes(batches: Sequence[Fields]) -> dict[str, Shape]:
     """Return the largest shape of a row for each field in which it varies."""
-    shapes = {name: {fields[name].shape[1:] for fields in batches if name in fields} for name in batches[0]}
-    return {name: tuple(map(max, zip(*seen, strict=True))) for name, seen in shapes.items() if len(seen) > 1}
+    largest = {}
+    for name in batches[0]:
+        row_shapes = {fields[name].shape[1:] for fields in batches if name in fields}
+        if len(row_shapes) > 1:
+            largest[name] = tuple(max(sizes) for sizes in zip(*row_shapes, strict=True))
+    return largest
 
 
 def observe_padding(batches: Sequence[Fields], shapes: Mapping[str, Shape], is_left: bool | None = None) -> Padding:

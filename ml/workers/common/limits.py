@@ -45,7 +45,10 @@ class NoRoom(TaskRefused):
     """A task needs more bytes of a resource than the limit leaves after the other ``tasks``."""
 
     def __init__(self, what: str, wanted: int, taken: int, limit: int, tasks: int) -> None:
-        others = f", of which {tasks} other task{'s' if tasks != 1 else ''} may take {_mib(taken)}" if taken else ""
+        others = ""
+        if taken:
+            noun = "task" if tasks == 1 else "tasks"
+            others = f", of which {tasks} other {noun} may take {_mib(taken)}"
         super().__init__(f"it may need {_mib(wanted)} of {what}; the limit is {_mib(limit)} (--max-{what}){others}")
         self.is_lasting = wanted > limit
         """Whether it would not fit alone either."""
