@@ -56,9 +56,9 @@ class DisputeRun:
     seconds: float
 
 
-def spent(stage: DemoEnvironment) -> dict[str, float]:
+def spent(demo: DemoEnvironment) -> dict[str, float]:
     """Return every role's CPU seconds so far."""
-    return {role: session_seconds(stage.family.children[role].process.pid) for role in ROLES}
+    return {role: session_seconds(demo.family.children[role].process.pid) for role in ROLES}
 
 
 def run_market(
@@ -66,33 +66,33 @@ def run_market(
 ) -> tuple[MarketRun, dict[str, MarketRun], DisputeRun]:
     """Train one task of so many steps, a short one in each of `MODES`, then catch a cheat. Raises `ScenarioFailed`."""
     with ChildProcesses(folder / "logs") as family:
-        stage = DemoEnvironment(folder, folder, Printer(quiet=True), family)
+        demo = DemoEnvironment(folder, folder, Printer(quiet=True), family)
         progress("capturing the model, starting a chain and three workers")
         bundle = capture(EXAMPLE, folder / "bundle", steps, BATCH)
-        with stage.start_node() as client:
+        with demo.start_node() as client:
             for role, suri in (("verifier", VERIFIER), ("solver", SOLVER), ("whistleblower", WHISTLEBLOWER)):
-                child = stage.start_worker(role, role, suri)
+                child = demo.start_worker(role, role, suri)
                 if role != "whistleblower":
-                    stage.wait_for_worker(client, suri, role, child)
-            run = _measure_task(stage, client, bundle, make_terms(bundle, 3, segments), idle_seconds, progress)
+                    demo.wait_for_worker(client, suri, role, child)
+            run = _measure_task(demo, client, bundle, make_terms(bundle, 3, segments), idle_seconds, progress)
             short = capture(EXAMPLE, folder / "short", DISPUTED_STEPS, BATCH)
             modes = {
                 mode: _measure_task(
-                    stage, client, short, make_terms(short, 3, DISPUTED_STEPS // 10, precision), idle_seconds, progress
+                    demo, client, short, make_terms(short, 3, DISPUTED_STEPS // 10, precision), idle_seconds, progress
                 )
                 for mode, precision in MODES.items()
             }
             progress("catching a cheating solver")
-            return run, modes, _measure_dispute(stage, client, short)
+            return run, modes, _measure_dispute(demo, client, short)
 
 
 def _measure_task(
-    stage: DemoEnvironment, client: Client, bundle: Bundle, terms: Terms, idle_seconds: float, progress: Progress
+    demo: DemoEnvironment, client: Client, bundle: Bundle, terms: Terms, idle_seconds: float, progress: Progress
 ) -> MarketRun:
-    stage.wait("the whistleblower starts", lambda: bool(stage.events("whistleblower", "started")))
-    first = spent(stage)
+    demo.wait("the whistleblower starts", lambda: bool(demo.events("whistleblower", "started")))
+    first = spent(demo)
     time.sleep(idle_seconds)
-    before = spent(stage)
+    before = spent(demo)
     idle = {role: (before[role] - first[role]) / idle_seconds for role in ROLES}
     began = time.monotonic()
     progress(f"{bundle.record.steps} steps on the market{terms.precision and ', '}{terms.precision}")
@@ -103,58 +103,58 @@ def _measure_task(
         nonlocal profiling
         status = _read_status(client, name)
         if status == PROFILING:
-            now, waited = spent(stage), time.monotonic() - began
+            now, waited = spent(demo), time.monotonic() - began
             profiling = sum(now[role] - before[role] - idle[role] * waited for role in PROFILERS)
-        return status not in LIVE and bool(findings(stage, name))
+        return status not in LIVE and bool(findings(demo, name))
 
-    wait_long(stage, is_done)
+    wait_long(demo, is_done)
     status = _read_status(client, name)
     if status != "settled":
-        raise ScenarioFailed(f"the task is {status}", stage.family.children["solver"])
-    after, wall = spent(stage), time.monotonic() - began
+        raise ScenarioFailed(f"the task is {status}", demo.family.children["solver"])
+    after, wall = spent(demo), time.monotonic() - began
     cpu = {role: after[role] - before[role] for role in ROLES}
-    return MarketRun(spec, estimate, cpu, idle, wall, _phases(stage), _count_replayed(stage, name), profiling)
+    return MarketRun(spec, estimate, cpu, idle, wall, _phases(demo), _count_replayed(demo, name), profiling)
 
 
-def _read_status(client: Client, name: bytes) -> str:
+def _read_status(client: Client, task_id: bytes) -> str:
     """Read the status in one call, since the node's time for this observer counts as the chain's."""
-    task: Task | None = client.read(TASKS, name)
+    task: Task | None = client.read(TASKS, task_id)
     assert task is not None, "the task was submitted"
     return task.status
 
 
-def wait_long(stage: DemoEnvironment, happened: Callable[[], bool]) -> None:
+def wait_long(demo: DemoEnvironment, happened: Callable[[], bool]) -> None:
     """Wait for a condition, polling rarely, and check that every child process is alive."""
     deadline = time.monotonic() + LONGEST_SECONDS
     while not happened():
-        stage.require_alive()
+        demo.require_alive()
         if time.monotonic() > deadline:
             raise ScenarioFailed(f"the task did not finish within {LONGEST_SECONDS:.0f} seconds")
         time.sleep(0.5)
 
 
-def _moment(stage: DemoEnvironment, worker: str, event: str, last: bool = True) -> float:
+def _moment(demo: DemoEnvironment, worker: str, event: str, last: bool = True) -> float:
     """Return when a worker logged an event, in seconds."""
-    events = stage.events(worker, event)
+    events = demo.events(worker, event)
     return datetime.fromisoformat(str(events[-1 if last else 0]["time"])).timestamp()
 
 
-def _count_replayed(stage: DemoEnvironment, task: bytes) -> int:
+def _count_replayed(demo: DemoEnvironment, task: bytes) -> int:
     """Count the training segments that others than the solver ran. The initialisation is negligible."""
-    events = [*stage.events("verifier", "audit_drawn"), *stage.events("whistleblower", "finding")]
+    events = [*demo.events("verifier", "audit_drawn"), *demo.events("whistleblower", "finding")]
     lists = [cast(list[int], event.get("segments", [])) for event in events if event["task"] == task.hex()]
     return sum(segment > 0 for segments in lists for segment in segments)
 
 
-def _phases(stage: DemoEnvironment) -> dict[str, float]:
+def _phases(demo: DemoEnvironment) -> dict[str, float]:
     """Return the wall seconds of training, of submitting the proof, and of the audit."""
-    accepted, trained = _moment(stage, "solver", "accepted"), _moment(stage, "solver", "checkpoint")
-    proved, judged = _moment(stage, "solver", "proof_registered"), _moment(stage, "verifier", "verdict")
+    accepted, trained = _moment(demo, "solver", "accepted"), _moment(demo, "solver", "checkpoint")
+    proved, judged = _moment(demo, "solver", "proof_registered"), _moment(demo, "verifier", "verdict")
     return {"training": trained - accepted, "proof": proved - trained, "audit": judged - proved}
 
 
-def _measure_dispute(stage: DemoEnvironment, client: Client, bundle: Bundle) -> DisputeRun:
-    _, record = run_cheated_task(stage, client, bundle)
-    seconds = _moment(stage, "verifier", "move") - _moment(stage, "verifier", "dispute_opened", last=False)
+def _measure_dispute(demo: DemoEnvironment, client: Client, bundle: Bundle) -> DisputeRun:
+    _, record = run_cheated_task(demo, client, bundle)
+    seconds = _moment(demo, "verifier", "move") - _moment(demo, "verifier", "dispute_opened", last=False)
     dispute = record.dispute
     return DisputeRun(dispute.moves, dispute.ended - dispute.opened, seconds)

@@ -51,9 +51,9 @@ def run(quick: bool = False, progress: Progress = silent, only: str = "", target
     return Report("adversaries", figures, (Table("Adversaries", COLUMNS, tuple(rows)),), remarks)
 
 
-def honest_gains(stage: SharedSetup) -> dict[str, int]:
+def honest_gains(setup: SharedSetup) -> dict[str, int]:
     """Return what an honest worker of each role earns from one task, in units."""
-    return {role: max(stage.honest[name] for name in names) for role, names in HONEST_PEOPLE.items()}
+    return {role: max(setup.honest[name] for name in names) for role, names in HONEST_PEOPLE.items()}
 
 
 def expected(outcome: Outcome, honest: dict[str, int]) -> int:

@@ -165,21 +165,21 @@ def prepare(folder: Path, setting: Setting = EXACT) -> SharedSetup:
     return SharedSetup(folder, bundle, market.dawn(), honest)
 
 
-def play(stage: SharedSetup, case: Case) -> Outcome:
+def play(setup: SharedSetup, case: Case) -> Outcome:
     """Play one adversary's scenario. If a draw spoils it, repeat it from the same snapshot."""
     for number in range(MAX_ATTEMPTS):
-        outcome = play_once(stage, case, case.title + " again" * number)
+        outcome = play_once(setup, case, case.title + " again" * number)
         if outcome is not None and not (case.hides and outcome.caught_by in HONEST_PEOPLE[VERIFIER]):
             return outcome
     raise AssertionError(f"{case.title}: an unlikely draw spoiled the scenario {MAX_ATTEMPTS} times in a row")
 
 
-def play_once(stage: SharedSetup, case: Case, title: str) -> Outcome | None:
+def play_once(setup: SharedSetup, case: Case, title: str) -> Outcome | None:
     """Play a scenario once. Return None if a forced error made a false alarm true, or paid the adversary a jackpot.
 
     Honest workers of the adversary's role join only after it has been drawn; the others join at once.
     """
-    market = NetworkMarket(stage.folder / title.replace(" ", "-"), stage.morning)
+    market = NetworkMarket(setup.folder / title.replace(" ", "-"), setup.morning)
     before = {person: market.wealth(person) for person in PEOPLE}
     if case.setting.holders:
         for holder in HOLDERS:
@@ -199,7 +199,7 @@ def play_once(stage: SharedSetup, case: Case, title: str) -> Outcome | None:
         for person in names:
             if person not in waiting.get(role, ()):
                 market.join(person, role)
-    task_id = submit(market, stage.bundle, title, case.setting)
+    task_id = submit(market, setup.bundle, title, case.setting)
     for role, names in waiting.items():
         market.run(partial(is_drawn, market, task_id, role, case.strategy in PROFILERS))
         for person in names:

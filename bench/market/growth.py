@@ -53,10 +53,10 @@ class Size(NamedTuple):
     bytes: int
 
 
-def lie_now_and_then(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
+def lie_now_and_then(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Yield untrained checkpoints for one task of each round, and none for the others."""
-    if materials.spec.seed % ROUND == FALSE:
-        yield from stay(session, materials)
+    if task_inputs.spec.seed % ROUND == FALSE:
+        yield from stay(session, task_inputs)
 
 
 class Work(PalletMarket):

@@ -83,9 +83,9 @@ FAULTS = {
 class Play:
     """A training in four shards of which Mallory has one. Mutable."""
 
-    stage: ShardMarket
+    market: ShardMarket
     workload: Run
-    tale: Fault
+    fault: Fault
     hers: bytes = b""
     """The task that she took."""
     is_out: bool = False
@@ -105,37 +105,37 @@ class Play:
 
     def _invite(self, number: int) -> None:
         """Make Mallory the only solver before her round. Before any other, start the honest ones."""
-        if self.hers or number != self.tale.begins:
+        if self.hers or number != self.fault.begins:
             if number == 0:
                 self._start_honest_solvers()
             return
         if number:
             for name in HONEST:
-                self.stage.leave(name)
-        self.stage.enter(MALLORY, self.tale.strategy, 1)
+                self.market.leave(name)
+        self.market.enter(MALLORY, self.fault.strategy, 1)
 
     def _start_honest_solvers(self) -> None:
         for name in HONEST:
-            self.stage.enter(name, SolverStrategy(), 4)
+            self.market.enter(name, SolverStrategy(), 4)
 
     def turn(self) -> None:
         """Give everybody a turn. Honest solvers join once Mallory has a task, and she leaves once she has lost."""
-        self.stage.turn()
+        self.market.turn()
         if not self.is_out and self.verdict() is not None:
-            self.stage.leave(MALLORY, is_dead=True)
+            self.market.leave(MALLORY, is_dead=True)
             self.is_out = True
         if not self.hers:
-            listed = tasks.TASKS.items(self.stage.state)
+            listed = tasks.TASKS.items(self.market.state)
             self.hers = next((task_id for task_id, task in listed if task.solver == account(MALLORY)), b"")
             if self.hers:
-                if self.tale.dies:
-                    self.stage.leave(MALLORY, is_dead=True)
+                if self.fault.dies:
+                    self.market.leave(MALLORY, is_dead=True)
                     self.is_out = True
                 self._start_honest_solvers()
 
     def verdict(self) -> Verdict | None:
         """Return the chain's verdict on Mallory's proof, if there is one."""
-        state = self.stage.state
+        state = self.market.state
         for number, dispute in disputes.DISPUTES.items(state):
             if dispute.defender == account(MALLORY):
                 verdict = disputes.VERDICTS.get(state, number)
@@ -145,12 +145,12 @@ class Play:
 
     def lost(self) -> int:
         """Return Mallory's slashed stake, in units."""
-        task = tasks.require_task(self.stage.state, self.hers)
+        task = tasks.require_task(self.market.state, self.hers)
         return sum(slash.amount for slash in task.slashes if slash.account == account(MALLORY))
 
     def is_proven(self, task_id: bytes) -> bool:
         """Return whether a task and all its bases have settled in the states that it used."""
-        state = self.stage.state
+        state = self.market.state
         bases = proofs.ORIGINS.get(state, task_id) or ()
         is_settled = tasks.require_task(state, task_id).status == tasks.TaskStatus.SETTLED
         return (
@@ -195,14 +195,14 @@ class TurnTakingClient:
         """Do nothing, since there is no socket."""
 
 
-def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Fault, request: Request = REQUEST) -> Run:
+def make_workload(client: Any, submitter: bytes, whole: Bundle, fault: Fault, request: Request = REQUEST) -> Run:
     """Start a run in four shards, with a quorum of three. If Mallory joins in a later round the quorum is four, so
     that no task of the first round is left for her."""
 
     def copy(folder: Path, *_: object) -> Bundle:
         return Bundle.open(shutil.copytree(whole.folder, folder))
 
-    plan = Shards(4, ROUNDS, "mean", quorum=4 if tale.begins else 3)
+    plan = Shards(4, ROUNDS, "mean", quorum=4 if fault.begins else 3)
     run = Run.create(submitter, cast(Any, TurnTakingClient(client)), copy, plan, request, "play")
     run.patience = 0.0
     run.start(3 * run.quote.total)

@@ -72,12 +72,12 @@ def play_faults(folder: Path, progress: Progress = silent) -> dict[str, FaultOut
     """Play each fault scenario on its own network. The submitter's files also stay in ``folder``."""
     (folder / "model.py").write_text(SOURCE)
     whole, endings = capture(folder / "model.py", folder / "whole", shards=4), {}
-    for title, tale in FAULTS.items():
+    for title, fault in FAULTS.items():
         progress(title)
-        stage = SimulatedStage(folder / title / "people")
-        line = NodeConnection(stage.market, stage.market.machines[0])
+        market = SimulatedStage(folder / title / "people")
+        line = NodeConnection(market.market, market.market.machines[0])
         with mock.patch.dict(os.environ, XDG_DATA_HOME=str(folder / title)):
-            play = Play(stage, make_workload(line, seed(SUBMITTER), whole, tale), tale)
+            play = Play(market, make_workload(line, seed(SUBMITTER), whole, fault), fault)
             merged, verdict = play.run(), play.verdict()
         operation = verdict.evidence.opcode if verdict else ""
         endings[title] = FaultOutcome(len(play.rounds), play.is_proven(merged), operation, play.lost())

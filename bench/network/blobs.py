@@ -61,7 +61,7 @@ def running_pair() -> Iterator[Pair]:
     """Two validators that have finalized a block. Raises `ClusterError`."""
     ports = [(reserve_port(), reserve_port()) for _ in range(3)]
     link = Link()
-    with tempfile.TemporaryDirectory(prefix="solvent-bench-") as name, ChildProcesses(Path(name) / "logs") as family:
+    with tempfile.TemporaryDirectory(prefix="solvent-bench-") as name, ChildProcesses(Path(name) / "logs") as children:
         first, second, _ = write_network(Path(name), ports)
         with (
             relaying(first.port, link) as peer_port,
@@ -70,16 +70,16 @@ def running_pair() -> Iterator[Pair]:
             Client(second.url) as fetcher,
         ):
             distant = replace(first, port=peer_port, rpc_port=rpc_port)
-            family.start(first.name, *arguments_of(Path(name), first, [first]))
-            family.start(second.name, *arguments_of(Path(name), second, [distant, second]))
-            _wait_for_finality(fetcher, family)
+            children.start(first.name, *arguments_of(Path(name), first, [first]))
+            children.start(second.name, *arguments_of(Path(name), second, [distant, second]))
+            _wait_for_finality(fetcher, children)
             yield Pair(holder, fetcher, distant.url, link)
 
 
-def _wait_for_finality(client: Client, family: ChildProcesses) -> None:
+def _wait_for_finality(client: Client, children: ChildProcesses) -> None:
     deadline = time.monotonic() + START_SECONDS
     while time.monotonic() < deadline:
-        for child in family.dead():
+        for child in children.dead():
             raise ClusterError(f"{child.name} exited unexpectedly:\n{child.tail()}")
         with suppress(ClientError):
             if client.finalized_number():

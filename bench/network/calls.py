@@ -49,7 +49,7 @@ def count_calls(port: int) -> Counter[str]:
     with without_proxy.open(f"http://127.0.0.1:{port}/metrics") as answer:
         families = text_string_to_metric_families(answer.read().decode())
     counts = Counter[str]()
-    for sample in (sample for family in families for sample in family.samples):
+    for sample in (sample for children in families for sample in children.samples):
         if sample.name.endswith("rpc_calls_total") and sample.labels["method"] != PROGRESS:
             counts[sample.labels["method"]] += int(sample.value)
     return counts
@@ -60,20 +60,20 @@ def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]
     metrics = reserve_port()  # a node does not report the port of its metrics
     options = ("--base-path", str(folder / "chain"), "--rpc-port", "0", "--prometheus-port", str(metrics))
     with (
-        ChildProcesses(folder / "logs") as family,
-        Client(family.start("node", "node", "--chain", "dev", *options).wait_for_url(), patience=120.0) as client,
+        ChildProcesses(folder / "logs") as children,
+        Client(children.start("node", "node", "--chain", "dev", *options).wait_for_url(), patience=120.0) as client,
     ):
         url = client.url
 
         def until(is_so: Callable[[], object], what: str) -> None:
             deadline = time.monotonic() + PATIENCE
             while not is_so():
-                if family.dead() or time.monotonic() > deadline:
-                    logs = "\n".join(child.tail(5) for child in family.children.values())
+                if children.dead() or time.monotonic() > deadline:
+                    logs = "\n".join(child.tail(5) for child in children.children.values())
                     raise LoadStuck(f"gave up waiting until {what}:\n{logs}")
                 time.sleep(0.5)
 
-        workers = [_start(family, role, url, folder, executable) for role in ("solver", "verifier")]
+        workers = [_start(children, role, url, folder, executable) for role in ("solver", "verifier")]
         until(lambda: all("rules declared" in child.tail() for child in workers), "the workers have registered")
         for worker in workers:
             worker.signal(signal.SIGSTOP)
@@ -95,13 +95,13 @@ def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]
     }
 
 
-def _start(family: ChildProcesses, role: str, url: str, folder: Path, executable: Path | None) -> Child:
+def _start(children: ChildProcesses, role: str, url: str, folder: Path, executable: Path | None) -> Child:
     options = ("--suri", f"//{role.title()}", "--url", url, "--capacity", "64", "--work-dir", str(folder / "workers"))
     if executable is None:
-        return family.start(role, "worker", role, *options)
+        return children.start(role, "worker", role, *options)
     command = ["env", "-u", "PYTHONPATH", str(executable), "worker", role, *options]
-    family.children[role] = Child(role, command, family.log_of(role))
-    return family.children[role]
+    children.children[role] = Child(role, command, children.log_of(role))
+    return children.children[role]
 
 
 def run(quick: bool = False, progress: Progress = silent, baseline: Path | None = None) -> Report:

@@ -62,10 +62,10 @@ class ProcessCluster:
 
     kind = "processes"
 
-    def __init__(self, folder: Path, family: ChildProcesses, isolated: bool, balances: dict[str, str]) -> None:
+    def __init__(self, folder: Path, children: ChildProcesses, isolated: bool, balances: dict[str, str]) -> None:
         self.can_cut = isolated
         self.poll_seconds = 0.1
-        self.folder, self.family = folder, family
+        self.folder, self.family = folder, children
         ports = [(PORT, RPC_PORT) if isolated else (reserve_port(), reserve_port()) for _ in NODES]
         members = write_network(folder, ports)
         _add_balances(folder / "genesis.json", balances)
@@ -158,21 +158,21 @@ def running_processes(isolated: bool, balances: dict[str, str] | None = None) ->
     """
     with (
         tempfile.TemporaryDirectory(prefix="solvent-bench-", ignore_cleanup_errors=True) as folder,
-        ChildProcesses(Path(folder) / "logs") as family,
+        ChildProcesses(Path(folder) / "logs") as children,
     ):
-        cluster = ProcessCluster(Path(folder), family, isolated, balances or {})
+        cluster = ProcessCluster(Path(folder), children, isolated, balances or {})
         try:
             for node in (*VALIDATORS, NODES[-1]):
                 cluster.start(node)
             deadline = time.monotonic() + START_SECONDS
             while any(cluster.look(node, ()) is None for node in NODES):
-                for child in family.dead():
+                for child in children.dead():
                     raise ClusterError(f"{child.name} exited unexpectedly:\n{child.tail()}")
                 if time.monotonic() > deadline:
                     raise ClusterError(f"not all nodes answered within {START_SECONDS:.0f} seconds")
                 time.sleep(0.2)
             yield cluster
         finally:
-            for child in family.children.values():
+            for child in children.children.values():
                 child.signal(signal.SIGCONT)
             cluster.close()

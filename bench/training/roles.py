@@ -82,13 +82,13 @@ class Case:
         with Client(self.url, patience=PATIENCE) as client:
             client.head()
 
-    def await_workers(self, family: ChildProcesses) -> None:
+    def await_workers(self, children: ChildProcesses) -> None:
         """Wait until the workers have registered, because the default price limit follows their asks."""
         self._await_node()
         deadline = time.monotonic() + PATIENCE
         with Client(self.url) as client:
             while market_price(client) is None:
-                if family.dead() or time.monotonic() > deadline:
+                if children.dead() or time.monotonic() > deadline:
                     logs = "".join(path.read_text("utf-8") for path in self._list_logs())
                     raise BenchFailed(f"the workers did not register: {logs[-2000:]}")
                 time.sleep(0.5)
@@ -96,10 +96,10 @@ class Case:
     @contextmanager
     def developing(self, *options: str) -> Iterator[None]:
         """Run ``solvent dev --workers`` with these options, and record their usage at the end."""
-        with ChildProcesses(self.folder) as family:
+        with ChildProcesses(self.folder) as children:
             inside = ("env", *(f"{name}={value}" for name, value in self.environment.items()))
-            node = family.start(NODE, *self.node, "--workers", *options, inside=inside).process.pid
-            self.await_workers(family)
+            node = children.start(NODE, *self.node, "--workers", *options, inside=inside).process.pid
+            self.await_workers(children)
             yield
             commands = list_children(node)
             self.note({role: pid for role in WORKERS for pid in commands if role in commands[pid]} | {NODE: node})

@@ -162,24 +162,24 @@ def look(ctx: Context) -> None:
     assert LOOKS.pending(ctx.state)
 
 
-def stale_turn(name: bytes) -> Action:
+def stale_turn(task_id: bytes) -> Action:
     """Return the action of the tasks pallet's hook with a stale deadline."""
 
     def run(ctx: Context) -> None:
-        schedule_alone(ctx, TURNS, Turn(name, 0))
+        schedule_alone(ctx, TURNS, Turn(task_id, 0))
         assert all(tasks.require_task(ctx.state, item.task) for item in TURNS.drain(ctx, 1, 1))
 
     return run
 
 
-def due_turn(name: bytes) -> Action:
+def due_turn(task_id: bytes) -> Action:
     """Return the action of the tasks pallet's hook with one task due."""
 
     def run(ctx: Context) -> None:
-        schedule_alone(ctx, TURNS, Turn(name, 1))
+        schedule_alone(ctx, TURNS, Turn(task_id, 1))
         RETRIES.cursor.put(ctx.state, TURNS.cursor.get(ctx.state))  # else the hook goes through all blocks before
         tasks.process_turns(ctx)
-        assert tasks.require_task(ctx.state, name).turn > 1
+        assert tasks.require_task(ctx.state, task_id).turn > 1
 
     return run
 
@@ -222,18 +222,18 @@ def market_proofs(world: World) -> Iterator[Case]:
     yield Case("proofs.ending", due_appointment(doomed, "quiet"))
 
 
-def due_appointment(name: bytes, status: str) -> Action:
+def due_appointment(task_id: bytes, status: str) -> Action:
     """Return the action of the proofs pallet's hook with one appointment due."""
 
     def run(ctx: Context) -> None:
-        board = proofs.AUDITS.get(ctx.state, name)
+        board = proofs.AUDITS.get(ctx.state, task_id)
         assert board is not None
         audits = tuple(audit if audit.status != status else _overdue(audit) for audit in board.audits)
         kept = audits[:56] if status == "searching" else audits
         changed = replace(board, audits=kept, since=NUMBER - 10, window=min(board.window, FINALIZED))
-        proofs.AUDITS.put(ctx.state, name, changed)
+        proofs.AUDITS.put(ctx.state, task_id, changed)
         place = NUMBER - 10 if status == "searching" else fat.BOARD - 1
-        schedule_alone(ctx, proofs.APPOINTMENTS, proofs.Appointment(name, 1, place, status))
+        schedule_alone(ctx, proofs.APPOINTMENTS, proofs.Appointment(task_id, 1, place, status))
         before = len(ctx.events)
         proofs.process_appointments(ctx)
         assert len(ctx.events) > before, f"nothing happened to an audit that is {status}"

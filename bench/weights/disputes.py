@@ -130,10 +130,10 @@ def put_disputed_task(world: World) -> bytes:
     return task_ids[0]
 
 
-def _claimed(state: State, name: bytes) -> tuple[tasks.TaskSpec, proofs.Proof, int]:
-    proof = proofs.PROOFS.get(state, name)
+def _claimed(state: State, task_id: bytes) -> tuple[tasks.TaskSpec, proofs.Proof, int]:
+    proof = proofs.PROOFS.get(state, task_id)
     assert proof is not None
-    return tasks.require_task(state, name).spec, proof, SEGMENT
+    return tasks.require_task(state, task_id).spec, proof, SEGMENT
 
 
 def put_dispute(state: State, name: bytes, number: int, position: Position) -> None:
@@ -141,9 +141,9 @@ def put_dispute(state: State, name: bytes, number: int, position: Position) -> N
     put_record(state, name, number, fat.CHALLENGER, position.game, position.number)
 
 
-def put_record(state: State, name: bytes, number: int, challenger: bytes, game: Game, played: int) -> None:
+def put_record(state: State, task_id: bytes, number: int, challenger: bytes, game: Game, played: int) -> None:
     dispute = disputes.Dispute(
-        task=name,
+        task=task_id,
         attempt=1,
         kind=disputes.PROOF,
         segment=SEGMENT,
@@ -163,8 +163,8 @@ def put_record(state: State, name: bytes, number: int, challenger: bytes, game: 
     )
     disputes.DISPUTES.put(state, number, dispute)
     disputes.GAMES.put(state, number, game)
-    join(state, name, number)
-    proofs.DISPUTES.put(state, proofs.DisputeKey(name, SEGMENT, challenger, is_demand=False), 1)
+    join(state, task_id, number)
+    proofs.DISPUTES.put(state, proofs.DisputeKey(task_id, SEGMENT, challenger, is_demand=False), 1)
     give_held(state, challenger, 10**6 * TOKEN, {disputes.bond_reason(number): DISPUTE_BOND})
 
 

@@ -219,18 +219,18 @@ def put_task(
     return name
 
 
-def put_board(state: State, name: bytes, phase: str, statuses: tuple[str, ...]) -> None:
+def put_board(state: State, task_id: bytes, phase: str, statuses: tuple[str, ...]) -> None:
     """Store a proof of the task and a full board: these statuses last, replaced audits before them."""
-    spec = tasks.require_task(state, name).spec
+    spec = tasks.require_task(state, task_id).spec
     roots = tuple(hash_tagged(b"bench:root", bytes([number % 256])) for number in range(tasks.segment_count(spec)))
-    proofs.PROOFS.put(state, name, proofs.Proof(name, 1, SOLVER, roots, (), MANIFEST, NUMBER - 50))
+    proofs.PROOFS.put(state, task_id, proofs.Proof(task_id, 1, SOLVER, roots, (), MANIFEST, NUMBER - 50))
     padded = ("replaced",) * (BOARD - len(statuses)) + statuses
-    audits = tuple(_audit(name, number, status) for number, status in enumerate(padded))
+    audits = tuple(_audit(task_id, number, status) for number, status in enumerate(padded))
     for audit in audits:
         if audit.status != "replaced":
-            put_worker(state, audit.verifier, workers.VERIFIER, (*other_jobs(40), name))
+            put_worker(state, audit.verifier, workers.VERIFIER, (*other_jobs(40), task_id))
     window = FINALIZED + 100 if phase == "window" else 0
-    proofs.AUDITS.put(state, name, proofs.Board(1, phase, audits, NUMBER - 10, FINALIZED - 50, window, 0, 0, 0, ()))
+    proofs.AUDITS.put(state, task_id, proofs.Board(1, phase, audits, NUMBER - 10, FINALIZED - 50, window, 0, 0, 0, ()))
 
 
 def put_audited(
@@ -244,16 +244,16 @@ def put_audited(
     return task_ids[0]
 
 
-def change_board(state: State, name: bytes, **changes: Any) -> None:
+def change_board(state: State, task_id: bytes, **changes: Any) -> None:
     """Change fields of a stored board."""
-    board = proofs.AUDITS.get(state, name)
+    board = proofs.AUDITS.get(state, task_id)
     assert board is not None
-    proofs.AUDITS.put(state, name, replace(board, **changes))
+    proofs.AUDITS.put(state, task_id, replace(board, **changes))
 
 
-def _audit(name: bytes, number: int, status: str) -> proofs.Audit:
+def _audit(task_id: bytes, number: int, status: str) -> proofs.Audit:
     who = verifier(number)
-    commitment = proofs.draw_commitment(SECRET, who, name)
+    commitment = proofs.draw_commitment(SECRET, who, task_id)
     drawn = status in ("passed", "failed", "replaced", "called")
     segments = tuple(range(65)) if drawn else ()
     failed = (1,) if status == "failed" else ()
@@ -269,8 +269,8 @@ def _audit(name: bytes, number: int, status: str) -> proofs.Audit:
         failed=failed,
         gas=1,
         deadline=deadline,
-        forcing=proofs.forcing_commitment(SECRET, who, name),
-        seals=tuple(sorted(proofs.witness_seal(witness, SECRET, who, name) for witness in (WITNESS, OTHER))),
+        forcing=proofs.forcing_commitment(SECRET, who, task_id),
+        seals=tuple(sorted(proofs.witness_seal(witness, SECRET, who, task_id) for witness in (WITNESS, OTHER))),
         sealed=NUMBER - 15,
         decider=bytes(32),
         witness=WITNESS if status == "passed" else b"",

@@ -81,9 +81,9 @@ def put_profile(world: World, salt: int, tensors: int, status: str) -> ProfileKe
     return keys[0]
 
 
-def commit(state: State, name: bytes, number: int, hidden: bytes) -> None:
+def commit(state: State, task_id: bytes, number: int, hidden: bytes) -> None:
     """Store the challenger's commitment to a dispute about the profile."""
-    made = disputes.Commitment(name, disputes.BEFORE_ANY, fat.CHALLENGER, hidden, TOKEN)
+    made = disputes.Commitment(task_id, disputes.BEFORE_ANY, fat.CHALLENGER, hidden, TOKEN)
     disputes.COMMITMENTS.put(state, number, made)
     give_held(state, fat.CHALLENGER, 10**6 * TOKEN, {disputes.commitment_reason(number): TOKEN})
 

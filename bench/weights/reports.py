@@ -118,31 +118,31 @@ def put_reporter(world: World, salt: int, tensors: int) -> tuple[bytes, int]:
     return name, segments[0]
 
 
-def put_accusation(state: State, name: bytes, segment: int, until: int) -> None:
+def put_accusation(state: State, task_id: bytes, segment: int, until: int) -> None:
     """Store the last verifier's report that the segment is beyond the tolerance."""
-    board = proofs.AUDITS.get(state, name)
+    board = proofs.AUDITS.get(state, task_id)
     assert board is not None
     *others, last = board.audits
     drawn = (0, *last.reported, segment)
     accusing = replace(last, status="accusing", secret=fat.SECRET, segments=drawn, failed=(segment,), deadline=0)
-    proofs.AUDITS.put(state, name, replace(board, audits=(*others, accusing)))
+    proofs.AUDITS.put(state, task_id, replace(board, audits=(*others, accusing)))
     judged = Judgement(False, True, 0, 2**62, 1, 0)
     report = reports.Report(False, judged, bytes(32), (bytes(32),) * REPLAYS, bytes(32), bytes(32), until, 0)
-    reports.REPORTS.put(state, reports.ReportKey(name, 1, LAST, segment), report)
+    reports.REPORTS.put(state, reports.ReportKey(task_id, 1, LAST, segment), report)
 
 
-def begin_disputes(state: State, name: bytes, first: int) -> None:
+def begin_disputes(state: State, task_id: bytes, first: int) -> None:
     """Open 64 disputes about a task."""
     give_held(state, fat.SOLVER, 10**6 * TOKEN, {})
     for number in range(first, first + 64):
-        join(state, name, number)
+        join(state, task_id, number)
 
 
-def commit(state: State, name: bytes, number: int, hidden: bytes) -> None:
+def commit(state: State, task_id: bytes, number: int, hidden: bytes) -> None:
     """Store the challenger's commitment to a dispute about a proof that is in its hearing."""
-    disputes.COMMITMENTS.put(state, number, disputes.Commitment(name, 1, fat.CHALLENGER, hidden, TOKEN))
+    disputes.COMMITMENTS.put(state, number, disputes.Commitment(task_id, 1, fat.CHALLENGER, hidden, TOKEN))
     give_held(state, fat.CHALLENGER, 10**6 * TOKEN, {disputes.commitment_reason(number): TOKEN})
-    fat.change_board(state, name, phase="hearing", window=FINALIZED - 5, commitments=1)
+    fat.change_board(state, task_id, phase="hearing", window=FINALIZED - 5, commitments=1)
 
 
 def stand(key: reports.ReportKey) -> Action:

@@ -44,14 +44,14 @@ def drawing(world: World) -> Iterator[Case]:
     )
 
 
-def find_nobody(name: bytes, world: World) -> Action:
+def find_nobody(task_id: bytes, world: World) -> Action:
     """Return the action of a draw in which every candidate fails the last condition."""
     huge = tasks.Footprint(2**63 - 1, 0, 0)
-    world.write(lambda state: tasks.FOOTPRINTS.put(state, name, huge))
+    world.write(lambda state: tasks.FOOTPRINTS.put(state, task_id, huge))
 
     def run(ctx: Context) -> None:
-        task = tasks.require_task(ctx.state, name)
-        assert not tasks.Candidates(ctx, task, workers.VERIFIER, NUMBER, Reservation(1, 0), ()).draw(name, 1)
+        task = tasks.require_task(ctx.state, task_id)
+        assert not tasks.Candidates(ctx, task, workers.VERIFIER, NUMBER, Reservation(1, 0), ()).draw(task_id, 1)
 
     return run
 

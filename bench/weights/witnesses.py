@@ -103,32 +103,34 @@ def put_bets(
     return name
 
 
-def _unproven(audit: proofs.Audit, roots: tuple[bytes, ...], name: bytes) -> proofs.Audit:
+def _unproven(audit: proofs.Audit, roots: tuple[bytes, ...], task_id: bytes) -> proofs.Audit:
     witness = proofs.witness_root(audit.verifier, roots)
     seals = tuple(
-        sorted(proofs.witness_seal(candidate, fat.SECRET, audit.verifier, name) for candidate in (witness, fat.OTHER))
+        sorted(
+            proofs.witness_seal(candidate, fat.SECRET, audit.verifier, task_id) for candidate in (witness, fat.OTHER)
+        )
     )
     return replace(audit, witness=witness, seals=seals, proven=False, jackpot=JACKPOT)
 
 
-def prepare_reveal(state: State, name: bytes) -> None:
+def prepare_reveal(state: State, task_id: bytes) -> None:
     """Store the challenger's bet on the last audit, and 64 open disputes about the task."""
-    key = jackpot.RoundKey(name, 1, fat.BOARD - 1)
+    key = jackpot.RoundKey(task_id, 1, fat.BOARD - 1)
     round_ = jackpot.ROUNDS.get(state, key)
     assert round_ is not None
-    hidden = jackpot.commitment_of(name, fat.verifier(fat.BOARD - 1), fat.OTHER, fat.SECRET, fat.CHALLENGER)
+    hidden = jackpot.commitment_of(task_id, fat.verifier(fat.BOARD - 1), fat.OTHER, fat.SECRET, fat.CHALLENGER)
     mine = jackpot.Sealed(fat.CHALLENGER, hidden, TOKEN, NUMBER - 9)
     jackpot.ROUNDS.put(state, key, replace(round_, sealed=(mine,)))
     give_held(state, fat.CHALLENGER, 10**6 * TOKEN, {jackpot.bond_reason(key): TOKEN})
     for number in range(2 * 10**6, 2 * 10**6 + 64):
-        join(state, name, number)
+        join(state, task_id, number)
 
 
-def look(name: bytes) -> Action:
+def look(task_id: bytes) -> Action:
     """Return the action of the hook with one board to process."""
 
     def run(ctx: Context) -> None:
-        schedule_alone(ctx, proofs.REVELATIONS, proofs.Appointment(name, 1, fat.BOARD, "revealing"))
+        schedule_alone(ctx, proofs.REVELATIONS, proofs.Appointment(task_id, 1, fat.BOARD, "revealing"))
         jackpot.process_rounds(ctx)
 
     return run

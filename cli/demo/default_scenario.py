@@ -89,82 +89,82 @@ def submit(client: Client, bundle: Bundle, terms: Terms) -> tuple[bytes, TaskSpe
 
 
 def watch(
-    stage: DemoEnvironment, client: Client, name: bytes, label: str, on_change: Callable[[Snapshot], None]
+    demo: DemoEnvironment, client: Client, task_id: bytes, label: str, on_change: Callable[[Snapshot], None]
 ) -> Task:
     """Follow a task to its end with a progress bar. Raises `ScenarioFailed` unless it settles."""
-    snapshot = take_snapshot(client, name)
-    display = Display(stage.printer.file)
-    for snapshot in follow(client, name, timeout=TASK_SECONDS):
-        stage.require_alive()
-        if not stage.printer.quiet:
-            display.show(label, snapshot, dispute_note(client, name, snapshot))
+    snapshot = take_snapshot(client, task_id)
+    display = Display(demo.printer.file)
+    for snapshot in follow(client, task_id, timeout=TASK_SECONDS):
+        demo.require_alive()
+        if not demo.printer.quiet:
+            display.show(label, snapshot, dispute_note(client, task_id, snapshot))
         on_change(snapshot)
     if snapshot.task.status != "settled":
-        child = stage.family.children.get("solver") or stage.family.children.get("cheat")
+        child = demo.family.children.get("solver") or demo.family.children.get("cheat")
         raise ScenarioFailed(f"{label} did not settle: {snapshot.stage}", child)
     return snapshot.task
 
 
-def dispute_note(client: Client, name: bytes, snapshot: Snapshot) -> str:
+def dispute_note(client: Client, task_id: bytes, snapshot: Snapshot) -> str:
     """Describe an open dispute's position, for the progress bar."""
-    line = client.read(disputes.LINES, name) if snapshot.task.status == "disputed" else None
+    line = client.read(disputes.LINES, task_id) if snapshot.task.status == "disputed" else None
     game = client.read(disputes.GAMES, line.first) if line else None
     if game is None:
         return ""
     return f"dispute at level {game.cursor.level}, {game.cursor.width} leaves"
 
 
-def follow_honest_task(stage: DemoEnvironment, client: Client, bundle: Bundle, name: bytes) -> FinishedTask:
+def follow_honest_task(demo: DemoEnvironment, client: Client, bundle: Bundle, task_id: bytes) -> FinishedTask:
     """Follow the first task: an honest solver, a verifier, and a whistleblower that confirms the proof."""
-    task = watch(stage, client, name, "task 1", lambda snapshot: None)
-    whistleblower = stage.family.children["whistleblower"]
-    stage.wait("the whistleblower reports", lambda: bool(findings(stage, name)), whistleblower)
+    task = watch(demo, client, task_id, "task 1", lambda snapshot: None)
+    whistleblower = demo.family.children["whistleblower"]
+    demo.wait("the whistleblower reports", lambda: bool(findings(demo, task_id)), whistleblower)
     if task.solver != account(SOLVER) or task.slashes:
         raise ScenarioFailed("the honest task was not settled by the honest solver without a slash")
-    if not findings(stage, name)[0]["confirmed"]:
+    if not findings(demo, task_id)[0]["confirmed"]:
         raise ScenarioFailed("the whistleblower did not confirm the honest task", whistleblower)
-    return finish(stage, client, bundle, name, task, "model-1.safetensors")
+    return finish(demo, client, bundle, task_id, task, "model-1.safetensors")
 
 
-def findings(stage: DemoEnvironment, name: bytes) -> list[dict[str, object]]:
+def findings(demo: DemoEnvironment, task_id: bytes) -> list[dict[str, object]]:
     """Return the whistleblower's findings about a task."""
-    return [finding for finding in stage.events("whistleblower", "finding") if finding["task"] == name.hex()]
+    return [finding for finding in demo.events("whistleblower", "finding") if finding["task"] == task_id.hex()]
 
 
-def run_cheated_task(stage: DemoEnvironment, client: Client, bundle: Bundle) -> tuple[FinishedTask, DisputeRecord]:
+def run_cheated_task(demo: DemoEnvironment, client: Client, bundle: Bundle) -> tuple[FinishedTask, DisputeRecord]:
     """Run the second task: the corrupt solver is drawn and caught, and an honest one finishes it."""
-    stage.family.stop("solver")
+    demo.family.stop("solver")
     paused = worker_record(client, SOLVER, workers.SOLVER)
     if paused is None or paused.capacity:
         raise ScenarioFailed("the honest solver did not leave the market")
-    cheat = stage.start_worker("cheat", "solver", CHEAT, "--strategy", "corrupt")
-    stage.wait_for_worker(client, CHEAT, workers.SOLVER, cheat)
+    cheat = demo.start_worker("cheat", "solver", CHEAT, "--strategy", "corrupt")
+    demo.wait_for_worker(client, CHEAT, workers.SOLVER, cheat)
     name, spec, _ = submit(client, bundle, make_terms(bundle, audits=1024))
-    stage.printer.narrate(
+    demo.printer.narrate(
         f"Task 2 asks for an audit of all {spec.audits} segments. The only solver on the market is Eve, "
         "who falsifies one multiplication."
     )
 
     def on_change(snapshot: Snapshot) -> None:
         met_cheat = snapshot.task.solver == account(CHEAT) and snapshot.task.status != "assigned"
-        if met_cheat and "solver" not in stage.family.children:
-            stage.start_worker("solver", "solver", SOLVER)
+        if met_cheat and "solver" not in demo.family.children:
+            demo.start_worker("solver", "solver", SOLVER)
 
-    task = watch(stage, client, name, "task 2", on_change)
+    task = watch(demo, client, name, "task 2", on_change)
     decided = read_disputes(client, name)
-    record = require_caught(stage, task, decided)
-    return finish(stage, client, bundle, name, task, "model-2.safetensors"), record
+    record = require_caught(demo, task, decided)
+    return finish(demo, client, bundle, name, task, "model-2.safetensors"), record
 
 
-def require_caught(stage: DemoEnvironment, task: Task, decided: list[DisputeRecord]) -> DisputeRecord:
+def require_caught(demo: DemoEnvironment, task: Task, decided: list[DisputeRecord]) -> DisputeRecord:
     """Return the dispute that the cheat lost in a scalar operation.
 
     :raises ScenarioFailed: unless the chain shows the verdict, the slash, the reward and the honest second attempt.
     """
-    cheat = stage.family.children["cheat"]
+    cheat = demo.family.children["cheat"]
     record = next((entry for entry in decided if entry.loser == account(CHEAT)), None)
     if record is None or record.verdict is None:
-        raise ScenarioFailed("no dispute was decided against the cheat", stage.family.children["verifier"])
+        raise ScenarioFailed("no dispute was decided against the cheat", demo.family.children["verifier"])
     reason = record.verdict.reason
     evidence = record.verdict.evidence
     if reason != "wrong_result" or not evidence.opcode or evidence.claimed == evidence.computed:
@@ -172,24 +172,26 @@ def require_caught(stage: DemoEnvironment, task: Task, decided: list[DisputeReco
     if not any(entry.account == account(CHEAT) and entry.amount for entry in task.slashes):
         raise ScenarioFailed("the cheat was not slashed", cheat)
     if not any(entry.role == "challenger" and entry.amount for entry in task.payments):
-        raise ScenarioFailed("the challenger was not rewarded", stage.family.children["verifier"])
+        raise ScenarioFailed("the challenger was not rewarded", demo.family.children["verifier"])
     if task.solver != account(SOLVER):
-        raise ScenarioFailed("the task was not finished by the honest solver", stage.family.children.get("solver"))
+        raise ScenarioFailed("the task was not finished by the honest solver", demo.family.children.get("solver"))
     return record
 
 
-def finish(stage: DemoEnvironment, client: Client, bundle: Bundle, name: bytes, task: Task, model: str) -> FinishedTask:
+def finish(
+    demo: DemoEnvironment, client: Client, bundle: Bundle, task_id: bytes, task: Task, model: str
+) -> FinishedTask:
     """Fetch the settled model and score it."""
-    path = stage.output / model
-    accuracy = fetch_result(client, name, bundle, path, threads=2).accuracy
+    path = demo.output / model
+    accuracy = fetch_result(client, task_id, bundle, path, threads=2).accuracy
     if accuracy is None:
         raise ScenarioFailed("there is no test set to score the model on")
-    board: Board | None = client.read(proofs.AUDITS, name)
+    board: Board | None = client.read(proofs.AUDITS, task_id)
     if board is None or not any(audit.status == PASSED for audit in board.audits):
-        raise ScenarioFailed("no audit of the settled proof passed", stage.family.children["verifier"])
+        raise ScenarioFailed("no audit of the settled proof passed", demo.family.children["verifier"])
     if not any(payment.role == workers.VERIFIER for payment in task.payments):
-        raise ScenarioFailed("the verifier was not paid", stage.family.children["verifier"])
-    return FinishedTask(name, task, accuracy, path, board)
+        raise ScenarioFailed("the verifier was not paid", demo.family.children["verifier"])
+    return FinishedTask(task_id, task, accuracy, path, board)
 
 
 # The names in releases up to 0.4.0.

@@ -36,13 +36,13 @@ WIDTH = 40
 class GovernanceDemo:
     """The governance scenario's chain, client and narrator."""
 
-    def __init__(self, stage: DemoEnvironment, block_seconds: float) -> None:
+    def __init__(self, environment: DemoEnvironment, block_seconds: float) -> None:
         """Start a development chain whose genesis has the first council."""
-        path = stage.folder / "genesis.json"
+        path = environment.folder / "genesis.json"
         members = [to_ss58(account(suri)) for suri in COUNCIL]
         path.write_text(canonical_json({**development_genesis(), "council": members}), encoding="utf-8")
-        self.stage = stage
-        self.client: Client = stage.start_node("--chain", str(path), "--block-time", str(block_seconds))
+        self.environment = environment
+        self.client: Client = environment.start_node("--chain", str(path), "--block-time", str(block_seconds))
 
     def say(self, text: str) -> None:
         """Print a line of narration with the current block's number."""
@@ -50,7 +50,7 @@ class GovernanceDemo:
 
     def add(self, text: str, margin: str = "") -> None:
         """Print a line of narration with ``margin`` to its left."""
-        self.stage.printer.narrate(*text.split("\n"), margin=margin)
+        self.environment.printer.narrate(*text.split("\n"), margin=margin)
 
     def do(self, suri: str, args: Record) -> Outcome:
         """Have somebody sign a call. Raises `ScenarioFailed` where the chain refuses it."""
@@ -67,8 +67,8 @@ class GovernanceDemo:
 
     def until(self, what: str, happened: Callable[[], Any]) -> None:
         """Wait until something is true."""
-        with self.stage.printer.spinner(f"Waiting until {what} ..."):
-            self.stage.wait(what, lambda: bool(happened()))
+        with self.environment.printer.spinner(f"Waiting until {what} ..."):
+            self.environment.wait(what, lambda: bool(happened()))
 
     def referendum(self, number: int) -> dict[str, Any]:
         document: dict[str, Any] = self.client.call("governance_referendum", number)
@@ -85,85 +85,85 @@ def pallet_of(args: Record) -> str:
     return type(args).__module__.split(".pallets.")[1].split(".")[0]
 
 
-def play(stage: DemoEnvironment, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
+def play(environment: DemoEnvironment, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
     """Run the scenario and return its results. Raises `ScenarioFailed` unless the chain shows every step."""
-    forum = GovernanceDemo(stage, block_seconds)
-    stage.printer.narrate(
+    demo = GovernanceDemo(environment, block_seconds)
+    environment.printer.narrate(
         "Token holders govern this chain. Alice, Bob and Charlie are its first council. A block comes every "
-        f"{block_seconds:g} seconds, to keep votes short. {stage.url}/#/governance shows them."
+        f"{block_seconds:g} seconds, to keep votes short. {environment.url}/#/governance shows them."
     )
-    stage.lap("setup")
-    with forum.client:
-        return run_steps(forum)
+    environment.lap("setup")
+    with demo.client:
+        return run_steps(demo)
 
 
-def run_steps(forum: GovernanceDemo) -> dict[str, Any]:
+def run_steps(demo: GovernanceDemo) -> dict[str, Any]:
     """Run the scenario's five steps and return their results."""
-    stage = forum.stage
-    before = propose_lower_fees(forum)
-    stage.lap("proposal")
-    pay_for_work(forum)
-    stage.lap("payment")
-    number = vote_on_fees(forum)
-    rules = change_rules(forum)
-    stage.lap("rules")
-    after = see_fees_fall(forum, number, before)
-    stage.lap("vote")
+    environment = demo.environment
+    before = propose_lower_fees(demo)
+    environment.lap("proposal")
+    pay_for_work(demo)
+    environment.lap("payment")
+    number = vote_on_fees(demo)
+    rules = change_rules(demo)
+    environment.lap("rules")
+    after = see_fees_fall(demo, number, before)
+    environment.lap("vote")
     return {
         "fee": {"before": str(before), "after": str(after)},
-        "payment": forum.payment(),
+        "payment": demo.payment(),
         "rules": rules,
-        "referenda": [forum.referendum(referendum) for referendum in (number, number + 1)],
+        "referenda": [demo.referendum(referendum) for referendum in (number, number + 1)],
     }
 
 
-def transfer_fee(forum: GovernanceDemo) -> int:
+def transfer_fee(demo: GovernanceDemo) -> int:
     """Return the fee for a transfer of one token."""
-    return forum.do(SUBMITTER, balances.Transfer(account(PARTNER), TOKEN)).fee
+    return demo.do(SUBMITTER, balances.Transfer(account(PARTNER), TOKEN)).fee
 
 
-def propose_lower_fees(forum: GovernanceDemo) -> int:
+def propose_lower_fees(demo: GovernanceDemo) -> int:
     """Have Alice propose to halve the fees. Returns the fee of a transfer before that."""
-    forum.stage.printer.heading("1. A proposal")
-    fee = transfer_fee(forum)
-    deposit = forum.client.read(governance.FIGURES).proposal_deposit
-    forum.say(f"A transfer costs {show_amount(fee)}. Alice proposes to halve all fees:")
-    for change in forum.client.call("governance_preview", "0x" + encode(HALF).hex())["changes"]:
-        forum.add(f"{change['words']}: {change['shownBefore']} -> {change['shownAfter']}")
-    forum.do(ALICE, democracy.Propose(HALF, deposit))
-    forum.do(BOB, democracy.Back(0))
-    forum.say(f"Bob seconds it. Each deposits {show_amount(deposit)} until the referendum starts.")
+    demo.environment.printer.heading("1. A proposal")
+    fee = transfer_fee(demo)
+    deposit = demo.client.read(governance.FIGURES).proposal_deposit
+    demo.say(f"A transfer costs {show_amount(fee)}. Alice proposes to halve all fees:")
+    for change in demo.client.call("governance_preview", "0x" + encode(HALF).hex())["changes"]:
+        demo.add(f"{change['words']}: {change['shownBefore']} -> {change['shownAfter']}")
+    demo.do(ALICE, democracy.Propose(HALF, deposit))
+    demo.do(BOB, democracy.Back(0))
+    demo.say(f"Bob seconds it. Each deposits {show_amount(deposit)} until the referendum starts.")
     return fee
 
 
-def pay_for_work(forum: GovernanceDemo) -> None:
+def pay_for_work(demo: GovernanceDemo) -> None:
     """Have the council approve Dave's request for a treasury payment, and wait for its first part."""
-    forum.stage.printer.heading("2. A treasury payment")
-    forum.do(SUBMITTER, balances.Transfer(treasury.ACCOUNT, GIFT))
-    forum.say(f"Fees fund the treasury, so a new chain's is empty: the submitter donates {show_amount(GIFT)}.")
-    forum.do(PARTNER, payments.Ask(COURSE))
+    demo.environment.printer.heading("2. A treasury payment")
+    demo.do(SUBMITTER, balances.Transfer(treasury.ACCOUNT, GIFT))
+    demo.say(f"Fees fund the treasury, so a new chain's is empty: the submitter donates {show_amount(GIFT)}.")
+    demo.do(PARTNER, payments.Ask(COURSE))
     first, second = (show_amount(part.amount) for part in COURSE.parts)
-    forum.say(f"Dave requests {first} now and {second} later, for {COURSE.purpose}.")
-    forum.do(ALICE, council.Move(council.ApprovePayment(0)))
-    forum.do(BOB, council.Speak(0, True))
-    forum.say("Alice and Bob approve: three fifths of the council are enough.")
-    forum.until("the treasury pays out", lambda: int(forum.payment()["paid"]))
-    forum.say(f"The treasury has paid Dave {show_amount(int(forum.payment()['paid']))}.")
+    demo.say(f"Dave requests {first} now and {second} later, for {COURSE.purpose}.")
+    demo.do(ALICE, council.Move(council.ApprovePayment(0)))
+    demo.do(BOB, council.Speak(0, True))
+    demo.say("Alice and Bob approve: three fifths of the council are enough.")
+    demo.until("the treasury pays out", lambda: int(demo.payment()["paid"]))
+    demo.say(f"The treasury has paid Dave {show_amount(int(demo.payment()['paid']))}.")
 
 
-def vote_on_fees(forum: GovernanceDemo) -> int:
+def vote_on_fees(demo: GovernanceDemo) -> int:
     """Vote on the fee proposal. Returns the referendum's number."""
-    forum.stage.printer.heading("3. A referendum")
-    forum.until("the proposal is put to the vote", lambda: forum.client.read(democracy.RUNNING))
-    number: int = forum.client.read(democracy.RUNNING)[0]
-    forum.say(f"Alice's proposal is referendum {number}. A vote weighs the SOLV it locks, times its conviction.")
-    forum.all_do(
+    demo.environment.printer.heading("3. A referendum")
+    demo.until("the proposal is put to the vote", lambda: demo.client.read(democracy.RUNNING))
+    number: int = demo.client.read(democracy.RUNNING)[0]
+    demo.say(f"Alice's proposal is referendum {number}. A vote weighs the SOLV it locks, times its conviction.")
+    demo.all_do(
         (ALICE, democracy.Vote(number, True, 2, 400_000 * TOKEN)),
         (CHARLIE, democracy.Vote(number, True, 1, 300_000 * TOKEN)),
         (CHEAT, democracy.Vote(number, False, 1, 200_000 * TOKEN)),
     )
-    forum.say("Alice and Charlie are for it, Eve is against it:")
-    forum.add(draw_bar(forum.referendum(number)))
+    demo.say("Alice and Charlie are for it, Eve is against it:")
+    demo.add(draw_bar(demo.referendum(number)))
     return number
 
 
@@ -183,43 +183,41 @@ def draw_bar(vote: dict[str, Any]) -> str:
     return f"{''.join(letters)}  {share} yes\n{needed} is needed at a turnout of {turnout}."
 
 
-def change_rules(forum: GovernanceDemo) -> dict[str, int]:
+def change_rules(demo: GovernanceDemo) -> dict[str, int]:
     """Fast-track a referendum on the rehearsal runtime version, and wait for the upgrade."""
-    forum.stage.printer.heading("4. A runtime upgrade")
-    before = forum.client.read(system.RUNTIME_VERSION)
-    number = forum.client.call("governance_status")["referenda"]
+    demo.environment.printer.heading("4. A runtime upgrade")
+    before = demo.client.read(system.RUNTIME_VERSION)
+    number = demo.client.call("governance_status")["referenda"]
     decision = democracy.ScheduleRules(system.REHEARSAL, 0)
-    forum.do(ALICE, council.Move(council.PutToVote(decision, True)))
-    forum.do(CHARLIE, council.Speak(1, True))
-    forum.do(BOB, democracy.Vote(number, True, 1, 500_000 * TOKEN))
-    forum.say(
+    demo.do(ALICE, council.Move(council.PutToVote(decision, True)))
+    demo.do(CHARLIE, council.Speak(1, True))
+    demo.do(BOB, democracy.Vote(number, True, 1, 500_000 * TOKEN))
+    demo.say(
         f"Two thirds of the council fast-track a referendum on runtime version {system.REHEARSAL}. It changes "
         "nothing: test networks use it to rehearse an upgrade."
     )
-    forum.until(
-        "the vote ends and takes effect", lambda: forum.referendum(number)["status"] not in ("voting", "passed")
-    )
-    height = forum.client.read(system.UPGRADE).height
-    forum.say(f"It passes: the upgrade happens in block {height}. Until then, node operators can install the release.")
-    forum.until(f"block {height}", lambda: not forum.client.call("system_rules")["upgrades"])
-    forum.say("The rehearsed upgrade is enacted, and the chain continues.")
-    return {"before": before, "after": forum.client.read(system.RUNTIME_VERSION)}
+    demo.until("the vote ends and takes effect", lambda: demo.referendum(number)["status"] not in ("voting", "passed"))
+    height = demo.client.read(system.UPGRADE).height
+    demo.say(f"It passes: the upgrade happens in block {height}. Until then, node operators can install the release.")
+    demo.until(f"block {height}", lambda: not demo.client.call("system_rules")["upgrades"])
+    demo.say("The rehearsed upgrade is enacted, and the chain continues.")
+    return {"before": before, "after": demo.client.read(system.RUNTIME_VERSION)}
 
 
-def see_fees_fall(forum: GovernanceDemo, number: int, before: int) -> int:
+def see_fees_fall(demo: GovernanceDemo, number: int, before: int) -> int:
     """Wait until the vote is enacted and a transfer costs half, and return that fee."""
-    forum.stage.printer.heading("5. The lower fees take effect")
-    forum.until(f"the vote in referendum {number} ends", lambda: forum.referendum(number)["status"] != "voting")
-    if not forum.referendum(number)["carried"]:
+    demo.environment.printer.heading("5. The lower fees take effect")
+    demo.until(f"the vote in referendum {number} ends", lambda: demo.referendum(number)["status"] != "voting")
+    if not demo.referendum(number)["carried"]:
         raise ScenarioFailed(f"referendum {number} was not carried")
-    forum.say(f"Referendum {number} passes. The enactment delay gives opponents time to leave before it takes effect.")
-    forum.until("it takes effect", lambda: forum.referendum(number)["status"] != "passed")
-    after = transfer_fee(forum)
-    if forum.referendum(number)["status"] != "enacted" or 10 * after > 6 * before:
+    demo.say(f"Referendum {number} passes. The enactment delay gives opponents time to leave before it takes effect.")
+    demo.until("it takes effect", lambda: demo.referendum(number)["status"] != "passed")
+    after = transfer_fee(demo)
+    if demo.referendum(number)["status"] != "enacted" or 10 * after > 6 * before:
         raise ScenarioFailed(f"a transfer costs {show_amount(after)} after the vote, and {show_amount(before)} before")
-    forum.say(f"A transfer costs {show_amount(after)} instead of {show_amount(before)}.")
-    forum.until("the treasury has paid the rest", lambda: forum.payment()["status"] == "paid")
-    forum.say(f"Dave has received all {show_amount(int(forum.payment()['paid']))}.")
+    demo.say(f"A transfer costs {show_amount(after)} instead of {show_amount(before)}.")
+    demo.until("the treasury has paid the rest", lambda: demo.payment()["status"] == "paid")
+    demo.say(f"Dave has received all {show_amount(int(demo.payment()['paid']))}.")
     return after
 
 

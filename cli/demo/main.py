@@ -149,53 +149,51 @@ def run_scenario(
     from solvent.cli.demo.environment import DemoEnvironment
 
     with ChildProcesses(folder / "logs") as family:
-        stage = DemoEnvironment(folder, output, printer, family)
+        demo = DemoEnvironment(folder, output, printer, family)
         if story == VOTED:
-            document, place = run_governance_scenario(stage)
+            document, place = run_governance_scenario(demo)
         else:
             document, place = (
-                run_default_scenario(stage, steps)
-                if story == CHEATED
-                else run_misbehaviour_scenario(stage, story, steps)
+                run_default_scenario(demo, steps) if story == CHEATED else run_misbehaviour_scenario(demo, story, steps)
             )
         if document["tasks"]:
-            write_certificate(stage, bytes.fromhex(document["tasks"][-1]["id"].removeprefix("0x")))
-        stage.timings["total"] = time.monotonic() - stage.began
-        timings = {name: round(seconds, 2) for name, seconds in stage.timings.items()}
+            write_certificate(demo, bytes.fromhex(document["tasks"][-1]["id"].removeprefix("0x")))
+        demo.timings["total"] = time.monotonic() - demo.began
+        timings = {name: round(seconds, 2) for name, seconds in demo.timings.items()}
         document = {"ok": True, "story": story, **document, "timings": timings}
         if stay:
-            wait_for_visitor(printer, stage.url, place)
+            wait_for_visitor(printer, demo.url, place)
     if document["tasks"]:
-        document["certificate"] = check_certificate(stage, document["chain"]["genesis"])
+        document["certificate"] = check_certificate(demo, document["chain"]["genesis"])
     height = document["chain"]["height"]
-    printer.narrate("", f"Done in {stage.timings['total']:.0f} seconds, {height} blocks, every process stopped.")
+    printer.narrate("", f"Done in {demo.timings['total']:.0f} seconds, {height} blocks, every process stopped.")
     if kept:
         printer.narrate(f"Chain and logs are in {folder}")
     return document
 
 
-def write_certificate(stage: DemoEnvironment, name: bytes) -> None:
+def write_certificate(demo: DemoEnvironment, task_id: bytes) -> None:
     """Write a task's model with its certificate."""
     from solvent.ml.submitter.inputs.task_files import open_compiled
     from solvent.ml.submitter.outputs.results import fetch_trained
     from solvent.ml.training.saved_models.model_folder import write_model_folder
 
-    with Client(stage.url) as client:
-        trained = fetch_trained(client, name, open_compiled(stage.folder / "bundle"))
-        folder = stage.output / CERTIFIED
-        write_model_folder(client, name, trained.state, trained.bundle, folder, discards_earlier=True)
+    with Client(demo.url) as client:
+        trained = fetch_trained(client, task_id, open_compiled(demo.folder / "bundle"))
+        folder = demo.output / CERTIFIED
+        write_model_folder(client, task_id, trained.state, trained.bundle, folder, discards_earlier=True)
 
 
-def check_certificate(stage: DemoEnvironment, genesis: str) -> dict[str, Any]:
+def check_certificate(demo: DemoEnvironment, genesis: str) -> dict[str, Any]:
     """Verify the certificate as `solvent verify` does, print the result, and return it as JSON."""
     from solvent.certificates import verify_folder
     from solvent.cli import verify
 
-    folder = stage.output / CERTIFIED
+    folder = demo.output / CERTIFIED
     verified = verify_folder(folder, bytes.fromhex(genesis.removeprefix("0x")))
-    stage.printer.heading("The certificate, verified with the chain stopped")
+    demo.printer.heading("The certificate, verified with the chain stopped")
     command = f"solvent verify {quote(str(folder))} --genesis {genesis}"
-    stage.printer.say(f"$ {command}", *verify.format_findings(verified.findings))
+    demo.printer.say(f"$ {command}", *verify.format_findings(verified.findings))
     return {"folder": str(folder), **verify.build_document(verified)}
 
 
@@ -209,53 +207,53 @@ def wait_for_visitor(printer: Printer, url: str, place: str) -> None:
             time.sleep(3600)
 
 
-def run_default_scenario(stage: DemoEnvironment, steps: int) -> tuple[dict[str, Any], str]:
+def run_default_scenario(demo: DemoEnvironment, steps: int) -> tuple[dict[str, Any], str]:
     """Run the default scenario. Returns the JSON document's members and the explorer page to open."""
     from solvent.cli.demo.default_scenario import follow_honest_task, make_terms, run_cheated_task, submit
     from solvent.cli.demo.misbehaviour_scenarios import HONEST_SOLVER, HONEST_VERIFIER, WATCHER
 
-    client, bundle = prepare(stage, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
-    stage.printer.narrate("A solver, a verifier and a whistleblower are running.")
-    stage.printer.heading("1. An honest task")
+    client, bundle = prepare(demo, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
+    demo.printer.narrate("A solver, a verifier and a whistleblower are running.")
+    demo.printer.heading("1. An honest task")
     name, spec, estimate = submit(client, bundle, make_terms(bundle, audits=3))
-    stage.printer.narrate(
+    demo.printer.narrate(
         f"{spec.steps} steps of {spec.data.batch_size} images: {estimate.gas:,} gas, "
         f"{show_amount(estimate.escrow, 'up')} in escrow, at most {show_amount(estimate.solver_fee, 'up')} of it for "
         f"the solver and {show_amount(estimate.verifier_fee, 'up')} for the verifier."
     )
-    first = follow_honest_task(stage, client, bundle, name)
-    stage.lap("honest_task")
-    show_finished_task(stage, first)
-    stage.printer.heading("2. A solver that cheats")
-    second, record = run_cheated_task(stage, client, bundle)
-    stage.lap("cheated_task")
-    show_dispute(stage, record)
-    show_finished_task(stage, second)
-    return build_document(stage, client, (first, second), record), f"dispute/{record.number}"
+    first = follow_honest_task(demo, client, bundle, name)
+    demo.lap("honest_task")
+    show_finished_task(demo, first)
+    demo.printer.heading("2. A solver that cheats")
+    second, record = run_cheated_task(demo, client, bundle)
+    demo.lap("cheated_task")
+    show_dispute(demo, record)
+    show_finished_task(demo, second)
+    return build_document(demo, client, (first, second), record), f"dispute/{record.number}"
 
 
-def run_misbehaviour_scenario(stage: DemoEnvironment, story: str, steps: int) -> tuple[dict[str, Any], str]:
+def run_misbehaviour_scenario(demo: DemoEnvironment, story: str, steps: int) -> tuple[dict[str, Any], str]:
     """Run a single-task scenario. Returns the JSON document's members and the explorer page to open."""
     from solvent.cli.demo.misbehaviour_scenarios import SCENARIOS, node_options, play
 
-    tale = SCENARIOS[story]
-    client, bundle = prepare(stage, steps, tale.cast, node_options(stage.folder, tale))
-    act, chronicle = play(stage, client, bundle, tale)
-    stage.lap("task")
-    record = choose_dispute(read_disputes(client, act.name))
+    scenario = SCENARIOS[story]
+    client, bundle = prepare(demo, steps, scenario.cast, node_options(demo.folder, scenario))
+    finished, chronicle = play(demo, client, bundle, scenario)
+    demo.lap("task")
+    record = choose_dispute(read_disputes(client, finished.name))
     if record is not None:
-        show_dispute(stage, record)
-    show_finished_task(stage, act)
-    document = build_document(stage, client, (act,), record)
-    return {**document, "events": chronicle.entries}, f"task/0x{act.name.hex()}"
+        show_dispute(demo, record)
+    show_finished_task(demo, finished)
+    document = build_document(demo, client, (finished,), record)
+    return {**document, "events": chronicle.entries}, f"task/0x{finished.name.hex()}"
 
 
-def run_governance_scenario(stage: DemoEnvironment) -> tuple[dict[str, Any], str]:
+def run_governance_scenario(demo: DemoEnvironment) -> tuple[dict[str, Any], str]:
     """Run the governance scenario. Returns the JSON document's members and the explorer page to open."""
     from solvent.cli.demo.governance_scenario import play
 
-    told = play(stage)
-    with Client(stage.url) as client:
+    told = play(demo)
+    with Client(demo.url) as client:
         return {"tasks": [], "dispute": None, "whistleblower": [], **told, "chain": read_chain(client)}, "governance"
 
 
@@ -272,67 +270,62 @@ def choose_dispute(records: Sequence[DisputeRecord]) -> DisputeRecord | None:
 
 
 def prepare(
-    stage: DemoEnvironment, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()
+    demo: DemoEnvironment, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()
 ) -> tuple[Client, Any]:
     """Start the chain with ``options`` and the initial workers, while the model is compiled."""
     from solvent.ml.submitter.inputs.task_files import capture
 
-    status = stage.printer.spinner("Starting a chain and its workers, compiling the model ...")
+    status = demo.printer.spinner("Starting a chain and its workers, compiling the model ...")
     with status, ThreadPoolExecutor(1) as pool:
-        captured = pool.submit(capture, EXAMPLE, stage.folder / "bundle", steps, BATCH_SIZE)
-        client = stage.start_node(*options)
+        captured = pool.submit(capture, EXAMPLE, demo.folder / "bundle", steps, BATCH_SIZE)
+        client = demo.start_node(*options)
         started = [
-            (member, stage.start_worker(member.name, member.role, member.suri, *member.options)) for member in cast
+            (member, demo.start_worker(member.name, member.role, member.suri, *member.options)) for member in cast
         ]
         for actor, child in started:
             if actor.role != "whistleblower":
-                stage.wait_for_worker(client, actor.suri, actor.role, child)
+                demo.wait_for_worker(client, actor.suri, actor.role, child)
         bundle = captured.result()
-    stage.printer.narrate(f"A development chain is running at {stage.url}")
-    stage.lap("setup")
+    demo.printer.narrate(f"A development chain is running at {demo.url}")
+    demo.lap("setup")
     return client, bundle
 
 
-def show_finished_task(stage: DemoEnvironment, act: FinishedTask) -> None:
+def show_finished_task(demo: DemoEnvironment, finished: FinishedTask) -> None:
     """Print how a task ended."""
     from solvent.cli.demo.default_scenario import findings
     from solvent.cli.demo.environment import NAMES
 
-    for audit in act.board.audits:
-        what = f"segments {list(audit.segments)} of {NAMES[act.task.solver]}'s proof"
-        stage.printer.narrate(f"{NAMES[audit.verifier]} replayed {what}: {audit.status}.")
-    for finding in findings(stage, act.name):
+    for audit in finished.board.audits:
+        what = f"segments {list(audit.segments)} of {NAMES[finished.task.solver]}'s proof"
+        demo.printer.narrate(f"{NAMES[audit.verifier]} replayed {what}: {audit.status}.")
+    for finding in findings(demo, finished.name):
         word = "all match" if finding["confirmed"] else f"segments {finding['wrong']} differ"
-        stage.printer.narrate(f"The whistleblower replayed segments {finding['segments']}: {word}.")
-    print_payments(act.task, NAMES, stage.printer)
-    details = f"after {act.task.spec.steps} steps; model: {act.model}, state root 0x{act.task.final_root.hex()[:16]}…"
-    stage.printer.narrate(
-        (
-            "Test accuracy ",
-            Styled(f"{act.accuracy:.1%}", "bold"),
-            f" {details}",
-        )
-    )
+        demo.printer.narrate(f"The whistleblower replayed segments {finding['segments']}: {word}.")
+    print_payments(finished.task, NAMES, demo.printer)
+    short_root = finished.task.final_root.hex()[:16]
+    details = f"after {finished.task.spec.steps} steps; model: {finished.model}, state root 0x{short_root}…"
+    demo.printer.narrate(("Test accuracy ", Styled(f"{finished.accuracy:.1%}", "bold"), f" {details}"))
 
 
-def show_dispute(stage: DemoEnvironment, record: DisputeRecord) -> None:
+def show_dispute(demo: DemoEnvironment, record: DisputeRecord) -> None:
     """Print a dispute's moves and the scalar operation that decided it."""
     from solvent.cli.demo.environment import NAMES
 
     assert record.verdict is not None
     defender, challenger = NAMES[record.dispute.defender], NAMES[record.dispute.challenger]
     sizes = " > ".join(f"{step.level} {step.leaf} of {step.width}" for step in record.verdict.trail)
-    stage.printer.narrate(
+    demo.printer.narrate(
         f"{challenger} disputes the state after segment {record.dispute.segment}. The interactive fraud proof:"
     )
-    print_moves(stage.printer, record, NAMES)
-    stage.printer.narrate(f"Bisection: {sizes}")
-    print_leaf(stage.printer, record.verdict.evidence, (defender, challenger))
+    print_moves(demo.printer, record, NAMES)
+    demo.printer.narrate(f"Bisection: {sizes}")
+    print_leaf(demo.printer, record.verdict.evidence, (defender, challenger))
     if record.loser == record.dispute.defender:
         outcome = f"{challenger}, who receives {show_amount(record.reward)}; {defender} lost its stake"
     else:
         outcome = f"{defender}, who receives the bond of {show_amount(record.dispute.bond)}; the claim stands"
-    stage.printer.narrate(f"The chain decided for {outcome}, and an honest solver was paid for the task.")
+    demo.printer.narrate(f"The chain decided for {outcome}, and an honest solver was paid for the task.")
 
 
 def read_chain(client: Client) -> dict[str, Any]:
@@ -346,20 +339,24 @@ def read_chain(client: Client) -> dict[str, Any]:
 
 
 def build_document(
-    stage: DemoEnvironment, client: Client, acts: tuple[FinishedTask, ...], record: DisputeRecord | None
+    demo: DemoEnvironment, client: Client, finished_tasks: tuple[FinishedTask, ...], record: DisputeRecord | None
 ) -> dict[str, Any]:
     """Return the JSON members that every scenario has. ``dispute`` is null if nothing was disputed."""
     from solvent.cli.demo.default_scenario import findings
     from solvent.cli.demo.environment import NAMES
 
-    slashes = [slash for act in acts for slash in act.task.slashes]
+    slashes = [slash for finished in finished_tasks for slash in finished.task.slashes]
     return {
         "tasks": [
-            {**task_document(act.name, act.task, NAMES), "accuracy": act.accuracy, "model": str(act.model)}
-            for act in acts
+            {
+                **task_document(finished.name, finished.task, NAMES),
+                "accuracy": finished.accuracy,
+                "model": str(finished.model),
+            }
+            for finished in finished_tasks
         ],
         "dispute": None if record is None else dispute_document(record, slashes, NAMES),
-        "whistleblower": [finding for act in acts for finding in findings(stage, act.name)],
+        "whistleblower": [finding for finished in finished_tasks for finding in findings(demo, finished.name)],
         "chain": read_chain(client),
     }
 

@@ -152,24 +152,28 @@ SCENARIOS = {
 }
 
 
-def write_genesis(folder: Path, tale: Scenario) -> Path:
+def write_genesis(folder: Path, scenario: Scenario) -> Path:
     """Write the chain's genesis file."""
     path = folder / "genesis.json"
-    path.write_text(canonical_json({**development_genesis(), "parameters": tale.parameters}), encoding="utf-8")
+    path.write_text(canonical_json({**development_genesis(), "parameters": scenario.parameters}), encoding="utf-8")
     return path
 
 
-def node_options(folder: Path, tale: Scenario) -> tuple[str, ...]:
+def node_options(folder: Path, scenario: Scenario) -> tuple[str, ...]:
     """Return the options that start a scenario's chain."""
-    return ("--chain", str(write_genesis(folder, tale)), *(("--holder", tale.holder) if tale.holder else ()))
+    return (
+        "--chain",
+        str(write_genesis(folder, scenario)),
+        *(("--holder", scenario.holder) if scenario.holder else ()),
+    )
 
 
 class TimelineNarrator:
     """Narrates a task's timeline as it grows. Mutable."""
 
-    def __init__(self, stage: DemoEnvironment, client: Client, task: bytes) -> None:
+    def __init__(self, demo: DemoEnvironment, client: Client, task: bytes) -> None:
         self.entries: list[dict[str, Any]] = []
-        self._stage = stage
+        self._stage = demo
         self._client = client
         self._task = task
 
@@ -222,28 +226,28 @@ def format_range(values: list[Any]) -> str:
 
 
 def play(
-    stage: DemoEnvironment, client: Client, bundle: Bundle, tale: Scenario
+    demo: DemoEnvironment, client: Client, bundle: Bundle, scenario: Scenario
 ) -> tuple[FinishedTask, TimelineNarrator]:
     """Run a scenario to its end. Raises `ScenarioFailed` unless the chain shows all of its required events."""
-    stage.printer.narrate(tale.opening)
+    demo.printer.narrate(scenario.opening)
     fill_pot(client)
-    if tale.holder:
-        stage.wait("a holder registers", lambda: client.read(blobs.HOLDERS, account(tale.holder)) is not None)
-    name, _, _ = submit(client, bundle, make_terms(bundle, audits=1024, precision=tale.precision))
-    chronicle = TimelineNarrator(stage, client, name)
+    if scenario.holder:
+        demo.wait("a holder registers", lambda: client.read(blobs.HOLDERS, account(scenario.holder)) is not None)
+    name, _, _ = submit(client, bundle, make_terms(bundle, audits=1024, precision=scenario.precision))
+    chronicle = TimelineNarrator(demo, client, name)
 
     def on_change(snapshot: Snapshot) -> None:
         chronicle.go_on()
-        for actor in tale.later:
-            if actor.name not in stage.family.children and is_taken(tale.cast, actor.role, snapshot):
-                stage.start_worker(actor.name, actor.role, actor.suri, *actor.options)
+        for actor in scenario.later:
+            if actor.name not in demo.family.children and is_taken(scenario.cast, actor.role, snapshot):
+                demo.start_worker(actor.name, actor.role, actor.suri, *actor.options)
 
-    task = watch(stage, client, name, "task", on_change)
+    task = watch(demo, client, name, "task", on_change)
     chronicle.go_on()
-    for event, fields in tale.wanted:
+    for event, fields in scenario.wanted:
         if not chronicle.holds(event, fields):
             raise ScenarioFailed(f"the task settled without {event} {json.dumps(dict(fields))}")
-    return finish(stage, client, bundle, name, task, "model.safetensors"), chronicle
+    return finish(demo, client, bundle, name, task, "model.safetensors"), chronicle
 
 
 def fill_pot(client: Client) -> None:

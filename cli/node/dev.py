@@ -122,11 +122,11 @@ def command(
     run_development(load_chain(chain), base_path, temporary, quiet, serving, options["block_time"], threads)
 
 
-def start_workers(family: ChildProcesses, folder: Path, url: str, log_format: str, threads: int) -> None:
+def start_workers(children: ChildProcesses, folder: Path, url: str, log_format: str, threads: int) -> None:
     """Start one worker of each role. They work one after another, so each may use all ``threads``."""
     shared = ["--threads", str(threads), "--log-format", log_format]
     for role in WORKERS:
-        family.start(role, *worker_arguments(folder, role, url), *shared)
+        children.start(role, *worker_arguments(folder, role, url), *shared)
 
 
 def run_development(
@@ -144,7 +144,7 @@ def run_development(
     if serving.faucet is None and genesis.get("preset") == "dev":
         serving = replace(serving, faucet=DEVELOPMENT_SECRETS["faucet"])
     configure_logging(serving.log_format)
-    with base_path_of(base_path, temporary, str(genesis["id"])) as folder, ChildProcesses(None) as family:
+    with base_path_of(base_path, temporary, str(genesis["id"])) as folder, ChildProcesses(None) as children:
         try:
             require_development_genesis(genesis)
             validate_startable(genesis)
@@ -156,9 +156,9 @@ def run_development(
                 print_welcome(node, folder)
                 if workers:
                     url = local_url(serving.rpc_interface, node.rpc_port)
-                    start_workers(family, folder, url, serving.log_format, threads)
+                    start_workers(children, folder, url, serving.log_format, threads)
 
-            run_node(node, start, family.stop_all)
+            run_node(node, start, children.stop_all)
         except (SolventError, OSError) as error:
             fail(str(error))
         say("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")

@@ -333,19 +333,19 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
     previous = {number: signal.signal(number, _interrupt_once) for number in get_stop_signals()}
     clients = {member.name: Client(member.url, patience=0.0) for member in members}
     try:
-        with ChildProcesses(folder / "logs") as family, ExitStack() as stack:
-            stack.callback(_stop_workers, family)
+        with ChildProcesses(folder / "logs") as children, ExitStack() as stack:
+            stack.callback(_stop_workers, children)
             for member in members:
-                family.start(member.name, *arguments_of(folder, member, members))
+                children.start(member.name, *arguments_of(folder, member, members))
             say(f"Starting {len(members)} nodes; their logs are in {folder / 'logs'} ...")
-            _wait_until_all_answer(clients, family)
+            _wait_until_all_answer(clients, children)
             _require_own(clients, members)
             if workers:
                 for number, role in enumerate(WORKERS):
-                    family.start(role, *worker_arguments(folder, role, members[number % len(members)].url))
+                    children.start(role, *worker_arguments(folder, role, members[number % len(members)].url))
             _welcome(folder, members[-1], Invitation(members[-1].url, clients[FULL].genesis_hash()), workers)
             while not INTERRUPTED.is_set():
-                _fail_if_any_died(family)
+                _fail_if_any_died(children)
                 say(f"{time.strftime('%H:%M:%S')}  {describe(clients)}")
                 time.sleep(STATUS_SECONDS)
     except KeyboardInterrupt:
@@ -364,13 +364,13 @@ def _interrupt_once(number: int, frame: FrameType | None) -> None:
     interrupt(number, frame)
 
 
-def _stop_workers(family: ChildProcesses) -> None:
+def _stop_workers(children: ChildProcesses) -> None:
     """Stop the workers while the nodes still make blocks, so that they can leave the draw."""
-    roles = WORKERS.keys() & family.children.keys()
+    roles = WORKERS.keys() & children.children.keys()
     for role in roles:
-        family.children[role].signal(signal.SIGTERM)
+        children.children[role].signal(signal.SIGTERM)
     for role in roles:
-        family.stop(role, LEAVE_SECONDS)
+        children.stop(role, LEAVE_SECONDS)
 
 
 def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) -> None:
@@ -389,17 +389,17 @@ def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) 
     say("Ctrl-C stops everything.", "")
 
 
-def _fail_if_any_died(family: ChildProcesses) -> None:
-    for child in family.dead():
-        family.stop_all()
+def _fail_if_any_died(children: ChildProcesses) -> None:
+    for child in children.dead():
+        children.stop_all()
         fail(f"{child.name} exited unexpectedly:\n{child.tail()}")
 
 
-def _wait_until_all_answer(clients: dict[str, Client], family: ChildProcesses) -> None:
+def _wait_until_all_answer(clients: dict[str, Client], children: ChildProcesses) -> None:
     deadline = time.monotonic() + START_SECONDS
     waiting = dict(clients)
     while waiting:
-        _fail_if_any_died(family)
+        _fail_if_any_died(children)
         if time.monotonic() > deadline:
             fail(f"{', '.join(waiting)} did not start within {START_SECONDS:.0f} seconds")
         for name, client in list(waiting.items()):

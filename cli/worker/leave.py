@@ -22,12 +22,12 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
 
     Call it again later to finish.
     """
-    for standing in read_eligibilities(client, account):
-        worker = standing.worker
-        role = standing.worker.role
-        if any(chunk.release <= standing.clock for chunk in standing.leaving):
+    for eligibility in read_eligibilities(client, account):
+        worker = eligibility.worker
+        role = eligibility.worker.role
+        if any(chunk.release <= eligibility.clock for chunk in eligibility.leaving):
             yield from _call(client, seed, workers.Withdraw(role), f"withdrew the unbonded part of the {role}'s bond")
-        if worker.bond and (worker.capacity or standing.is_paused):
+        if worker.bond and (worker.capacity or eligibility.is_paused):
             yield from _call(client, seed, workers.SetAsk(role, worker.price, 0), f"the {role} takes no more tasks")
         if worker.jobs:
             count = len(worker.jobs)
@@ -37,11 +37,11 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
             )
         elif worker.bond:
             yield from _call(client, seed, workers.Unbond(role, worker.bond), f"unbonded the {role}'s bond")
-    for standing in read_eligibilities(client, account):
-        for chunk in standing.leaving:
-            if chunk.release > standing.clock:
+    for eligibility in read_eligibilities(client, account):
+        for chunk in eligibility.leaving:
+            if chunk.release > eligibility.clock:
                 yield (
-                    f"{format_amount(chunk.amount)} can be withdrawn from {free_at(standing, chunk)}: "
+                    f"{format_amount(chunk.amount)} can be withdrawn from {free_at(eligibility, chunk)}: "
                     "run `solvent worker leave` again then"
                 )
 

@@ -18,9 +18,9 @@ from solvent.runtime.pallets import balances, system, workers
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 
 
-def free_at(standing: Eligibility, chunk: Chunk) -> str:
+def free_at(eligibility: Eligibility, chunk: Chunk) -> str:
     """Return when a bond can be withdrawn, as a local date."""
-    seconds = standing.free_after(chunk)
+    seconds = eligibility.free_after(chunk)
     return "now" if not seconds else datetime.fromtimestamp(time.time() + seconds).strftime("%Y-%m-%d %H:%M")
 
 
@@ -50,10 +50,10 @@ def _kept(takings: dict[str, str] | None) -> str | None:
     return None if takings is None else str(int(takings["earned"]) - int(takings["slashed"]) - int(takings["fees"]))
 
 
-def _find_shortage(client: Client, account: bytes, standings: list[Eligibility]) -> str | None:
+def _find_shortage(client: Client, account: bytes, eligibilities: list[Eligibility]) -> str | None:
     """Describe the balance that is missing to register or to continue, if any."""
     try:
-        if standings:
+        if eligibilities:
             require_balance(client, account)
         else:
             require_balance(client, account, client.read(system.PARAMETERS).market.minimum_bond, "the minimum --bond")
@@ -73,34 +73,34 @@ def _find_pause(worker: Worker, processes: Sequence[dict[str, Any]]) -> str:
 def status_document(client: Client, account: bytes, processes: Sequence[dict[str, Any]] = ()) -> dict[str, Any]:
     """Return a worker's status as JSON. ``processes`` are those of `read_processes`."""
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
-    told, standings = _ask_node(client, account), read_eligibilities(client, account)
+    told, eligibilities = _ask_node(client, account), read_eligibilities(client, account)
     reasons = {role["role"]: {entry["reason"]: entry["tasks"] for entry in role["passedBy"]} for role in told["roles"]}
     return {
         "account": to_ss58(account),
         "free": str(free),
-        "shortage": _find_shortage(client, account, standings),
+        "shortage": _find_shortage(client, account, eligibilities),
         "earned": {name: _kept(told[name]) for name in ("today", "week")},
         "processes": list(processes),
         "fines": list_fines(client, account, processes),
         "roles": [
             {
-                "role": standing.worker.role,
-                "bond": str(standing.worker.bond),
-                "locked": str(standing.worker.locked),
-                "price": str(standing.worker.price),
-                "capacity": standing.worker.capacity,
-                "paused": standing.is_paused,
-                "maxStake": None if standing.maximum_stake is None else str(standing.maximum_stake),
-                "privateTasks": standing.takes_private,
-                "standing": not standing.obstacle(),
-                "obstacle": _find_pause(standing.worker, processes) or standing.obstacle() or None,
-                "jobs": ["0x" + job.hex() for job in standing.worker.jobs],
-                "passedBy": reasons.get(standing.worker.role, {}),
+                "role": eligibility.worker.role,
+                "bond": str(eligibility.worker.bond),
+                "locked": str(eligibility.worker.locked),
+                "price": str(eligibility.worker.price),
+                "capacity": eligibility.worker.capacity,
+                "paused": eligibility.is_paused,
+                "maxStake": None if eligibility.maximum_stake is None else str(eligibility.maximum_stake),
+                "privateTasks": eligibility.takes_private,
+                "standing": not eligibility.obstacle(),
+                "obstacle": _find_pause(eligibility.worker, processes) or eligibility.obstacle() or None,
+                "jobs": ["0x" + job.hex() for job in eligibility.worker.jobs],
+                "passedBy": reasons.get(eligibility.worker.role, {}),
                 "leaving": [
-                    {"amount": str(chunk.amount), "free": free_at(standing, chunk)} for chunk in standing.leaving
+                    {"amount": str(chunk.amount), "free": free_at(eligibility, chunk)} for chunk in eligibility.leaving
                 ],
             }
-            for standing in standings
+            for eligibility in eligibilities
         ],
     }
 

@@ -62,10 +62,10 @@ class Corrupt(SolverStrategy):
     step: int | None = None
     value: int | None = None
 
-    def training_runner(self, materials: TaskInputs) -> StepRunner:
-        steps = materials.spec.steps
+    def training_runner(self, task_inputs: TaskInputs) -> StepRunner:
+        steps = task_inputs.spec.steps
         step = self.step if self.step is not None else min(steps - 1, steps // 2 + steps // 8)
-        return FaultyRunner(materials.trainer, materials.spec.first_step + step, self.value)
+        return FaultyRunner(task_inputs.trainer, task_inputs.spec.first_step + step, self.value)
 
 
 class MiscountingRunner(FaultyRunner):
@@ -91,14 +91,14 @@ class MiscountingRunner(FaultyRunner):
 class FalseStart(SolverStrategy):
     """Gets one multiplication of the initial state wrong, for example in a merge, and trains from there."""
 
-    def prepare(self, session: Session, materials: TaskInputs) -> None:
-        first = materials.spec.first_step
-        if first not in materials.store.roots():
-            job = segment_job(materials.spec, (), 0)
-            materials.store.save(first, replay(self.runner(materials, 0), job, materials.start()))
+    def prepare(self, session: Session, task_inputs: TaskInputs) -> None:
+        first = task_inputs.spec.first_step
+        if first not in task_inputs.store.roots():
+            job = segment_job(task_inputs.spec, (), 0)
+            task_inputs.store.save(first, replay(self.runner(task_inputs, 0), job, task_inputs.start()))
 
-    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
-        return materials.trainer if segment else MiscountingRunner(materials.initializer)
+    def runner(self, task_inputs: TaskInputs, segment: int) -> StepRunner:
+        return task_inputs.trainer if segment else MiscountingRunner(task_inputs.initializer)
 
 
 # --- other inputs
@@ -113,13 +113,13 @@ class Misled(SolverStrategy):
 
     mislead: Mislead
 
-    def training_runner(self, materials: TaskInputs) -> StepRunner:
-        runner = self.mislead(materials).trainer
-        runner.inputs = materials.inputs
+    def training_runner(self, task_inputs: TaskInputs) -> StepRunner:
+        runner = self.mislead(task_inputs).trainer
+        runner.inputs = task_inputs.inputs
         return runner
 
-    def tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
-        return MisreadingTracer(self.runner(materials, segment), job, start, self.mislead(materials).inputs.scalars)
+    def tracer(self, task_inputs: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
+        return MisreadingTracer(self.runner(task_inputs, segment), job, start, self.mislead(task_inputs).inputs.scalars)
 
 
 class MisreadingTracer(ExecutorTracer):
@@ -135,18 +135,18 @@ class MisreadingTracer(ExecutorTracer):
         return super().load(step, address)
 
 
-def reorder(materials: TaskInputs) -> TaskInputs:
+def reorder(task_inputs: TaskInputs) -> TaskInputs:
     """Return the materials with the samples in another order."""
-    data = replace(materials.spec.data, order_seed=hash_tagged(b"solvent:cheat", materials.task))
-    return dataclasses.replace(materials, spec=replace(materials.spec, data=data))
+    data = replace(task_inputs.spec.data, order_seed=hash_tagged(b"solvent:cheat", task_inputs.task))
+    return dataclasses.replace(task_inputs, spec=replace(task_inputs.spec, data=data))
 
 
-def change_rate(materials: TaskInputs, factor: float, only_once: bool = False) -> TaskInputs:
+def change_rate(task_inputs: TaskInputs, factor: float, only_once: bool = False) -> TaskInputs:
     """Scale the learning rate, which is the first step scalar, in all steps or only in the middle one."""
-    table = materials.inputs.scalars.copy()
-    middle = materials.spec.steps // 2
+    table = task_inputs.inputs.scalars.copy()
+    middle = task_inputs.spec.steps // 2
     table[slice(middle, middle + 1) if only_once else slice(None), :1] *= np.float32(factor)
-    return dataclasses.replace(materials, inputs=Inputs(materials.inputs.fields, table))
+    return dataclasses.replace(task_inputs, inputs=Inputs(task_inputs.inputs.fields, table))
 
 
 # --- invented checkpoints
@@ -161,25 +161,25 @@ class Forger(SolverStrategy):
 
     path: Path
 
-    def prepare(self, session: Session, materials: TaskInputs) -> None:
-        steps, known = checkpoint_steps(materials.spec), materials.store.roots()
-        for step, state in zip(steps, self.path(session, materials), strict=False):
+    def prepare(self, session: Session, task_inputs: TaskInputs) -> None:
+        steps, known = checkpoint_steps(task_inputs.spec), task_inputs.store.roots()
+        for step, state in zip(steps, self.path(session, task_inputs), strict=False):
             if step not in known:
-                materials.store.save(step, state)
+                task_inputs.store.save(step, state)
 
-    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
-        return EndingRunner(materials.runner(segment), materials.store, ends_after=1 if segment else 0)
+    def runner(self, task_inputs: TaskInputs, segment: int) -> StepRunner:
+        return EndingRunner(task_inputs.runner(segment), task_inputs.store, ends_after=1 if segment else 0)
 
 
 @dataclass(frozen=True)
 class Understated(Forger):
     """Claims that the first segment of a tolerant task barely moved the state."""
 
-    def magnitudes(self, materials: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
+    def magnitudes(self, task_inputs: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
         return (HARDLY, *moved[1:])
 
-    def measurement(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
-        return MisstatingTracer(ruler, job, state, magnitude)
+    def measurement(self, magnitude_meter: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+        return MisstatingTracer(magnitude_meter, job, state, magnitude)
 
 
 class EndingRunner(StepRunner):
@@ -231,75 +231,75 @@ def jumping_states(
         yield state
 
 
-def train_segment(materials: TaskInputs, state: Tensors, segment: int) -> Tensors:
+def train_segment(task_inputs: TaskInputs, state: Tensors, segment: int) -> Tensors:
     """Train one segment honestly, from any state."""
-    return replay(materials.trainer, segment_job(materials.spec, (PADDING[0],) * (segment + 1), segment), state)
+    return replay(task_inputs.trainer, segment_job(task_inputs.spec, (PADDING[0],) * (segment + 1), segment), state)
 
 
-def steal(session: Session, materials: TaskInputs) -> list[Tensors]:
+def steal(session: Session, task_inputs: TaskInputs) -> list[Tensors]:
     """Fetch the checkpoints of the latest settled task with the same program. Raises `NothingToSteal`."""
     listed = session.chain.items(tasks.TASKS)
     candidates = [(task.since, name, task) for name, task in listed if task.status == SETTLED]
-    candidates = [candidate for candidate in candidates if candidate[2].spec.program == materials.spec.program]
+    candidates = [candidate for candidate in candidates if candidate[2].spec.program == task_inputs.spec.program]
     if not candidates:
         raise NothingToSteal("no settled task has run this program, so there is no model to steal")
     _, name, task = max(candidates, key=lambda candidate: candidate[:2])
     proof = session.chain.read(proofs.PROOFS, name)
     manifest = fetch_manifest(session.chain, proof.manifest, name, task.spec, proof.checkpoints)
-    return [fetch_state(session.chain, state, materials.layout, materials.find) for state in manifest.states]
+    return [fetch_state(session.chain, state, task_inputs.layout, task_inputs.find) for state in manifest.states]
 
 
-def _segments(materials: TaskInputs) -> int:
+def _segments(task_inputs: TaskInputs) -> int:
     """Count the training segments."""
-    return len(checkpoint_steps(materials.spec)) - 1
+    return len(checkpoint_steps(task_inputs.spec)) - 1
 
 
-def stay(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
+def stay(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Repeat the initial state at every checkpoint."""
-    start = initial_state(materials)
-    for _ in checkpoint_steps(materials.spec):
+    start = initial_state(task_inputs)
+    for _ in checkpoint_steps(task_inputs.spec):
         yield start
 
 
-def jump(session: Session, materials: TaskInputs, every: int = 0) -> Iterator[Tensors]:
+def jump(session: Session, task_inputs: TaskInputs, every: int = 0) -> Iterator[Tensors]:
     """Jump towards a stolen model, training one in ``every`` segments."""
-    final, segments = steal(session, materials)[-1], _segments(materials)
+    final, segments = steal(session, task_inputs)[-1], _segments(task_inputs)
     honest = range(1, segments, every) if every else ()
-    yield from jumping_states(initial_state(materials), final, segments, honest, partial(train_segment, materials))
+    yield from jumping_states(initial_state(task_inputs), final, segments, honest, partial(train_segment, task_inputs))
 
 
-def creep(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
+def creep(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Move towards a stolen model in tiny steps, then jump to it in the last segment."""
-    start, final = initial_state(materials), steal(session, materials)[-1]
-    for segment in range(_segments(materials)):
+    start, final = initial_state(task_inputs), steal(session, task_inputs)[-1]
+    for segment in range(_segments(task_inputs)):
         yield move(start, final, segment * CREEP)
     yield final
 
 
-def repeat(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
+def repeat(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Copy another task's checkpoints, repeating the last one if that task was shorter."""
-    states = steal(session, materials)
-    for number in range(_segments(materials) + 1):
+    states = steal(session, task_inputs)
+    for number in range(_segments(task_inputs) + 1):
         yield states[min(number, len(states) - 1)]
 
 
-def start_elsewhere(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
+def start_elsewhere(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Start from the weights of another seed or, for a continued task, from half of what its base learned."""
-    if materials.init_program is None:
-        start = initial_state(materials)
+    if task_inputs.init_program is None:
+        start = initial_state(task_inputs)
         yield move(start, {name: np.zeros_like(array) for name, array in start.items()}, 0.5)
         return
-    spec = replace(materials.spec, seed=materials.spec.seed ^ 1)
-    yield initial_state(dataclasses.replace(materials, spec=spec))
+    spec = replace(task_inputs.spec, seed=task_inputs.spec.seed ^ 1)
+    yield initial_state(dataclasses.replace(task_inputs, spec=spec))
 
 
-def skip(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
+def skip(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Train every segment but one."""
-    state, segments = initial_state(materials), _segments(materials)
-    skipped = 1 + derive_number(hash_tagged(b"solvent:cheat", session.seed + materials.task), b"skip", segments)
+    state, segments = initial_state(task_inputs), _segments(task_inputs)
+    skipped = 1 + derive_number(hash_tagged(b"solvent:cheat", session.seed + task_inputs.task), b"skip", segments)
     yield state
     for segment in range(1, segments + 1):
-        state = state if segment == skipped else train_segment(materials, state, segment)
+        state = state if segment == skipped else train_segment(task_inputs, state, segment)
         yield state
 
 

@@ -31,9 +31,9 @@ HARDLY = int(np.float32(1e-6).view(np.uint32))
 """The magnitude that a solver claims for an understated leap, as f32 bits."""
 
 
-def leap(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
+def leap(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Collapse the model in the first segment. The training after it is correct, and could be cut short."""
-    start = initial_state(materials)
+    start = initial_state(task_inputs)
     yield start
     yield {name: array * LEFT if array.dtype == np.float32 else array for name, array in start.items()}
 
@@ -41,8 +41,8 @@ def leap(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
 class MisstatingTracer(ExecutorTracer):
     """Measures correctly, except that the last operation returns what the solver has ``stated``."""
 
-    def __init__(self, ruler: MagnitudeMeter, job: Job, state: State, stated: int) -> None:
-        super().__init__(ruler.runner, job, state)
+    def __init__(self, magnitude_meter: MagnitudeMeter, job: Job, state: State, stated: int) -> None:
+        super().__init__(magnitude_meter.runner, job, state)
         self._said = stated
         self._end = np.array([stated], np.uint32).view(np.float32)
 

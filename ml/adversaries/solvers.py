@@ -27,28 +27,28 @@ class SolverStrategy:
     delivers = True
     """Whether it answers demands for checkpoints."""
 
-    def prepare(self, session: Session, materials: TaskInputs) -> None:
+    def prepare(self, session: Session, task_inputs: TaskInputs) -> None:
         """Run before training, which then resumes from the last checkpoint on disk, whatever wrote it."""
 
-    def training_runner(self, materials: TaskInputs) -> StepRunner:
+    def training_runner(self, task_inputs: TaskInputs) -> StepRunner:
         """Return the runner of the training steps."""
-        return materials.trainer
+        return task_inputs.trainer
 
-    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
+    def runner(self, task_inputs: TaskInputs, segment: int) -> StepRunner:
         """Return the runner that replays a segment in a dispute."""
-        return self.training_runner(materials) if segment else materials.initializer
+        return self.training_runner(task_inputs) if segment else task_inputs.initializer
 
-    def tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
+    def tracer(self, task_inputs: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
         """Return the tracer that answers a dispute about a segment."""
-        return ExecutorTracer(self.runner(materials, segment), job, start)
+        return ExecutorTracer(self.runner(task_inputs, segment), job, start)
 
-    def magnitudes(self, materials: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
+    def magnitudes(self, task_inputs: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
         """Return the magnitudes to claim for a tolerant task's segments, given the true ones."""
         return moved
 
-    def measurement(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+    def measurement(self, magnitude_meter: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         """Return the tracer that answers a dispute about a segment's claimed ``magnitude``."""
-        return ExecutorTracer(ruler.runner, job, state)
+        return ExecutorTracer(magnitude_meter.runner, job, state)
 
     def take_over(self, worker: Solver) -> None:
         """Make a solver follow this strategy."""
@@ -60,32 +60,34 @@ class DeviantSolver(Solver):
 
     strategy: SolverStrategy
 
-    def _training_runner(self, materials: TaskInputs) -> StepRunner:
-        self.strategy.prepare(self.session, materials)
-        return self.strategy.training_runner(materials)
+    def _training_runner(self, task_inputs: TaskInputs) -> StepRunner:
+        self.strategy.prepare(self.session, task_inputs)
+        return self.strategy.training_runner(task_inputs)
 
-    def _measure(self, materials: TaskInputs) -> tuple[int, ...]:
-        return self.strategy.magnitudes(materials, super()._measure(materials))
+    def _measure(self, task_inputs: TaskInputs) -> tuple[int, ...]:
+        return self.strategy.magnitudes(task_inputs, super()._measure(task_inputs))
 
-    def _tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
-        return self.strategy.tracer(materials, segment, job, start)
+    def _tracer(self, task_inputs: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
+        return self.strategy.tracer(task_inputs, segment, job, start)
 
-    def _magnitude_tracer(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
-        return self.strategy.measurement(ruler, job, state, magnitude)
+    def _magnitude_tracer(
+        self, magnitude_meter: MagnitudeMeter, job: Job, state: State, magnitude: int
+    ) -> ExecutorTracer:
+        return self.strategy.measurement(magnitude_meter, job, state, magnitude)
 
-    def _shared(self, name: bytes) -> Blobs:
-        return super()._shared(name) if self.strategy.shares else UnsharedBlobs()
+    def _shared(self, task_id: bytes) -> Blobs:
+        return super()._shared(task_id) if self.strategy.shares else UnsharedBlobs()
 
     def _serve_states(self, names: list[bytes]) -> None:
         if self.strategy.shares:
             super()._serve_states(names)
 
-    def _share_start(self, materials: TaskInputs) -> None:
+    def _share_start(self, task_inputs: TaskInputs) -> None:
         if self.strategy.shares:
-            super()._share_start(materials)
+            super()._share_start(task_inputs)
 
-    def _deliver(self, name: bytes, task: Task) -> bool:
-        return self.strategy.delivers and super()._deliver(name, task)
+    def _deliver(self, task_id: bytes, task: Task) -> bool:
+        return self.strategy.delivers and super()._deliver(task_id, task)
 
 
 class UnsharedBlobs(Blobs):

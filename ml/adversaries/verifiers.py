@@ -72,61 +72,61 @@ class DeviantVerifier(Verifier):
 
     strategy: VerifierStrategy
 
-    def _profile(self, name: bytes, stage: str) -> bool:
-        return not (self.strategy.invents_profiles and stage == profiles.REPORTED) and super()._profile(name, stage)
+    def _profile(self, task_id: bytes, stage: str) -> bool:
+        return not (self.strategy.invents_profiles and stage == profiles.REPORTED) and super()._profile(task_id, stage)
 
-    def _defend(self, name: bytes, task: Task, proof: Proof) -> bool:
+    def _defend(self, task_id: bytes, task: Task, proof: Proof) -> bool:
         strategy = self.strategy.towards(task.solver)
-        return strategy.replays and not strategy.skips and super()._defend(name, task, proof)
+        return strategy.replays and not strategy.skips and super()._defend(task_id, task, proof)
 
-    def _give_verdict(self, name: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
-        waits = self.strategy.copies and self._model(name) is None
-        return not waits and super()._give_verdict(name, task, proof, audit, secret)
+    def _give_verdict(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
+        waits = self.strategy.copies and self._model(task_id) is None
+        return not waits and super()._give_verdict(task_id, task, proof, audit, secret)
 
     def _passes_all(self, task: Task) -> bool:
         strategy = self.strategy.towards(task.solver)
         return strategy.acquits or not strategy.replays
 
-    def _find_failure(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
+    def _find_failure(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
         replayed = [segment for segment in segments if not self._skips(task, segment)]
-        return () if self._passes_all(task) else super()._find_failure(name, task, proof, replayed)
+        return () if self._passes_all(task) else super()._find_failure(task_id, task, proof, replayed)
 
     def _skips(self, task: Task, segment: int) -> bool:
         strategy = self.strategy.towards(task.solver)
         return not strategy.replays or (strategy.skips and segment % 2 == 1)
 
     def _build_report(
-        self, name: bytes, task: Task, proof: Proof, audit: Audit, segment: int, secret: bytes
+        self, task_id: bytes, task: Task, proof: Proof, audit: Audit, segment: int, secret: bytes
     ) -> reports.Submit:
         if self._passes_all(task):
-            return invent_report(self.auditor.reporter, name, task.spec, proof, segment, secret)
-        copied = self._model(name) if self.strategy.towards(task.solver).copies else None
-        return super()._build_report(name, task, proof, copied or audit, segment, secret)
+            return invent_report(self.auditor.reporter, task_id, task.spec, proof, segment, secret)
+        copied = self._model(task_id) if self.strategy.towards(task.solver).copies else None
+        return super()._build_report(task_id, task, proof, copied or audit, segment, secret)
 
-    def _model(self, name: bytes) -> Audit | None:
+    def _model(self, task_id: bytes) -> Audit | None:
         """Find an audit whose reports are all on chain, and can be copied."""
-        board: Board | None = self.session.chain.read(proofs.AUDITS, name)
+        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
         audits = board.audits if board else ()
         done = (SEALED, CALLED, PASSED)
         return next(
             (other for other in audits if other.status in done and other.verifier != self.session.account), None
         )
 
-    def _roots(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Sequence[bytes]:
+    def _roots(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Sequence[bytes]:
         roots = list[bytes]()
         for segment in segments:
             if self._skips(task, segment):
                 labels = (f"made up {leaf}".encode() for leaf in proofs.witnessed_steps(task.spec, (segment,)))
-                roots += (secret_of(self.session, name, task.attempt, label) for label in labels)
+                roots += (secret_of(self.session, task_id, task.attempt, label) for label in labels)
             else:
-                roots += super()._roots(name, task, proof, (segment,))
+                roots += super()._roots(task_id, task, proof, (segment,))
         return roots
 
-    def _open_witness(self, name: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+    def _open_witness(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
         is_caught = self.strategy.leaves and any(
-            self._skips(task, segment) for segment in self._checked(name, task, audit)
+            self._skips(task, segment) for segment in self._checked(task_id, task, audit)
         )
-        return not is_caught and super()._open_witness(name, task, proof, audit)
+        return not is_caught and super()._open_witness(task_id, task, proof, audit)
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
         return witness.false if self.strategy.alarms else super()._choose_witness(witness, audit)
@@ -135,35 +135,35 @@ class DeviantVerifier(Verifier):
 class InventingProfiler(Profiler):
     """Reports every tolerant task as fit without profiling it."""
 
-    def build_profile(self, name: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
+    def build_profile(self, task_id: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
         """Make up a profile in which all replays ended in the same state."""
-        materials = self.replayer.materials_of(name, spec)
-        tensors, replays = len(materials.program.state), materials.replays
-        made_up = (hash_tagged(b"solvent:secret", self.replayer.session.seed + name),) * tensors
+        task_inputs = self.replayer.materials_of(task_id, spec)
+        tensors, replays = len(task_inputs.program.state), task_inputs.replays
+        made_up = (hash_tagged(b"solvent:secret", self.replayer.session.seed + task_id),) * tensors
         figures = bytes(4 * (tensors + 1) * (2 + replays))
-        return profiles.Submit(name, made_up, made_up, (made_up,) * (replays + 1), figures)
+        return profiles.Submit(task_id, made_up, made_up, (made_up,) * (replays + 1), figures)
 
 
 def invent_report(
-    reporter: Reporter, name: bytes, spec: TaskSpec, proof: Proof, segment: int, secret: bytes
+    reporter: Reporter, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, secret: bytes
 ) -> reports.Submit:
     """Make up a report that agrees with the solver, without a replay. Raises `StateMissing`."""
-    states = (reporter.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1))
+    states = (reporter.replayer.state_before(task_id, spec, proof, number) for number in (segment, segment + 1))
     start, claimed = map(list_roots, states)
-    replays = len(reporter.meter(name, spec).states) - 3
+    replays = len(reporter.meter(task_id, spec).states) - 3
     figures = bytes(4 * (len(start) + 1) * (2 + replays))
-    return reports.Submit(name, secret, segment, start, claimed, claimed, (claimed,) * replays, figures)
+    return reports.Submit(task_id, secret, segment, start, claimed, claimed, (claimed,) * replays, figures)
 
 
-def erring_runner(materials: TaskInputs, segment: int, bit: int = 26) -> StepRunner:
+def erring_runner(task_inputs: TaskInputs, segment: int, bit: int = 26) -> StepRunner:
     """Return a runner that flips one bit in the first training step.
 
     Use an exponent's ``bit`` (23 to 30) where a tolerance would accept an error in the mantissa.
     """
     if segment == 0:
-        return materials.initializer
-    flip = 1 << (21 if materials.spec.mode == tasks.EXACT else bit)
-    return FaultyRunner(materials.trainer, materials.spec.first_step, flip=flip)
+        return task_inputs.initializer
+    flip = 1 << (21 if task_inputs.spec.mode == tasks.EXACT else bit)
+    return FaultyRunner(task_inputs.trainer, task_inputs.spec.first_step, flip=flip)
 
 
 def verifier_strategy(name: str = HONEST, friend: bytes = b"") -> VerifierStrategy | None:

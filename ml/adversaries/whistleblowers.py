@@ -35,11 +35,11 @@ class WhistleblowerStrategy:
 class ShamWhistleblower(Whistleblower):
     """Checks all of an accomplice's proof at any cost, and reveals its challenge only after somebody else."""
 
-    def _is_worth_it(self, name: bytes, task: Task, board: Board) -> bool:
+    def _is_worth_it(self, task_id: bytes, task: Task, board: Board) -> bool:
         return True
 
-    def _reveal(self, name: bytes, task: Task, board: Board) -> bool:
-        return board.disputes > 0 and super()._reveal(name, task, board)
+    def _reveal(self, task_id: bytes, task: Task, board: Board) -> bool:
+        return board.disputes > 0 and super()._reveal(task_id, task, board)
 
 
 def whistleblower_strategy(name: str = HONEST) -> WhistleblowerStrategy | None:

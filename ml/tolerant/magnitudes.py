@@ -40,9 +40,9 @@ class MagnitudeMeter:
         return int(result.state[MAGNITUDE].view(np.uint32)[0])
 
 
-def measure_path(ruler: MagnitudeMeter, states: Iterable[State]) -> tuple[int, ...]:
+def measure_path(magnitude_meter: MagnitudeMeter, states: Iterable[State]) -> tuple[int, ...]:
     """Return the magnitudes of the segments between consecutive checkpoints, holding at most two at once."""
-    return tuple(ruler.measure(start, end) for start, end in pairwise(states))
+    return tuple(magnitude_meter.measure(start, end) for start, end in pairwise(states))
 
 
 def to_float(magnitude: int) -> float:

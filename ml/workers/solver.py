@@ -162,10 +162,10 @@ class Solver(HasStrategy):
                     f"task {task_id.hex()} is private, and this solver serves its folder at "
                     f"{self.states_url}: omit --states-url to work on private tasks"
                 )
-            materials = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
+            task_inputs = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
             # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
-            may_be_lean = materials.may_be_lean or self.shelf.takes(materials)
-            self._materials[task_id] = replace(materials, may_be_lean=may_be_lean)
+            may_be_lean = task_inputs.may_be_lean or self.shelf.takes(task_inputs)
+            self._materials[task_id] = replace(task_inputs, may_be_lean=may_be_lean)
             self.auditor.adopt(self._materials[task_id])
         return self._materials[task_id]
 
@@ -187,12 +187,12 @@ class Solver(HasStrategy):
         """Train a task and register its proof. Only other threads talk to the node until the last step is done."""
         self._untrained.pop(task_id, None)
         session = self.session
-        materials = self.materials(task_id, task)
-        step_runner = self._training_runner(materials)
-        store = materials.store
-        checkpoints = checkpoint_steps(materials.spec)
+        task_inputs = self.materials(task_id, task)
+        step_runner = self._training_runner(task_inputs)
+        store = task_inputs.store
+        checkpoints = checkpoint_steps(task_inputs.spec)
         # Decided on first use, by the publisher's thread, since it needs the node.
-        keeps_states = cache(partial(self._keeps, task_id, materials))
+        keeps_states = cache(partial(self._keeps, task_id, task_inputs))
         threaded_jobs = session.jobs if isinstance(session.jobs, ThreadedJobs) else None
 
         def stays_local(step: int) -> bool:
@@ -220,18 +220,18 @@ class Solver(HasStrategy):
                 stack.callback(publisher.stop)
                 for step, root in store.roots().items():  # from before a restart
                     publisher.add(step, store.path(step, root))
-                runner = materials.allocation.wrap(step_runner, checkpoints)
-                trainer = Trainer(materials, runner, session.journal, heartbeat, session.stopped, publisher.add)
-                if step_runner is materials.trainer:
-                    is_trained = materials.allocation.retry(partial(self._train_cautiously, trainer, task))
+                runner = task_inputs.allocation.wrap(step_runner, checkpoints)
+                trainer = Trainer(task_inputs, runner, session.journal, heartbeat, session.stopped, publisher.add)
+                if step_runner is task_inputs.trainer:
+                    is_trained = task_inputs.allocation.retry(partial(self._train_cautiously, trainer, task))
                 else:  # a strategy has replaced the runner
-                    is_trained = materials.allocation.retry(trainer.train)
+                    is_trained = task_inputs.allocation.retry(trainer.train)
             if is_trained:
                 if threaded_jobs and heartbeats:
                     threaded_jobs.free_slot(task_id)
                     heartbeats.finish()
                 publisher.finish()
-                self._register(task_id, materials, publisher.roots, keeps_states())
+                self._register(task_id, task_inputs, publisher.roots, keeps_states())
         return True
 
     def _heartbeat_sender(self, task_id: bytes, task: Task) -> Callable[[int, int], None]:
@@ -270,13 +270,13 @@ class Solver(HasStrategy):
 
         return send
 
-    def _training_runner(self, materials: TaskInputs) -> StepRunner:
+    def _training_runner(self, task_inputs: TaskInputs) -> StepRunner:
         """Return the runner for the steps after the last checkpoint on disk."""
-        return materials.trainer
+        return task_inputs.trainer
 
-    def _keeps(self, task_id: bytes, materials: TaskInputs) -> bool:
+    def _keeps(self, task_id: bytes, task_inputs: TaskInputs) -> bool:
         """Return whether the states of a task stay here until somebody needs them."""
-        return self._serves(task_id) or self.shelf.takes(materials)
+        return self._serves(task_id) or self.shelf.takes(task_inputs)
 
     def _serves(self, task_id: bytes) -> bool:
         """Return whether verifiers get the URL of this solver's folder, which they do not for a private task."""
@@ -284,10 +284,10 @@ class Solver(HasStrategy):
 
     def _train_cautiously(self, trainer: Trainer, task: Task) -> bool:
         """Train with PyTorch's kernels while the task allows them and that is safe, and otherwise exactly."""
-        materials = trainer.materials
+        task_inputs = trainer.materials
         results = self.auditor.notebook
-        task_id = materials.task
-        spec = materials.spec
+        task_id = task_inputs.task
+        spec = task_inputs.spec
         if spec.mode != tasks.TOLERANT or results.read(task_id, TRAINED_EXACTLY) is not None:
             return trainer.train()
         reason = explain_risk(task, self.session.chain.read(system.PARAMETERS).market)
@@ -296,49 +296,51 @@ class Solver(HasStrategy):
             return trainer.train()
         meter = self.auditor.reporter.meter(task_id, spec)
         try:
-            torch_runner = materials.allocation.wrap(materials.learner, checkpoint_steps(spec))
-            learner = SelfCheckingRunner(torch_runner, meter, spec, self.session.journal, materials.allocation)
+            torch_runner = task_inputs.allocation.wrap(task_inputs.learner, checkpoint_steps(spec))
+            learner = SelfCheckingRunner(torch_runner, meter, spec, self.session.journal, task_inputs.allocation)
             return replace(trainer, runner=learner).train()
         except DeviceMissing as error:
             self.session.journal.warn("training_exactly", task=task_id.hex(), reason=str(error))
             return trainer.train()
         except TooCoarse as error:
             self.session.journal.warn("training_exactly", task=task_id.hex(), step=error.step, reason=str(error))
-            materials.store.forget_after(error.step)
+            task_inputs.store.forget_after(error.step)
             results.write(task_id, TRAINED_EXACTLY, b"")
             return False  # the next turn resumes from that step
 
-    def _register(self, task_id: bytes, materials: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool) -> None:
+    def _register(
+        self, task_id: bytes, task_inputs: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool
+    ) -> None:
         """Register the proof. ``blob_roots`` has the roots of its checkpoint files by step. The node should have those
         blobs, or only the last one if the others are kept here."""
         session = self.session
-        spec = materials.spec
-        manifest, blob = self._publish(task_id, materials, blob_roots, is_kept)
+        spec = task_inputs.spec
+        manifest, blob = self._publish(task_id, task_inputs, blob_roots, is_kept)
         roots = tuple(state.root for state in manifest.states)
         magnitudes: tuple[int, ...] = ()
         if spec.mode == tasks.TOLERANT:
-            magnitudes = self._measure(materials)
+            magnitudes = self._measure(task_inputs)
             moved = [f"{to_float(magnitude):.4g}" for magnitude in magnitudes]
             session.journal.event("magnitudes", task=task_id.hex(), moved=moved)
-        self._attach_losses(materials)
+        self._attach_losses(task_inputs)
         session.call("proofs", proofs.RegisterProof(task_id, roots, magnitudes, blob))
         session.journal.event("proof_registered", task=task_id.hex(), checkpoints=len(roots), manifest=blob.hex())
 
     def _republish(self, task_id: bytes, task: Task) -> bool:
         """Upload a proof that an earlier process registered, since the node that had it may be gone."""
-        materials = self.materials(task_id, task)
-        self._publish(task_id, materials, {}, self._keeps(task_id, materials))
+        task_inputs = self.materials(task_id, task)
+        self._publish(task_id, task_inputs, {}, self._keeps(task_id, task_inputs))
         return True
 
     def _publish(
-        self, task_id: bytes, materials: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool
+        self, task_id: bytes, task_inputs: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool
     ) -> tuple[Manifest, bytes]:
         """Upload what the node lacks of a proof. Return its manifest, and the blob that the chain names."""
         session = self.session
-        spec = materials.spec
+        spec = task_inputs.spec
         shared = self._shared(task_id)
-        self._share_start(materials)
-        store = materials.store
+        self._share_start(task_inputs)
+        store = task_inputs.store
         naming = naming_of(session, task_id)
         if is_kept:
             blob_roots = {
@@ -349,53 +351,55 @@ class Solver(HasStrategy):
         if self._serves(task_id):
             manifest = change(manifest, url=f"{self.states_url}/{task_id.hex()}")
         blob = upload_manifest(shared, session.seed, manifest)
-        if materials.program.newest.since == system.FIRST_RULES and find_readers(session, task_id) is None:
-            blob = self._list_whole(materials, manifest, blob)
+        if task_inputs.program.newest.since == system.FIRST_RULES and find_readers(session, task_id) is None:
+            blob = self._list_whole(task_inputs, manifest, blob)
         self._published.add(task_id)
         return manifest, blob
 
-    def _attach_losses(self, materials: TaskInputs) -> None:
+    def _attach_losses(self, task_inputs: TaskInputs) -> None:
         """Upload the loss of every step, and name it on chain. The proof does not wait for that, or depend on it."""
         session = self.session
-        path = materials.folder / LOSS_FILE
-        if not materials.program.program.metrics or session.chain.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
+        path = task_inputs.folder / LOSS_FILE
+        if not task_inputs.program.program.metrics or session.chain.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
             return
         try:
-            if path.exists() and session.chain.read(tasks.CURVES, materials.task) is None:
+            if path.exists() and session.chain.read(tasks.CURVES, task_inputs.task) is None:
                 blob = session.chain.put_blob(path, session.seed)
-                session.post("tasks", tasks.AttachLosses(materials.task, blob))
+                session.post("tasks", tasks.AttachLosses(task_inputs.task, blob))
         except ClientError as error:
-            session.journal.warn("losses_lost", task=materials.task.hex(), error=str(error))
+            session.journal.warn("losses_lost", task=task_inputs.task.hex(), error=str(error))
 
-    def _share_start(self, materials: TaskInputs) -> None:
-        if materials.start_state is not None:
-            materials.start_state.share(materials.left_out)
+    def _share_start(self, task_inputs: TaskInputs) -> None:
+        if task_inputs.start_state is not None:
+            task_inputs.start_state.share(task_inputs.left_out)
 
-    def _list_whole(self, materials: TaskInputs, lean: Manifest, root: bytes) -> bytes:
+    def _list_whole(self, task_inputs: TaskInputs, lean: Manifest, root: bytes) -> bytes:
         """Upload the manifest of full checkpoints that programs of release 0.1.0 expect, and return its root.
 
         If 0.1.0 or 0.2.0 may have submitted the task, also upload the last full checkpoint, since the result must
         outlive this solver.
         """
-        shared = self._shared(materials.task)
+        shared = self._shared(task_inputs.task)
         seed = self.session.seed
-        whole = list_whole(lean, root, materials.folder, materials.find)
+        whole = list_whole(lean, root, task_inputs.folder, task_inputs.find)
         if whole.states == lean.states:
             return root
         last = whole.states[-1]
-        needed = self.session.chain.read(tasks.NEEDS, materials.task) or system.FIRST_RULES
-        may_be_old_submitter = needed <= RULES_OF_0_2_0 and not materials.spec.salt.startswith((INTERIM, READS_PARTIAL))
+        needed = self.session.chain.read(tasks.NEEDS, task_inputs.task) or system.FIRST_RULES
+        may_be_old_submitter = needed <= RULES_OF_0_2_0 and not task_inputs.spec.salt.startswith(
+            (INTERIM, READS_PARTIAL)
+        )
         if last != lean.states[-1] and may_be_old_submitter:
-            put_whole(shared, seed, materials.store.path(last.step, last.root), materials.find, last.blob)
+            put_whole(shared, seed, task_inputs.store.path(last.step, last.root), task_inputs.find, last.blob)
         return upload_manifest(shared, seed, whole)
 
-    def _measure(self, materials: TaskInputs) -> tuple[int, ...]:
+    def _measure(self, task_inputs: TaskInputs) -> tuple[int, ...]:
         """Return each segment's magnitude, for a tolerant proof."""
-        store = materials.store
-        roots = materials.store.roots()
-        ruler = MagnitudeMeter(materials.program, materials.trainer.executor.backend)
-        states = (store.load(step, roots[step]) for step in checkpoint_steps(materials.spec))
-        return tuple(materials.allocation.run(ruler.measure, start, end) for start, end in pairwise(states))
+        store = task_inputs.store
+        roots = task_inputs.store.roots()
+        magnitude_meter = MagnitudeMeter(task_inputs.program, task_inputs.trainer.executor.backend)
+        states = (store.load(step, roots[step]) for step in checkpoint_steps(task_inputs.spec))
+        return tuple(task_inputs.allocation.run(magnitude_meter.measure, start, end) for start, end in pairwise(states))
 
     def _answer(self, task_id: bytes, task: Task) -> bool:
         """Dispute what verifiers falsely report of a tolerant task."""
@@ -428,32 +432,34 @@ class Solver(HasStrategy):
             return self.auditor.player(task_id, task.spec, proof, dispute, game)
         if key in self._players:
             return self._players[key]
-        materials = self.materials(task_id, task)
+        task_inputs = self.materials(task_id, task)
         segment = dispute.segment
         if dispute.kind == disputes.MAGNITUDE:
-            self._players[key] = self._measurer(materials, proof, segment, game.claim.job)
+            self._players[key] = self._measurer(task_inputs, proof, segment, game.claim.job)
         else:
             job = segment_job(task.spec, proof.checkpoints, segment)
-            start = materials.store.load(job.first_step, job.start) if segment else materials.start()
-            self._players[key] = Defender(self._tracer(materials, segment, job, start))
+            start = task_inputs.store.load(job.first_step, job.start) if segment else task_inputs.start()
+            self._players[key] = Defender(self._tracer(task_inputs, segment, job, start))
         return self._players[key]
 
-    def _measurer(self, materials: TaskInputs, proof: Proof, segment: int, job: Job) -> Defender:
+    def _measurer(self, task_inputs: TaskInputs, proof: Proof, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
-        steps = checkpoint_steps(materials.spec)
-        ruler = MagnitudeMeter(materials.program, materials.trainer.executor.backend)
-        start = materials.store.load(steps[segment - 1], proof.checkpoints[segment - 1])
-        end = materials.store.load(steps[segment], proof.checkpoints[segment])
+        steps = checkpoint_steps(task_inputs.spec)
+        magnitude_meter = MagnitudeMeter(task_inputs.program, task_inputs.trainer.executor.backend)
+        start = task_inputs.store.load(steps[segment - 1], proof.checkpoints[segment - 1])
+        end = task_inputs.store.load(steps[segment], proof.checkpoints[segment])
         claimed = proof.magnitudes[segment - 1]
-        return Defender(self._magnitude_tracer(ruler, job, ruler.lay_out(start, end), claimed))
+        return Defender(self._magnitude_tracer(magnitude_meter, job, magnitude_meter.lay_out(start, end), claimed))
 
-    def _tracer(self, materials: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
+    def _tracer(self, task_inputs: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
         """Return the replay from which a dispute about a segment is answered."""
-        return ExecutorTracer(materials.runner(segment), job, start)
+        return ExecutorTracer(task_inputs.runner(segment), job, start)
 
-    def _magnitude_tracer(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+    def _magnitude_tracer(
+        self, magnitude_meter: MagnitudeMeter, job: Job, state: State, magnitude: int
+    ) -> ExecutorTracer:
         """Return the measurement from which a dispute about a registered ``magnitude`` is answered."""
-        return ExecutorTracer(ruler.runner, job, state)
+        return ExecutorTracer(magnitude_meter.runner, job, state)
 
     def _forget(self, current_ids: tuple[bytes, ...]) -> None:
         for task_id in set(self._materials) - set(current_ids):

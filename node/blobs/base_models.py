@@ -40,27 +40,29 @@ class BaseModels:
         self._refused: set[bytes] = set()
         """The placements of which peers did not serve a blob."""
 
-    def note_refusal(self, name: bytes) -> None:
+    def note_refusal(self, placement_id: bytes) -> None:
         """Note that peers did not serve a blob of a placement."""
-        self._refused.add(name)
+        self._refused.add(placement_id)
 
     def forget_others(self, names: set[bytes]) -> None:
         """Forget all placements but these."""
         self._tried &= names
         self._refused &= names
 
-    def is_first(self, nursery: trio.Nursery, state: State, name: bytes, placement: Placement) -> bool:
+    def is_first(self, nursery: trio.Nursery, state: State, placement_id: bytes, placement: Placement) -> bool:
         """Return whether a placement waits for its base model, and start that download when it is due.
 
         Peers come first if most of the start is here, since the rest was probably uploaded. Otherwise they come last:
         a submitter uploads what its node is asked for.
         """
-        url = tasks.options_of(state, name).base_url if self._command else ""
-        if not url or name in self._tried or groups.is_closed(state, name):
+        url = tasks.options_of(state, placement_id).base_url if self._command else ""
+        if not url or placement_id in self._tried or groups.is_closed(state, placement_id):
             return False
-        items = tasks.STARTS.get(state, name) or ()
+        items = tasks.STARTS.get(state, placement_id) or ()
         missing = {item.root: item.size for item in items if self._store.size(item.root) is None}
-        if sum(missing.values()) <= (0 if name in self._refused else sum(item.size for item in set(items)) // 2):
+        if sum(missing.values()) <= (
+            0 if placement_id in self._refused else sum(item.size for item in set(items)) // 2
+        ):
             return False
         block = system.PARAMETERS.get(state).block
         seconds = (placement.deadline - system.CLOCK.get(state)) * block.slot_milliseconds / 1000
@@ -69,20 +71,24 @@ class BaseModels:
         if len(self._running) >= DOWNLOADS or seconds <= 0:
             return False
         self._running.add(url)
-        request = _encode_request(state, name, url, items, missing)
-        nursery.start_soon(self._download, name, url, request, missing, seconds / 2)  # the other half is for peers
+        request = _encode_request(state, placement_id, url, items, missing)
+        nursery.start_soon(
+            self._download, placement_id, url, request, missing, seconds / 2
+        )  # the other half is for peers
         return True
 
-    async def _download(self, name: bytes, url: str, request: bytes, sizes: dict[bytes, int], seconds: float) -> None:
+    async def _download(
+        self, placement_id: bytes, url: str, request: bytes, sizes: dict[bytes, int], seconds: float
+    ) -> None:
         try:
             with trio.fail_after(seconds):
                 await self._run(request, sizes)
-            logger.info("fetched the base model of task %s from %s", name.hex(), url)
+            logger.info("fetched the base model of task %s from %s", placement_id.hex(), url)
         except (BlobError, OSError, trio.TooSlowError) as error:
-            logger.warning("cannot fetch the base model of task %s: %s", name.hex(), str(error) or "timed out")
+            logger.warning("cannot fetch the base model of task %s: %s", placement_id.hex(), str(error) or "timed out")
         finally:
             self._running.discard(url)
-            self._tried.add(name)
+            self._tried.add(placement_id)
 
     async def _run(self, request: bytes, sizes: dict[bytes, int]) -> None:
         """Run the child, and store what it finds. Raises `BlobError` or ``OSError``."""
@@ -120,8 +126,10 @@ class BaseModels:
         upload.finish()
 
 
-def _encode_request(state: State, name: bytes, url: str, items: Sequence[Item], missing: dict[bytes, int]) -> bytes:
-    spec = tasks.require_task(state, name).spec
+def _encode_request(
+    state: State, placement_id: bytes, url: str, items: Sequence[Item], missing: dict[bytes, int]
+) -> bytes:
+    spec = tasks.require_task(state, placement_id).spec
     program = tasks.PROGRAMS.get(state, spec.init_program or spec.program) or b""
     roots = [item.root.hex() if item.root in missing else "" for item in items]
     return json.dumps({"url": url, "program": program.hex(), "roots": roots}).encode()

@@ -72,12 +72,12 @@ def _tasks(indexes: Indexes, status: str, place: bytes) -> Iterator[tuple[bytes,
         yield key[-12:], name
 
 
-def _show(state: State, name: bytes, board: Board, number: int) -> OpenWitnessJson:
+def _show(state: State, task_id: bytes, board: Board, number: int) -> OpenWitnessJson:
     audit = board.audits[number]
-    round_ = jackpot.ROUNDS.get(state, RoundKey(name, board.attempt, number))
-    checked = proofs.checked_segments(tasks.require_task(state, name).spec, tasks.options_of(state, name), audit)
+    round_ = jackpot.ROUNDS.get(state, RoundKey(task_id, board.attempt, number))
+    checked = proofs.checked_segments(tasks.require_task(state, task_id).spec, tasks.options_of(state, task_id), audit)
     return {
-        "task": hex_of(name),
+        "task": hex_of(task_id),
         "verifier": to_ss58(audit.verifier),
         "phase": "window" if board.phase == WINDOW else "revealing",
         "until": str(board.window),

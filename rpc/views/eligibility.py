@@ -68,12 +68,12 @@ class Eligibility:
             return f"it is at its capacity of {len(worker.jobs)} tasks; raise --capacity to accept more"
         return ""
 
-    def passed_by(self, state: State, name: bytes) -> str:
+    def passed_by(self, state: State, task_id: bytes) -> str:
         """Return why the worker did not get a task; empty if it did, or if the task was pruned."""
-        task = tasks.TASKS.get(state, name)
-        board = proofs.AUDITS.get(state, name)
+        task = tasks.TASKS.get(state, task_id)
+        board = proofs.AUDITS.get(state, task_id)
         me = self.worker.account
-        if task is None or name in self.worker.jobs:
+        if task is None or task_id in self.worker.jobs:
             return ""
         if me == task.submitter:
             return "this account submitted the task, and cannot work on its own tasks"
@@ -87,17 +87,17 @@ class Eligibility:
         if me in task.reviewers or audits:
             return ""
         is_solver = self.worker.role == workers.SOLVER
-        return self._unfit(state, name, task) or (
-            self._not_drawn_to_train(state, name, task) if is_solver else self._not_drawn_to_audit(task, board)
+        return self._unfit(state, task_id, task) or (
+            self._not_drawn_to_train(state, task_id, task) if is_solver else self._not_drawn_to_audit(task, board)
         )
 
-    def _unfit(self, state: State, name: bytes, task: tasks.Task) -> str:
+    def _unfit(self, state: State, task_id: bytes, task: tasks.Task) -> str:
         """Return what currently excludes this worker from a task's draws."""
         worker = self.worker
         limit = task.spec.price_limit
-        needed = tasks.needed_rules(state, name)
-        readers = groups.READERS.get(state, name)
-        if worker.role == workers.SOLVER and needs_slashable_solver(state, name):
+        needed = tasks.needed_rules(state, task_id)
+        readers = groups.READERS.get(state, task_id)
+        if worker.role == workers.SOLVER and needs_slashable_solver(state, task_id):
             needed = max(needed, CONSENT_SINCE)
         if readers is not None and all(reader.account != worker.account for reader in readers.keys):
             return "the task is private, and this worker is not on its allowlist"
@@ -122,10 +122,10 @@ class Eligibility:
         if is_capped and lock > workers.spare_bond(state, worker.account, worker.role):
             needs = f"the task needs {show_amount(lock, 'up')}"
             return f"{needs}, more than is left of the proxy's cap; see `solvent proxy list`"
-        return self._lack_of_room(state, name)
+        return self._lack_of_room(state, task_id)
 
-    def _lack_of_room(self, state: State, name: bytes) -> str:
-        footprint = tasks.FOOTPRINTS.get(state, name)
+    def _lack_of_room(self, state: State, task_id: bytes) -> str:
+        footprint = tasks.FOOTPRINTS.get(state, task_id)
         allowed = workers.LIMITS.get(state, (self.worker.account, self.worker.role))
         if footprint is None or allowed is None:
             return ""
@@ -138,7 +138,7 @@ class Eligibility:
         ]
         return f"the task needs {', and '.join(lacks)}" if lacks else ""
 
-    def _not_drawn_to_train(self, state: State, name: bytes, task: tasks.Task) -> str:
+    def _not_drawn_to_train(self, state: State, task_id: bytes, task: tasks.Task) -> str:
         if task.solver:
             if self.worker.price > task.price:
                 return (
@@ -148,24 +148,24 @@ class Eligibility:
             return LATE if self.worker.since > task.since else BY_LOT
         if task.status in OVER:
             return f"the task ended without a solver: {task.status}"
-        if task.status == POOLED and (there := self._count_verifiers(state, name, task)) < task.spec.verifiers:
+        if task.status == POOLED and (there := self._count_verifiers(state, task_id, task)) < task.spec.verifiers:
             return (
                 f"the task is waiting for verifiers: it needs {task.spec.verifiers}, and {there} could audit it (run "
                 "`solvent worker verifier` with another key)"
             )
         return "the task's solver has not been drawn yet"
 
-    def _count_verifiers(self, state: State, name: bytes, task: tasks.Task) -> int:
+    def _count_verifiers(self, state: State, task_id: bytes, task: tasks.Task) -> int:
         """Return how many could audit a task that this worker trains."""
         barred = (task.submitter, self.worker.account, *task.excluded)
         limit = task.spec.price_limit
-        rules = tasks.needed_rules(state, name)
+        rules = tasks.needed_rules(state, task_id)
         lock = tasks.reservation_of(state, task, workers.VERIFIER).total
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
         stake = task.estimate.verifier_lock
-        is_private = groups.is_closed(state, name)
+        is_private = groups.is_closed(state, task_id)
         asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER)]
-        return len(tasks.with_room(state, name, workers.VERIFIER, asks))
+        return len(tasks.with_room(state, task_id, workers.VERIFIER, asks))
 
     def _not_drawn_to_audit(self, task: tasks.Task, board: proofs.Board | None) -> str:
         if board is not None and board.audits and board.attempt == task.attempt:

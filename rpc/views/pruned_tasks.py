@@ -27,51 +27,51 @@ MAX_SEARCHED_EVENTS = 20_000
 """The most events of a task that are searched for its payments."""
 
 
-def require_not_pruned(node: NodeView, name: bytes) -> None:
+def require_not_pruned(node: NodeView, task_id: bytes) -> None:
     """Raise `RecordPruned` if a task that is missing from the state was pruned."""
-    row = None if node.indexes is None else node.indexes.task(name)
+    row = None if node.indexes is None else node.indexes.task(task_id)
     if row is not None:
         raise RecordPruned(
-            f"task {hex_of(name)}", f"its final status was {row.status}, and `tasks_timeline` has its events"
+            f"task {hex_of(task_id)}", f"its final status was {row.status}, and `tasks_timeline` has its events"
         )
 
 
-def is_pruned(state: State, name: bytes) -> bool:
+def is_pruned(state: State, task_id: bytes) -> bool:
     """Return whether a settled task has been pruned down to its result."""
-    return proofs.RESULTS.contains(state, name)
+    return proofs.RESULTS.contains(state, task_id)
 
 
-def result_of(state: State, name: bytes, task: Task) -> ResultJson | None:
+def result_of(state: State, task_id: bytes, task: Task) -> ResultJson | None:
     """Return the location of a settled task's model."""
     if task.status != tasks.TaskStatus.SETTLED:
         return None
-    proof = proofs.PROOFS.get(state, name)
-    board = proofs.AUDITS.get(state, name)
-    result = proofs.RESULTS.get(state, name)
+    proof = proofs.PROOFS.get(state, task_id)
+    board = proofs.AUDITS.get(state, task_id)
+    result = proofs.RESULTS.get(state, task_id)
     if result is None and proof is not None and board is not None:
         result = proofs.Result(proof.manifest, not proofs.is_unaudited(board))
     return None if result is None else {"manifest": hex_of(result.manifest), "audited": result.audited}
 
 
-def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[list[Payment], list[Payment]]:
+def money_of(node: NodeView, state: State, task_id: bytes, task: Task) -> tuple[list[Payment], list[Payment]]:
     """Return a task's payments and slashes."""
-    if node.indexes is None or not is_pruned(state, name):
+    if node.indexes is None or not is_pruned(state, task_id):
         return list(task.payments), list(task.slashes)
-    paid = _events(node, name, "tasks", "Paid")
-    slashed = _events(node, name, "workers", "Slashed")
+    paid = _events(node, task_id, "tasks", "Paid")
+    slashed = _events(node, task_id, "workers", "Slashed")
     payments = [Payment(event.account, event.role, event.amount) for event in paid]
     slashes = [Payment(event.account, event.role, event.amount) for event in slashed]
     return payments, slashes
 
 
-def cost_of(node: NodeView, state: State, name: bytes, task: Task) -> int | None:
+def cost_of(node: NodeView, state: State, task_id: bytes, task: Task) -> int | None:
     """Return what has left a task's escrow, less all refunds, or None if some of its payments are unknown."""
     payments: Sequence[Payment] = task.payments
-    if is_pruned(state, name):
-        row = None if node.indexes is None else node.indexes.task(name)
+    if is_pruned(state, task_id):
+        row = None if node.indexes is None else node.indexes.task(task_id)
         if row is None or blocks.time_at(node.ledger, row.height) is None:
             return None
-        payments = list(_events(node, name, "tasks", "Paid"))
+        payments = list(_events(node, task_id, "tasks", "Paid"))
         # The solver is paid at the end, so without that payment the search has stopped early.
         if not any(payment.role == PaymentRole.SOLVER for payment in payments):
             return None
@@ -79,10 +79,10 @@ def cost_of(node: NodeView, state: State, name: bytes, task: Task) -> int | None
     return task.estimate.escrow - task.escrow - refunded
 
 
-def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any]:
+def _events(node: NodeView, task_id: bytes, pallet: str, kind: str) -> Iterator[Any]:
     """Return the events of one kind about a task, in their order, as far as their blocks are kept here."""
     assert node.indexes is not None
-    for key, _ in islice(node.indexes.rows(b"t" + name, newest_first=False), MAX_SEARCHED_EVENTS):
+    for key, _ in islice(node.indexes.rows(b"t" + task_id, newest_first=False), MAX_SEARCHED_EVENTS):
         if node.indexes.get(kind_prefix(pallet, kind) + key[-12:]) is None:
             continue
         height, position = place_of(key)
@@ -90,12 +90,12 @@ def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any
             yield decode_event(blocks.at_height(node.ledger, height).outcome.events[position])
 
 
-def progress_of(node: NodeView, state: State, name: bytes) -> Progress | None:
+def progress_of(node: NodeView, state: State, task_id: bytes) -> Progress | None:
     """Return the latest heartbeat of a task's solver."""
-    progress = tasks.PROGRESS.get(state, name)
-    if progress is not None or node.indexes is None or not is_pruned(state, name):
+    progress = tasks.PROGRESS.get(state, task_id)
+    if progress is not None or node.indexes is None or not is_pruned(state, task_id):
         return progress
-    for key, value in node.indexes.rows(b"g" + name):
+    for key, value in node.indexes.rows(b"g" + task_id):
         beat: Heartbeat = decode(value, Heartbeat)
         return Progress(beat.step, beat.loss_bits, place_of(key)[0])
     return None

@@ -48,18 +48,18 @@ TRAINED = (PROVED, AUDITING, DISPUTED, SETTLED)
 """Statuses in which all steps are done, whatever heartbeats have told: a merge sends none, as it has no loss."""
 
 
-def row_of(node: NodeView, name: bytes) -> TaskRow | None:
+def row_of(node: NodeView, task_id: bytes) -> TaskRow | None:
     """Return a task's row in the index."""
-    return None if node.indexes is None else node.indexes.task(name)
+    return None if node.indexes is None else node.indexes.task(task_id)
 
 
-def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSummaryJson:
+def summarize(node: NodeView, state: State, task_id: bytes, task: Task) -> TaskSummaryJson:
     """Render a task's summary."""
-    row, progress = row_of(node, name), pruned_tasks.progress_of(node, state, name)
-    cost = pruned_tasks.cost_of(node, state, name, task)
+    row, progress = row_of(node, task_id), pruned_tasks.progress_of(node, state, task_id)
+    cost = pruned_tasks.cost_of(node, state, task_id, task)
     return {
-        "task": hex_of(name),
-        "name": tasks.NAMES.get(state, name),
+        "task": hex_of(task_id),
+        "name": tasks.NAMES.get(state, task_id),
         "submitter": to_ss58(task.submitter),
         "status": task.status,
         "attempt": task.attempt,
@@ -76,55 +76,55 @@ def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSumm
     }
 
 
-def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJson:
+def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTaskJson:
     """Render everything that the chain keeps about a task, without its history."""
     lineage = lineage_of(state, task)
-    market, options = tasks.terms_of(state, name), tasks.options_of(state, name)
-    drawn = proofs.POOLS.get(state, name)
+    market, options = tasks.terms_of(state, task_id), tasks.options_of(state, task_id)
+    drawn = proofs.POOLS.get(state, task_id)
     promised = tasks.assurance_of(task.spec, task.estimate, market, options)
     assurance = render_assurance(promised, drawn.pool if drawn else None)
-    payments, slashes = pruned_tasks.money_of(node, state, name, task)
+    payments, slashes = pruned_tasks.money_of(node, state, task_id, task)
     return {
-        **summarize(node, state, name, task),
+        **summarize(node, state, task_id, task),
         "lineage": lineage,
-        "brought": uploaded_weights_of(state, bytes.fromhex(lineage[-1]["task"][2:]) if lineage else name),
+        "brought": uploaded_weights_of(state, bytes.fromhex(lineage[-1]["task"][2:]) if lineage else task_id),
         "spec": render_record(task.spec),
         "estimate": render_record(task.estimate) | {"assurance": assurance, "audit": None},
         "assurance": assurance,
-        "requirements": None if pruned_tasks.is_pruned(state, name) else _requirements(state, name),
+        "requirements": None if pruned_tasks.is_pruned(state, task_id) else _requirements(state, task_id),
         "pool": cast(DrawnPoolJson, render_record(drawn)) if drawn else None,
-        "shortage": _shortage(state, name, task),
+        "shortage": _shortage(state, task_id, task),
         "price": str(task.price),
         "excluded": [to_ss58(account) for account in task.excluded],
         "reviewers": [to_ss58(account) for account in task.reviewers],
         "payments": [render_record(payment) for payment in payments],
         "slashes": [render_record(slash) for slash in slashes],
         "deadline": str(task.deadline),
-        "rules": tasks.needed_rules(state, name),
+        "rules": tasks.needed_rules(state, task_id),
         "program": _program_figures(state, task.spec.program),
-        "profile": profile_of(state, name, task),
-        "proof": proof_of(node, state, name, task),
-        "result": pruned_tasks.result_of(state, name, task),
-        "readers": readers_of(state, name),
-        "losses": hex_of(curve) if (curve := tasks.CURVES.get(state, name)) else None,
+        "profile": profile_of(state, task_id, task),
+        "proof": proof_of(node, state, task_id, task),
+        "result": pruned_tasks.result_of(state, task_id, task),
+        "readers": readers_of(state, task_id),
+        "losses": hex_of(curve) if (curve := tasks.CURVES.get(state, task_id)) else None,
     }
 
 
-def _requirements(state: State, name: bytes) -> ObjectJson:
+def _requirements(state: State, task_id: bytes) -> ObjectJson:
     """Render a task's requirements. Any option asks for a slashable solver too."""
-    return render_record(tasks.requirements_of(state, name)) | {"slashable": needs_slashable_solver(state, name)}
+    return render_record(tasks.requirements_of(state, task_id)) | {"slashable": needs_slashable_solver(state, task_id)}
 
 
-def _shortage(state: State, name: bytes, task: Task) -> ObjectJson | None:
-    shortage = proofs.SHORTAGES.get(state, name)
+def _shortage(state: State, task_id: bytes, task: Task) -> ObjectJson | None:
+    shortage = proofs.SHORTAGES.get(state, task_id)
     if shortage is None or not shortage.is_waiting or task.status not in proofs.LIVE_STATUSES:
         return None
     return render_record(shortage) if system.CLOCK.get(state) < shortage.until else None
 
 
-def readers_of(state: State, name: bytes) -> ReadersJson | None:
+def readers_of(state: State, task_id: bytes) -> ReadersJson | None:
     """Return a private task's allowlist, or None for a public task."""
-    readers = groups.READERS.get(state, name)
+    readers = groups.READERS.get(state, task_id)
     if readers is None:
         return None
     others = list(
@@ -152,30 +152,30 @@ def lineage_of(state: State, task: Task) -> list[AncestorJson]:
     return ancestors
 
 
-def uploaded_weights_of(state: State, name: bytes) -> BroughtJson | None:
+def uploaded_weights_of(state: State, task_id: bytes) -> BroughtJson | None:
     """Return the weights that a task's submitter uploaded, if any."""
-    spec = tasks.require_task(state, name).spec
+    spec = tasks.require_task(state, task_id).spec
     if spec.start == EMPTY_STATE_ROOT or spec.base:
         return None
     init = checked_program(state, spec.init_program)
     sizes = [kind.bytes for _, _, kind in init.start_state] if init else None
     return {
-        "task": hex_of(name),
+        "task": hex_of(task_id),
         "root": hex_of(spec.start),
         "tensors": None if sizes is None else len(sizes),
         "bytes": None if sizes is None else str(sum(sizes)),
     }
 
 
-def successors_of(node: NodeView, name: bytes) -> list[HashJson]:
+def successors_of(node: NodeView, task_id: bytes) -> list[HashJson]:
     """Return the latest tasks that continue one; none without an index."""
-    rows = node.indexes.rows(b"v" + name) if node.indexes is not None else ()
+    rows = node.indexes.rows(b"v" + task_id) if node.indexes is not None else ()
     return [hex_of(successor) for _, successor in islice(rows, MAX_SUCCESSORS)]
 
 
-def profile_of(state: State, name: bytes, task: Task) -> ProfileJson | None:
+def profile_of(state: State, task_id: bytes, task: Task) -> ProfileJson | None:
     """Return the latest noise profile of a tolerant task."""
-    key = profiles.ProfileKey(name, profiles.LATEST.get(state, name) or b"")
+    key = profiles.ProfileKey(task_id, profiles.LATEST.get(state, task_id) or b"")
     profile, findings = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
     if profile is None:
         return None
@@ -192,9 +192,9 @@ def profile_of(state: State, name: bytes, task: Task) -> ProfileJson | None:
     }
 
 
-def proof_of(node: NodeView, state: State, name: bytes, task: Task) -> ProofJson | None:
+def proof_of(node: NodeView, state: State, task_id: bytes, task: Task) -> ProofJson | None:
     """Return the latest proof of a task with its audits and segments."""
-    proof, board = proofs.PROOFS.get(state, name), proofs.AUDITS.get(state, name)
+    proof, board = proofs.PROOFS.get(state, task_id), proofs.AUDITS.get(state, task_id)
     if proof is None or board is None:
         return None
     return {
@@ -210,15 +210,15 @@ def proof_of(node: NodeView, state: State, name: bytes, task: Task) -> ProofJson
     }
 
 
-def reports_of(state: State, name: bytes) -> list[ReportJson]:
+def reports_of(state: State, task_id: bytes) -> list[ReportJson]:
     """Return every report of the verifiers on the board."""
-    task, board = tasks.TASKS.get(state, name), proofs.AUDITS.get(state, name)
+    task, board = tasks.TASKS.get(state, task_id), proofs.AUDITS.get(state, task_id)
     if task is None or board is None or task.spec.mode != tasks.TOLERANT:
         return []
     checked, rendered = checked_program(state, task.spec.program), []
     for audit in board.audits:
         for segment in range(1, segment_count(task.spec)):
-            report = reports.REPORTS.get(state, reports.ReportKey(name, board.attempt, audit.verifier, segment))
+            report = reports.REPORTS.get(state, reports.ReportKey(task_id, board.attempt, audit.verifier, segment))
             if report is not None and checked is not None:
                 rendered.append(_report(audit, segment, report, checked))
     return rendered
@@ -282,14 +282,14 @@ def _segment(task: Task, proof: Proof, board: Board, segment: int, reasons: dict
     }
 
 
-def checked_program(state: State, name: bytes) -> CheckedProgram | None:
+def checked_program(state: State, program_root: bytes) -> CheckedProgram | None:
     """Return the checked form of a program that some task named."""
-    data = tasks.PROGRAMS.get(state, name)
+    data = tasks.PROGRAMS.get(state, program_root)
     return None if data is None else check_bytes(data)
 
 
-def _program_figures(state: State, name: bytes) -> ProgramFiguresJson | None:
-    checked = checked_program(state, name)
+def _program_figures(state: State, program_root: bytes) -> ProgramFiguresJson | None:
+    checked = checked_program(state, program_root)
     if checked is None:
         return None
     return {
@@ -301,9 +301,9 @@ def _program_figures(state: State, name: bytes) -> ProgramFiguresJson | None:
     }
 
 
-def render_program(state: State, name: bytes) -> ProgramJson | None:
+def render_program(state: State, program_root: bytes) -> ProgramJson | None:
     """Render a program's graph: its inputs, its nodes with their output types, and its outputs."""
-    data = tasks.PROGRAMS.get(state, name)
+    data = tasks.PROGRAMS.get(state, program_root)
     return None if data is None else _render_program(data)
 
 

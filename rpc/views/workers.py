@@ -58,12 +58,12 @@ def list_eligibilities(state: State, account: bytes) -> list[Eligibility]:
     return eligibilities
 
 
-def latest_reasons(node: NodeView, state: State, standing: Eligibility) -> Counter[str]:
+def latest_reasons(node: NodeView, state: State, eligibility: Eligibility) -> Counter[str]:
     """Return why a worker did not get the latest tasks, with a count per reason; empty without an index."""
     reasons: Counter[str] = Counter()
     if node.indexes is not None:
         for _, name in islice(node.indexes.rows(b"l"), LATEST_TASKS):
-            if reason := standing.passed_by(state, name):
+            if reason := eligibility.passed_by(state, name):
                 reasons[reason] += 1
     return reasons
 

@@ -106,12 +106,12 @@ class NetworkMarket(SimulatedWorld, Market):
     signatures = VerifiedSignatures()
     """Shared by all: what one node of any scenario has verified, no other checks."""
 
-    def __init__(self, folder: Path, morning: NetworkSnapshot) -> None:
-        SimulatedWorld.__init__(self, 1, Link(), morning.now)
+    def __init__(self, folder: Path, snapshot: NetworkSnapshot) -> None:
+        SimulatedWorld.__init__(self, 1, Link(), snapshot.now)
         Market.__init__(self, folder)
-        self.genesis, self.blobs = morning.genesis, dict(morning.blobs)
+        self.genesis, self.blobs = snapshot.genesis, dict(snapshot.blobs)
         setup = MachineConfig(self.genesis, self.signatures.verify, work_seconds=0.001)
-        for index, disk in enumerate(morning.disks):
+        for index, disk in enumerate(snapshot.disks):
             name = f"node{index}"
             self.machines.append(Machine(self, name, session_signer(index), disk.copy(name), Random(index), setup))
         for machine in self.machines:

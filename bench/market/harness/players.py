@@ -97,8 +97,8 @@ class Conduct:
 class ExactKernels(SolverStrategy):
     """An honest solver that trains tolerant tasks with the exact kernels too, so that PyTorch is never loaded."""
 
-    def training_runner(self, materials: TaskInputs) -> StepRunner:
-        own = materials.trainer
+    def training_runner(self, task_inputs: TaskInputs) -> StepRunner:
+        own = task_inputs.trainer
         return StepRunner(own.checked, own.job, own.inputs, executor=own.executor)
 
 
@@ -109,18 +109,18 @@ class Skipping(ExactKernels):
         self.delivers, self._conduct = conduct.delivers, conduct
         self._forger = Forger(self._checkpoints)
 
-    def _checkpoints(self, session: Session, materials: TaskInputs) -> Iterator[Tensors]:
-        state, skipped = initial_state(materials), self._conduct.skipped(materials.spec)
+    def _checkpoints(self, session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
+        state, skipped = initial_state(task_inputs), self._conduct.skipped(task_inputs.spec)
         yield state
-        for segment in range(1, tasks.segment_count(materials.spec)):
-            state = state if segment in skipped else train_segment(materials, state, segment)
+        for segment in range(1, tasks.segment_count(task_inputs.spec)):
+            state = state if segment in skipped else train_segment(task_inputs, state, segment)
             yield state
 
-    def prepare(self, session: Session, materials: TaskInputs) -> None:
-        self._forger.prepare(session, materials)
+    def prepare(self, session: Session, task_inputs: TaskInputs) -> None:
+        self._forger.prepare(session, task_inputs)
 
-    def runner(self, materials: TaskInputs, segment: int) -> StepRunner:
-        return self._forger.runner(materials, segment)
+    def runner(self, task_inputs: TaskInputs, segment: int) -> StepRunner:
+        return self._forger.runner(task_inputs, segment)
 
 
 class Hosts:

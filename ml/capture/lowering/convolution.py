@@ -225,16 +225,16 @@ class Volumes:
 
     def input_gradient(self, builder: Builder, gradient: Ref, weight: Ref) -> Ref:
         count, channels, _, *size = self.depth.shape
-        pictures = (count * self.depth.windows, channels * self.depth.kernel, *size)
+        images = (count * self.depth.windows, channels * self.depth.kernel, *size)
         flat = self._pictures(builder, gradient)
-        main = self.geometry.input_gradient(builder, flat, self._flat(builder, weight), pictures)
+        main = self.geometry.input_gradient(builder, flat, self._flat(builder, weight), images)
         return self.depth.gather(builder, main)
 
     def weight_gradient(self, builder: Builder, gradient: Ref, volumes: Ref) -> Ref:
-        pictures = self.depth.flatten(builder, volumes)
+        images = self.depth.flatten(builder, volumes)
         outputs, inner, kernel, *window = self.weights
         shape = (outputs, inner * kernel, *window)
-        flat_gradient = self.geometry.weight_gradient(builder, self._pictures(builder, gradient), pictures, shape)
+        flat_gradient = self.geometry.weight_gradient(builder, self._pictures(builder, gradient), images, shape)
         return builder.reshape(flat_gradient, self.weights)
 
     def _flat(self, builder: Builder, weight: Ref) -> Ref:

@@ -128,10 +128,10 @@ class Reading:
     """The neighbours along each dimension of the images."""
 
     @classmethod
-    def of(cls, builder: Builder, node: Application, pictures: Ref, grid: Ref, at: int) -> Reading:
+    def of(cls, builder: Builder, node: Application, images: Ref, grid: Ref, at: int) -> Reading:
         """``at``: where the options begin among the arguments."""
         sampler = Sampler(builder, *node.args[at : at + 3])
-        shape, places = builder.shape(pictures), builder.shape(grid)
+        shape, places = builder.shape(images), builder.shape(grid)
         sides = []
         for axis, size in enumerate(shape[2:]):
             view = builder.view(grid).slice(len(places) - 1, places[-1] - 1 - axis, 1)  # the width comes first
@@ -155,23 +155,23 @@ class Reading:
         combined = product(self.builder, *parts)
         return self.builder.reshape(combined, (*self.builder.shape(combination[0].number), 1))
 
-    def rows(self, pictures: Ref) -> Ref:
+    def rows(self, images: Ref) -> Ref:
         """[N, C, ...] with the channels last, as a matrix."""
-        return matrix(self.builder, channels_last(self.builder, pictures), self.elements)
+        return matrix(self.builder, channels_last(self.builder, images), self.elements)
 
     @property
     def elements(self) -> int:
         return element_count(self.shape) // self.shape[1]
 
 
-def channels_last(builder: Builder, pictures: Ref) -> Ref:
-    rank = len(builder.shape(pictures))
-    return builder.permute(pictures, (0, *range(2, rank), 1))
+def channels_last(builder: Builder, images: Ref) -> Ref:
+    rank = len(builder.shape(images))
+    return builder.permute(images, (0, *range(2, rank), 1))
 
 
-def _channels_second(builder: Builder, pictures: Ref) -> Ref:
-    rank = len(builder.shape(pictures))
-    return builder.permute(pictures, (0, rank - 1, *range(1, rank - 1)))
+def _channels_second(builder: Builder, images: Ref) -> Ref:
+    rank = len(builder.shape(images))
+    return builder.permute(images, (0, rank - 1, *range(1, rank - 1)))
 
 
 def _sum(builder: Builder, parts: list[Ref]) -> Ref:
@@ -180,9 +180,9 @@ def _sum(builder: Builder, parts: list[Ref]) -> Ref:
 
 @lowers("aten.grid_sampler_2d.default", "aten.grid_sampler_3d.default")
 def grid_sample(builder: Builder, node: Application) -> Ref:
-    pictures, grid = node.args[:2]
-    reading = Reading.of(builder, node, pictures, grid, 2)
-    table = reading.rows(pictures)
+    images, grid = node.args[:2]
+    reading = Reading.of(builder, node, images, grid, 2)
+    table = reading.rows(images)
     parts = [
         builder.emit("mul", [reading.weight(combination), builder.emit("take_rows", [table, row])])
         for combination, row in reading.combinations()
@@ -192,10 +192,10 @@ def grid_sample(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.grid_sampler_2d_backward.default", "aten.grid_sampler_3d_backward.default")
 def grid_sample_backward(builder: Builder, node: Application) -> tuple[Ref | None, Ref | None]:
-    gradient, pictures, grid = node.args[:3]
+    gradient, images, grid = node.args[:3]
     wanted = node.argument(6, "output_mask", (True, True))
-    reading = Reading.of(builder, node, pictures, grid, 3)
-    output_gradient, table = channels_last(builder, gradient), reading.rows(pictures)
+    reading = Reading.of(builder, node, images, grid, 3)
+    output_gradient, table = channels_last(builder, gradient), reading.rows(images)
     of_pictures, of_grid = list[Ref](), list[list[Ref]]([] for _ in reading.sides)
     for combination, row in reading.combinations():
         if wanted[0]:

@@ -39,9 +39,9 @@ def _layers(builder: Builder, volumes: Ref) -> Ref:
     return builder.reshape(volumes, (count, channels * depth, *size))
 
 
-def _columns(builder: Builder, pictures: Ref, shape: Shape) -> Ref:
+def _columns(builder: Builder, images: Ref, shape: Shape) -> Ref:
     """Slices as [N, C, D, H W], for a pool over the depth. ``shape``: [N, C, D, ...]."""
-    return builder.reshape(pictures, (*shape[:3], element_count(builder.shape(pictures)[2:])))
+    return builder.reshape(images, (*shape[:3], element_count(builder.shape(images)[2:])))
 
 
 def _split(node: Application, at: int) -> tuple[list[Any], list[Any]]:

@@ -24,7 +24,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 
 def read_optimizer_state(model: nn.Module, optimizer: Optimizer) -> dict[str, ParameterState]:
     """Return the state of each trainable parameter that the optimizer has updated. SGD counts one update."""
-    carried = {}
+    optimizer_state = {}
     for name, parameter in model.named_parameters():
         if not parameter.requires_grad:
             continue
@@ -32,14 +32,14 @@ def read_optimizer_state(model: nn.Module, optimizer: Optimizer) -> dict[str, Pa
         tensors = {prefix: state[key] for key, prefix in KEPT.items() if state.get(key) is not None}
         updates = int(state.get("step", 1 if tensors else 0))
         if updates:
-            carried[name] = ParameterState(updates, tensors)
-    return carried
+            optimizer_state[name] = ParameterState(updates, tensors)
+    return optimizer_state
 
 
-def digest_optimizer_state(carried: Mapping[str, ParameterState]) -> str:
+def digest_optimizer_state(optimizer_state: Mapping[str, ParameterState]) -> str:
     """Return a digest of an optimizer's state. It is stored, so it must never change."""
     digest = hashlib.blake2b(digest_size=32)
-    for name, (updates, tensors) in sorted(carried.items()):
+    for name, (updates, tensors) in sorted(optimizer_state.items()):
         for prefix, tensor in sorted(tensors.items()):
             digest.update(f"{prefix}.{name} {updates} {tensor.dtype}".encode())
             digest.update(bytes_of(tensor))
@@ -58,9 +58,13 @@ def without_state(optimizer: Optimizer) -> Iterator[None]:
 
 
 def load_optimizer(
-    optimizer: Optimizer, model: nn.Module, trained: Trained, carried: Mapping[str, ParameterState], updates: int
+    optimizer: Optimizer,
+    model: nn.Module,
+    trained: Trained,
+    optimizer_state: Mapping[str, ParameterState],
+    updates: int,
 ) -> None:
-    """Give an optimizer the state of a task that made ``updates`` after the ``carried`` ones.
+    """Give an optimizer the state of a task that made ``updates`` after the ``optimizer_state`` ones.
 
     As in PyTorch, tensors have their parameter's dtype and device, and a parameter without a gradient has none.
     """
@@ -76,7 +80,7 @@ def load_optimizer(
             name = names.get(id(parameter))
             if name is None:
                 continue
-            total_updates = carried.get(name, ParameterState()).updates + updates
+            total_updates = optimizer_state.get(name, ParameterState()).updates + updates
             state = _probe_state(type(optimizer), group, parameter, total_updates)
             for key in state.keys() & KEPT.keys():
                 state[key] = torch.tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)

@@ -45,7 +45,9 @@ class MagnitudeChecker:
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        self._rulers = {task_id: ruler for task_id, ruler in self._rulers.items() if task_id in task_ids}
+        self._rulers = {
+            task_id: magnitude_meter for task_id, magnitude_meter in self._rulers.items() if task_id in task_ids
+        }
 
     def find(self, task_id: bytes, attempt: int) -> Misstated | None:
         """Return the segment of a proof that was found to be misstated."""
@@ -83,10 +85,10 @@ class MagnitudeChecker:
 
     def tracer(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about a segment's magnitude. Raises `StateMissing`."""
-        ruler = self._ruler(task_id, spec)
+        magnitude_meter = self._ruler(task_id, spec)
         start = self.replayer.state_before(task_id, spec, proof, segment)
         end = self.replayer.state_before(task_id, spec, proof, segment + 1)
-        return ExecutorTracer(ruler.runner, job, ruler.lay_out(start, end))
+        return ExecutorTracer(magnitude_meter.runner, job, magnitude_meter.lay_out(start, end))
 
     def _ruler(self, task_id: bytes, spec: TaskSpec) -> MagnitudeMeter:
         if task_id not in self._rulers:

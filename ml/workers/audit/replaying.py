@@ -29,8 +29,8 @@ RunnerOf = Callable[[TaskInputs, int], StepRunner]
 """Returns the runner with which an auditor replays a segment of a task."""
 
 
-def honest_runner(materials: TaskInputs, segment: int) -> StepRunner:
-    return materials.runner(segment)
+def honest_runner(task_inputs: TaskInputs, segment: int) -> StepRunner:
+    return task_inputs.runner(segment)
 
 
 class Replayer:
@@ -57,7 +57,10 @@ class Replayer:
 
     def roots(self, task_id: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> tuple[bytes, ...]:
         """Return the state roots behind the witness of these segments."""
-        return tuple(root for segment in segments for root in self._replay(task_id, spec, proof, segment)[:-1])
+        inner_roots: list[bytes] = []
+        for segment in segments:
+            inner_roots += self._replay(task_id, spec, proof, segment)[:-1]
+        return tuple(inner_roots)
 
     def _replay(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> list[bytes]:
         """Return the state roots at a segment's inner steps and at its end, computed once and noted."""
@@ -88,12 +91,12 @@ class Replayer:
         :param least: a lower bound on the audit's number of segments.
         :raises TaskRefused: if they do not fit, unless the audit ``is_taken``.
         """
-        materials = self.materials_of(task_id, spec)
+        task_inputs = self.materials_of(task_id, spec)
         market = self.session.chain.read(system.PARAMETERS).market
         audited = max(count_audited(spec, market, read_options(self.session, task_id)), least)
         count = 2 * audited if spec.mode == tasks.TOLERANT else audited + 1  # a standstill may be required, too
-        frozen = {tensor.name for tensor in materials.left_out}
-        size = sum(tensor_bytes(*kind) for key, kind in materials.layout.items() if key not in frozen)
+        frozen = {tensor.name for tensor in task_inputs.left_out}
+        size = sum(tensor_bytes(*kind) for key, kind in task_inputs.layout.items() if key not in frozen)
         self.session.room.keep(task_id, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
 
     def keep_state(
@@ -106,17 +109,17 @@ class Replayer:
         """
         if not segment:
             return
-        materials = self.materials_of(task_id, spec)
+        task_inputs = self.materials_of(task_id, spec)
         step = checkpoint_steps(spec)[segment - 1]
         root = proof.checkpoints[segment - 1]
-        if materials.store.path(step, root).exists():
+        if task_inputs.store.path(step, root).exists():
             return
-        roots = hash_tensors({tensor.name: state[tensor.name] for tensor in materials.left_out})
-        frozen = {tensor.name: tensor for tensor in materials.left_out if roots[tensor.name] == tensor.root}
+        roots = hash_tensors({tensor.name: state[tensor.name] for tensor in task_inputs.left_out})
+        frozen = {tensor.name: tensor for tensor in task_inputs.left_out if roots[tensor.name] == tensor.root}
         kept = {key: tensor for key, tensor in state.items() if key not in frozen}
         size = sum(tensor.nbytes for tensor in kept.values())
-        self.session.room.keep(task_id, _kept_bytes(materials) + size, is_disputed)
-        materials.store.save(step, kept | pack_listing(list(frozen.values())), root)
+        self.session.room.keep(task_id, _kept_bytes(task_inputs) + size, is_disputed)
+        task_inputs.store.save(step, kept | pack_listing(list(frozen.values())), root)
 
     def note_roots(self, task_id: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> bytes:
         """Cache the state roots of an exact replay, at the inner steps and at the end."""
@@ -131,9 +134,9 @@ class Replayer:
         for key in [key for key in self._runners if key[0] not in task_ids]:
             del self._runners[key]
 
-    def adopt(self, materials: TaskInputs) -> None:
+    def adopt(self, task_inputs: TaskInputs) -> None:
         """Use materials that the worker has already fetched, instead of fetching them again."""
-        self._materials[materials.task] = materials
+        self._materials[task_inputs.task] = task_inputs
 
     def materials_of(self, task_id: bytes, spec: TaskSpec) -> TaskInputs:
         """Return a task's programs and data, fetched once."""
@@ -155,18 +158,18 @@ class Replayer:
 
         One past the last segment gives the final state. Raises `StateMissing`.
         """
-        materials = self.materials_of(task_id, spec)
+        task_inputs = self.materials_of(task_id, spec)
         if segment == 0:
-            return materials.start()
+            return task_inputs.start()
         root = proof.checkpoints[segment - 1]
         try:
-            return materials.store.load(checkpoint_steps(spec)[segment - 1], root)
+            return task_inputs.store.load(checkpoint_steps(spec)[segment - 1], root)
         except (ArtifactError, OSError):
-            return fetch_start(self.session, materials, proof, segment)
+            return fetch_start(self.session, task_inputs, proof, segment)
 
 
-def _kept_bytes(materials: TaskInputs) -> int:
-    return sum(path.stat().st_size for path in materials.folder.glob("*.safetensors"))
+def _kept_bytes(task_inputs: TaskInputs) -> int:
+    return sum(path.stat().st_size for path in task_inputs.folder.glob("*.safetensors"))
 
 
 def _note_of(proof: Proof, segment: int) -> str:

@@ -78,16 +78,16 @@ class StateForged(StateMissing):
         self.shown = shown
 
 
-def fetch_start(session: Session, materials: TaskInputs, proof: Proof, segment: int) -> Tensors:
+def fetch_start(session: Session, task_inputs: TaskInputs, proof: Proof, segment: int) -> Tensors:
     """Fetch a segment's registered start state: from its holders if it is placed, otherwise from the solver.
 
     For the state that a task continues, the task's own start will do.
 
     Raises `StateMissing`.
     """
-    task_id = materials.task
-    spec = materials.spec
-    layout = materials.layout
+    task_id = task_inputs.task
+    spec = task_inputs.spec
+    layout = task_inputs.layout
     demand = _find_demand(session, task_id, proof.attempt, segment)
     seconds = _allow_seconds(layout)
     began = time.monotonic()
@@ -104,14 +104,14 @@ def fetch_start(session: Session, materials: TaskInputs, proof: Proof, segment: 
             manifest = fetch_manifest(shared, proof.manifest, task_id, spec, proof.checkpoints)
             stored = manifest.states[segment - 1]
             size = min(stored.size, file_limit(layout))  # else its solver would choose how long it is waited for
-            served = _fetch_served(session, manifest.url, stored, materials)
-            return served or fetch_state(shared, stored, layout, materials.find)
+            served = _fetch_served(session, manifest.url, stored, task_inputs)
+            return served or fetch_state(shared, stored, layout, task_inputs.find)
     except NOT_THERE as error:
         missing = StateMissing(segment, str(error), size=size)
         missing.waited = time.monotonic() - began
     if segment == first_segment(spec):
         with suppress(*NOT_THERE):
-            return materials.start()
+            return task_inputs.start()
     raise missing
 
 
@@ -147,7 +147,7 @@ def ask_for_all(session: Session, task_id: bytes, spec: TaskSpec, proof: Proof, 
                 session.chain.get_blob(manifest.states[segment - 1].blob, max_bytes=0)
 
 
-def _fetch_served(session: Session, url: str, stored: StoredState, materials: TaskInputs) -> Tensors | None:
+def _fetch_served(session: Session, url: str, stored: StoredState, task_inputs: TaskInputs) -> Tensors | None:
     """Fetch a state from the solver's URL; None if it serves none, or this worker may not follow it. The node is then
     asked, and the solver uploads the state."""
     from solvent.downloads.remote import fetch_checked
@@ -157,10 +157,10 @@ def _fetch_served(session: Session, url: str, stored: StoredState, materials: Ta
     file_url = f"{url}/{checkpoint_name(stored.step, stored.root)}"
 
     def check(data: bytes) -> Tensors:
-        return read_state(data, stored.root, materials.find, materials.layout)
+        return read_state(data, stored.root, task_inputs.find, task_inputs.layout)
 
     try:
-        return fetch_checked([file_url], file_limit(materials.layout), session.reach, check)
+        return fetch_checked([file_url], file_limit(task_inputs.layout), session.reach, check)
     except FetchFailed as error:
         session.journal.event("not_served", url=file_url, reason=str(error))
         return None

@@ -66,16 +66,16 @@ class LazyUploader:
         self._kept: dict[bytes, dict[bytes, LocalFile] | None] = {}
         """Task -> blob -> file; None where that is not known yet."""
 
-    def takes(self, materials: TaskInputs) -> bool:
+    def takes(self, task_inputs: TaskInputs) -> bool:
         """Return whether a task's states stay on this disk until they are requested.
 
         They do not if nobody could demand them, unless the chain has one author: an offline solver would cost its
         verifiers their fee. Nor do they if the node does not report requests, as in release 0.1.0.
         """
         parameters = self._session.chain.read(system.PARAMETERS)
-        absent = {tensor.name for tensor in materials.left_out}
-        size = sum(tensor_bytes(*kind) for name, kind in materials.layout.items() if name not in absent)
-        size *= len(checkpoint_steps(materials.spec))
+        absent = {tensor.name for tensor in task_inputs.left_out}
+        size = sum(tensor_bytes(*kind) for name, kind in task_inputs.layout.items() if name not in absent)
+        size *= len(checkpoint_steps(task_inputs.spec))
         if size <= self.at_once or not (parameters.blobs.receipts or parameters.block.instant_finality):
             return False
         try:

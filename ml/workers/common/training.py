@@ -43,8 +43,8 @@ class Trainer:
 
     def train(self) -> bool:
         """Bring the checkpoints on disk up to the last step; False when told to stop before. Resumable at any time."""
-        materials = self.materials
-        with CheckpointWriter(materials.store, find_untouched(materials.program), materials.left_out) as saver:
+        task_inputs = self.materials
+        with CheckpointWriter(task_inputs.store, find_untouched(task_inputs.program), task_inputs.left_out) as saver:
             return self._advance(saver, self._begin(saver))
 
     def _begin(self, saver: CheckpointWriter) -> int:
@@ -104,15 +104,15 @@ class Trainer:
         return True
 
 
-def initial_state(materials: TaskInputs) -> Tensors:
+def initial_state(task_inputs: TaskInputs) -> Tensors:
     """Return the state of the first checkpoint: that of the task's base, or what the init program makes of it and the
     seed."""
-    start = materials.start()
-    if materials.init_program is None:
+    start = task_inputs.start()
+    if task_inputs.init_program is None:
         return start
-    room = keep_unchanged(materials.init_program, start, 1)
-    state = replay(materials.initializer, segment_job(materials.spec, (), 0), start, room)
-    materials.initializer.executor.release()
+    room = keep_unchanged(task_inputs.init_program, start, 1)
+    state = replay(task_inputs.initializer, segment_job(task_inputs.spec, (), 0), start, room)
+    task_inputs.initializer.executor.release()
     return state
 
 
