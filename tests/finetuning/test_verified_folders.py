@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import runpy
 import shutil
 from collections.abc import Callable, Iterator
@@ -27,7 +28,9 @@ from solvent.formats.model_format import ALTERED_MODEL
 from solvent.ml.capture import compiler
 from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates.inputs import UNALTERED_MODEL
+from solvent.ml.submitter import Start
 from solvent.ml.submitter.inputs import task_files
+from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.runtime.codec import replace
 from tests.finetuning import tiny
 from tests.solvent.certificates.chains import forge_certificate, read_evidence, rewrite_digests
@@ -446,3 +449,46 @@ def test_the_configuration_has_the_token_ids_that_the_trainer_takes_from_the_tok
     inputs = AutoTokenizer.from_pretrained(folder)(TEXTS, padding=True, return_tensors="pt")
     loaded = AutoModelForSequenceClassification.from_pretrained(folder)
     assert torch.equal(loaded(**inputs).logits, trainer.model.eval()(**inputs).logits)
+
+
+def test_a_round_that_changes_the_model_gets_a_folder_of_its_own_files(
+    gallery: CertifiedFolders, tmp_path: Path
+) -> None:
+    notebook = gallery.notebook
+    file = tmp_path / "task.py"
+    file.write_text(COMMON + TASKS["transformers"] + "OPTIONS |= {'learning_rate': 0.02}")
+    folder = tmp_path / "model"
+
+    def train_rounds() -> None:
+        trainer = runpy.run_path(str(file))["build"]()
+        solvent.train(trainer, compare=False, **notebook.terms)
+        trainer.model.config.hidden_act = "relu"
+        trainer.model.model.layers[0].mlp.act_fn = torch.nn.ReLU()
+        solvent.train(trainer, certify=folder, compare=False, **notebook.terms)
+        assert verify_folder(folder, notebook.site.genesis).ok
+        tokens = torch.arange(6, 12)[None]
+        loaded = AutoModelForCausalLM.from_pretrained(folder)
+        assert torch.equal(loaded(tokens).logits, trainer.model.eval()(tokens).logits)
+
+    train_rounds()
+    paid = notebook.tasks.keys()
+    train_rounds()
+    assert notebook.tasks.keys() == paid
+
+
+@pytest.mark.parametrize(
+    ("change", "outdated"),
+    [
+        ("TOKENS[0] += 1", ""),
+        ("model.model.norm.variance_epsilon = 1.0", ALTERED_MODEL),
+        ("TOKENS[0] += 1; model.config.max_position_embeddings = 9", "config.json"),
+    ],
+)
+def test_continuing_with_other_files_is_warned_of(
+    gallery: CertifiedFolders, tmp_path: Path, caplog: pytest.LogCaptureFixture, change: str, outdated: str
+) -> None:
+    base_id = read_evidence(get_folder(gallery, "transformers")).task
+    file = tmp_path / "task.py"
+    file.write_text(COMMON + TASKS["transformers"].replace("    return", f"    {change}\n    return"))
+    choose_start(gallery.notebook.client, task_files.capture(file, tmp_path / "task"), Start(continues=base_id))
+    assert re.findall("this training differs in `(.*?)`", caplog.text) == outdated.split()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import warnings
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -156,8 +156,12 @@ def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None, have: T
         return Trained(task_id, state, bundle)
     spec = take_snapshot(client, task_id).task.spec
     training.bundle.require_no_local_part(spec.data.fields)
-    model_format = find_format(_read_init_programs(client, task_id), name_model(state))
-    return Trained(task_id, state, None, model_format)
+    return Trained(task_id, state, None, fetch_format(client, task_id, state))
+
+
+def fetch_format(client: Client, task_id: bytes, state_names: Iterable[str]) -> ModelFormat:
+    """Return the format that a task or its nearest ancestor fixed for the model among a state's tensors."""
+    return find_format(_read_init_programs(client, task_id), name_model(state_names))
 
 
 def _read_init_programs(client: Client, task_id: bytes) -> Iterator[bytes | None]:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
+from solvent.ml.submitter.inputs.continued_format import list_outdated_files
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
@@ -43,7 +44,7 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
     # A task has both the weights and the optimizer state: continue it, and upload nothing.
     if full_state_task is not None:
         start = Start(continues=full_state_task, first_step=0)
-        bundle = _compile_continuation(call, inheriting, start)
+        bundle = _compile_continuation(call, inheriting, start, full_state_task)
         if bundle is not None:
             return CompiledTraining(bundle, start, optimizer_digest)
 
@@ -62,14 +63,16 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
     return CompiledTraining(uploading.compile(call.folder), requested_start, optimizer_digest)
 
 
-def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start) -> Bundle | None:
+def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start, base_id: bytes) -> Bundle | None:
     """Compile the training to continue a task's full state; None if that does not fit, as after unfreezing a layer."""
     client = call.payer.client
     update_counts = {name: ParameterState(state.updates) for name, state in call.carried.items()}
     bundle = _compile_with_state(call, objects, update_counts)
+    if list_outdated_files(client, bundle, base_id):  # only a task with an init program can fix the current ones
+        return None
     try:
         fitted = choose_start(client, bundle, start)
-        previous_program = client.read(tasks.TASKS, start.base).spec.program
+        previous_program = client.read(tasks.TASKS, base_id).spec.program
         if check_bytes(fitted.record.train).root != previous_program:  # the same program is not compared again
             _compare_with_pytorch(call, objects)
     except IncompatibleStart:

@@ -1,0 +1,50 @@
+"""Whether a continued task's folder would describe its model.
+
+A task that continues another one's whole state has no init program. So it fixes no format of its own, and its folder
+gets the configuration and the tokenizer of an ancestor (`solvent.formats.model_format`).
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+
+from solvent.certificates.stamps import drop_stamps
+from solvent.client import Client
+from solvent.formats.model_format import read_format
+from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.ml.submitter.outputs.results import fetch_format
+from solvent.runtime.pallets.tasks.programs import check_bytes
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
+
+
+def list_outdated_files(client: Client, bundle: Bundle, base_id: bytes) -> list[str]:
+    """Return the files that a continuation of a task would keep, although the bundle's model has others."""
+    own = read_format(bundle.record.init)
+    if own is None:
+        return []
+    base = take_snapshot(client, base_id).task.spec
+    if check_bytes(bundle.record.train).root == base.program and bundle.record.data_root == base.data.root:
+        return []  # the files describe this training as well as they did the base's
+
+    kept = fetch_format(client, base_id, [tensor.state for tensor in bundle.record.model_tensors])
+    outdated = {
+        name
+        for name in kept.files.keys() & own.files.keys()
+        if _read_settings(name, kept.files[name]) != _read_settings(name, own.files[name])
+    }
+    if kept.companions and own.companions:
+        outdated.update(path for path, _ in kept.companions.items() ^ own.companions.items())
+    if kept.has_configuration:
+        outdated.update({*own.unfixed} - {*kept.unfixed})
+    return sorted(outdated)
+
+
+def _read_settings(name: str, text: str) -> str:
+    """Return a configuration without its version stamps. Another submitter's may be malformed."""
+    try:
+        return json.dumps(drop_stamps(name, json.loads(text)))
+    except (ValueError, RecursionError):
+        return text
