@@ -41,7 +41,7 @@ class Earnings:
     account: bytes
     tasks: dict[str, TaskEarnings] = field(default_factory=dict)
     fees: Counter[str] = field(default_factory=Counter)
-    """By ``pallet.call``, and what holders were paid as ``storage``."""
+    """By ``pallet.call``, and by the other purposes in `solvent.rpc.index.earnings.FEE_ROLES`."""
 
     @property
     def roles(self) -> Counter[str]:
@@ -130,7 +130,8 @@ def _bonds_of_disputes(item: dict[str, Any], address: str) -> Iterator[dict[str,
 
 def _count(report: Earnings, earning: dict[str, Any]) -> None:
     if earning["role"] == STORAGE:
-        report.fees[STORAGE] += int(earning["amount"])
+        purpose = earning.get("feeFor") or STORAGE  # nodes up to 0.4.0 have no such key
+        report.fees[purpose] += int(earning["amount"])
         return
     task = _task(report, earning["task"], (int(earning["block"], 16), earning["time"] or 0))
     if earning["kind"] == "slashed":

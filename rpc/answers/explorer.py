@@ -172,12 +172,13 @@ class WorkerStandingJson(TypedDict):
 
 
 class EarningJson(TypedDict):
-    """A payment to a worker, or a slash."""
+    """A payment to a worker, a slash, or a fee."""
 
     block: HeightJson
     time: TimeJson
     task: HashJson
     role: Annotated[str, Word(PaymentRole, ("holder", "defender", "storage"))]
+    feeFor: str | None
     amount: AmountJson
     kind: Literal["paid", "slashed"]
 

@@ -22,6 +22,11 @@ class Purse(Record):
 EMPTY = Purse(0, 0, 0, 0)
 
 
+def count_as_fee(before: Purse, amount: int) -> Purse:
+    """Return the treasury's totals once a payment that `count` took for one of the ``others`` turns out to be a fee."""
+    return replace(before, fees=before.fees + amount, others=before.others - amount)
+
+
 def count(before: Purse, record: Record) -> Purse:
     """Return the treasury's totals after an event. Most events do not change them."""
     match record:

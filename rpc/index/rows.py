@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 from solvent.chain.storage.store import Outcome
 from solvent.rpc.causes import find_cause, unwrap
 from solvent.rpc.index.daily_earnings import FIRST, NOTHING, Takings, takings_key
-from solvent.rpc.index.earnings import STORAGE, Earning, earnings_of
-from solvent.rpc.index.income import EMPTY, Purse, count
+from solvent.rpc.index.earnings import DUTIES, FEE_ROLES, LOOKBACK, Earning, earnings_of
+from solvent.rpc.index.income import EMPTY, Purse, count, count_as_fee
 from solvent.runtime import registry
 from solvent.runtime.block import Block, Call, Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode, replace
@@ -204,15 +204,18 @@ class _Builder:
                 self._count("extrinsics", 1)
         data = self._get(b"I")
         purse = before = EMPTY if data is None else decode(data, Purse)
-        last: Record | None = None
+        earlier: list[Record] = []
         for position, event in enumerate(outcome.events):
             record = registry.decode_event(event)
             if event.pallet == "blobs" and event.name == "PlacementOpened":
                 self._put_placement(position, record, find_cause(block.body, outcome.events, position))
             self._take(position, event, record)
-            for earning in earnings_of(record, last):
+            purse = count(purse, record)
+            for earning in earnings_of(record, earlier[-LOOKBACK:]):
                 self._sum(earning, place_key(self._height, position))
-            purse, last = count(purse, record), record
+                if earning.role == DUTIES:
+                    purse = count_as_fee(purse, earning.amount)
+            earlier.append(record)
         if purse != before:
             self._rows[b"I"] = self._rows[purse_key(self._height)] = encode(purse)
         self._count("events", len(outcome.events))
@@ -358,7 +361,7 @@ class _Builder:
         """Add to what an account earned and lost."""
         earned, slashed = (0, earning.amount) if earning.is_slash else (earning.amount, 0)
         self._rows[b"w" + earning.account + here] = b""
-        if earning.role == STORAGE:
+        if earning.role in FEE_ROLES:
             self._add_takings(earning.account, Takings(0, 0, earning.amount))
             return
         self._count("paid", earned)

@@ -12,8 +12,9 @@ from solvent.rpc.answers.explorer import (
     WorkerStandingJson,
 )
 from solvent.rpc.index.daily_earnings import Takings
-from solvent.rpc.index.earnings import earnings_of
-from solvent.rpc.index.rows import place_of
+from solvent.rpc.index.earnings import FEE_ROLES, LOOKBACK, STORAGE, earnings_of
+from solvent.rpc.index.follower import Indexes
+from solvent.rpc.index.rows import dispute_key, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import ACCOUNT, one_of, optional
 from solvent.rpc.table import MethodTable
@@ -23,7 +24,7 @@ from solvent.rpc.views.render import hex_of
 from solvent.rpc.views.workers import latest_reasons, list_eligibilities, render_worker, workers_of
 from solvent.runtime import registry
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, workers
+from solvent.runtime.pallets import balances, disputes, workers
 
 TABLE = MethodTable()
 
@@ -111,22 +112,40 @@ def _render_takings(totals: Takings | None) -> TakingsJson | None:
 @TABLE.method("workers_earnings", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
 def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: bytes | None) -> PageJson[EarningJson]:
     """List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-    Its payments to holders have the role ``storage``, and count as fees in all totals."""
+    Entries with the role ``storage`` count as fees in all totals. ``feeFor`` says which: ``storage`` by holders,
+    ``bets`` on witnesses, or ``duties``, whose transaction fees it paid in advance, on a tab or out of a bond."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:
         height, position = place_of(key)
         executed = blocks.at_height(node.ledger, height)
-        before, record = (registry.decode_event(executed.outcome.events[at]) for at in (max(position - 1, 0), position))
-        earning = next(candidate for candidate in earnings_of(record, before) if candidate.account == account)
-        placed = indexes.placement(earning.about)
+        events = executed.outcome.events[max(position - LOOKBACK, 0) : position + 1]
+        *earlier, record = map(registry.decode_event, events)
+        earning = next(candidate for candidate in earnings_of(record, earlier) if candidate.account == account)
+        about = _find_task(node, indexes, record.dispute) if isinstance(record, disputes.MovePlayed) else earning.about
+        placed = indexes.placement(about)
         return {
             "block": hex(height),
             "time": executed.time,
-            "task": hex_of(placed.task if placed else earning.about),
-            "role": earning.role,
+            "task": hex_of(placed.task if placed else about),
+            # Workers of release 0.4.0 would report a loss in any other role as a fine.
+            "role": STORAGE if earning.role in FEE_ROLES else earning.role,
+            "feeFor": earning.role if earning.role in FEE_ROLES else None,
             "amount": str(earning.amount),
             "kind": "slashed" if earning.is_slash else "paid",
         }
 
     return rows_page(indexes, b"w" + account, limit, cursor, show)
+
+
+def _find_task(node: NodeView, indexes: Indexes, number: int) -> bytes:
+    """Return a dispute's task: from the state, or from its latest events once it is pruned."""
+    dispute = disputes.DISPUTES.get(node.ledger.state(), number)
+    if dispute is not None:
+        return dispute.task
+    for key, _ in indexes.rows(b"d" + dispute_key(number)):
+        height, position = place_of(key)
+        record = registry.decode_event(blocks.at_height(node.ledger, height).outcome.events[position])
+        if isinstance(record, disputes.DisputeDecided | disputes.DisputeOpened):
+            return record.task
+    return bytes(32)  # the index began during the dispute, and has not reached its end yet

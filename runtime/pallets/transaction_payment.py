@@ -83,9 +83,19 @@ def compute_duty_fee(state: State, data_bytes: int, call_weight: int) -> int:
     return compute_fee(state, length, compute_extrinsic_weight(length, call_weight + CALLS["proxy.proxy"]), 0)
 
 
-def prepay(ctx: Context, who: bytes, fee: int) -> None:
-    """Pay the treasury for the block space of a free call that ``who`` forces another account to make."""
-    balances.transfer(ctx, who, balances.TREASURY, fee, keep_alive=True)
+def prepaid_reason(subject: bytes) -> bytes:
+    """Return the reason of the hold through which a fee is prepaid for a task or a placement."""
+    return b"prepaid:" + subject
+
+
+def prepay(ctx: Context, who: bytes, subject: bytes, fee: int) -> None:
+    """Pay the treasury for the block space of a free call that ``who`` forces another account to make.
+
+    The fee passes through a hold, so that its event differs from a gift's and names the task or placement.
+    """
+    reason = prepaid_reason(subject)
+    balances.hold(ctx, who, reason, fee)
+    balances.move_held(ctx, who, reason, balances.TREASURY, fee)
 
 
 def require_means(state: State, who: bytes, fee: int) -> None:

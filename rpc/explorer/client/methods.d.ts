@@ -290,7 +290,8 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-   * Its payments to holders have the role `storage`, and count as fees in all totals.
+   * Entries with the role `storage` count as fees in all totals. `feeFor` says which: `storage` by holders, `bets` on
+   * witnesses, or `duties`, whose transaction fees it paid in advance, on a tab or out of a bond.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -697,8 +698,11 @@ export interface Digest { logs: Array<{ [name: string]: unknown }> }
 /** Disputes by status. */
 export interface DisputeCounts { total: number; open: number; challenger_won: number; defender_won: number }
 
-/** A dispute with its moves, bisection levels, leaf and payments. */
-export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum> }
+/**
+ * A dispute with its moves, bisection levels, leaf and payments. From runtime version 5 on, its bond pays the treasury
+ * the fees of both sides' moves: `feesFromBond`, which is not among the `payments`.
+ */
+export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
 
 /** A dispute summary. `moves` is the number of moves so far. */
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
@@ -719,8 +723,8 @@ export interface DryRun { ok: boolean; error: Error | null; fee: string; weight:
  */
 export interface DuePart { payment: number; height: string; to: string; amount: string; purpose: string; missed: number }
 
-/** A payment to a worker, or a slash. */
-export interface Earning { block: string; time: number | null; task: string; role: string; amount: string; kind: "paid" | "slashed" }
+/** A payment to a worker, a slash, or a fee. */
+export interface Earning { block: string; time: number | null; task: string; role: string; feeFor: string | null; amount: string; kind: "paid" | "slashed" }
 
 /**
  * An event of a block. `extrinsic` is the index of the body item that emitted it, or -1 for a hook. `data` is the

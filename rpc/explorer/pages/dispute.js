@@ -207,6 +207,9 @@ function verdictPanel(one) {
     p.table("Payments and slashes", moneyColumns, rows, {
       empty: "The loser is slashed and the winners are paid once all disputes about the proof have ended.",
     }),
+    Number(one.feesFromBond)
+      ? h("p", { class: "dim" }, "The challenger's bond paid ", p.amount(one.feesFromBond), " in fees for the moves.")
+      : null,
   );
 }
 

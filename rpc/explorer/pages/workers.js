@@ -61,11 +61,16 @@ export const workers = {
   ],
 };
 
+function earningRole({ role, kind, feeFor }) {
+  if (feeFor) return p.role(feeFor, "A fee, not a penalty.");
+  return kind === "slashed" ? p.role(role) : p.paidAs(role);
+}
+
 const earningColumns = [
   { head: "When", cell: (one) => p.time(one.time) },
   { head: "Block", num: true, cell: (one) => p.block(one.block) },
   { head: "Task", cell: (one) => p.task(one.task) },
-  { head: "Role", cell: (one) => (one.kind === "slashed" ? p.role(one.role) : p.paidAs(one.role)) },
+  { head: "Role", cell: earningRole },
   {
     head: "Amount",
     num: true,

@@ -19,7 +19,7 @@ from solvent.rpc.views import blocks
 from solvent.rpc.views.disputes.claims import NotReplayable
 from solvent.rpc.views.disputes.leaf import render_leaf
 from solvent.rpc.views.disputes.levels import render_levels
-from solvent.rpc.views.disputes.money import read_money, read_reward
+from solvent.rpc.views.disputes.money import read_fees, read_money, read_reward
 from solvent.rpc.views.disputes.recall import find_dispute, find_verdict
 from solvent.rpc.views.disputes.replay import Played, Replay, replay
 from solvent.rpc.views.render import hex_of, render_record
@@ -126,6 +126,7 @@ def detail(node: NodeView, indexes: Indexes, state: State, number: int, dispute:
         "verdict": None if verdict is None else _verdict(verdict),
         "payments": payments,
         "slashes": slashes,
+        "feesFromBond": str(read_fees(node, indexes, number)),
     }
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from typing import Any
 
 from solvent.rpc.answers.disputes import SumJson
+from solvent.rpc.index.earnings import earnings_of
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, place_key, place_of
 from solvent.rpc.node_view import NodeView
@@ -29,6 +30,8 @@ PUNISHED: dict[str, tuple[type[Record], str]] = {
     ClaimKind.PROFILE: (profiles.ProfileRefuted, "verifier"),
 }
 """Kind of a false claim -> the event that reports its author's slash, and the field that names the author."""
+BILLED = ("DisputeOpened", "MovePlayed")
+"""The events of calls whose fee a dispute's bond pays, in the event before."""
 
 
 def read_money(
@@ -41,9 +44,26 @@ def read_money(
     if dispute.status == disputes.CHALLENGER_WON:
         place = _find_punishment(node, indexes, dispute, played.ended)
         return ([], []) if place is None else _read_punishment(dispute.task, *place)
-    moved = (_decode(event) for event in executed.outcome.events if event.name == "HeldMoved")
+    events = executed.outcome.events
+    moved = (
+        _decode(event)
+        for event, following in pairwise(events)
+        if event.name == "HeldMoved" and following.name not in BILLED
+    )
     reason = disputes.bond_reason(number)
     return [_sum(transfer.to, "bond", transfer.amount) for transfer in moved if transfer.reason == reason], []
+
+
+def read_fees(node: NodeView, indexes: Indexes, number: int) -> int:
+    """Return the units that a dispute's bond has paid the treasury so far, as the fees of both sides' calls."""
+    total = 0
+    for key, _ in indexes.rows(b"d" + dispute_key(number)):
+        height, position = place_of(key)
+        events = blocks.at_height(node.ledger, height).outcome.events
+        if events[position].name in BILLED:
+            earnings = earnings_of(_decode(events[position]), [_decode(events[position - 1])])
+            total += sum(earning.amount for earning in earnings)
+    return total
 
 
 def _find_punishment(

@@ -100,7 +100,7 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
     if CHALLENGES.contains(ctx.state, key) or count >= figures.maximum_challenges:
         raise TooManyChallenges(f"{count} chunks are challenged; at most {figures.maximum_challenges}, each once")
     fee = transaction_payment.compute_duty_fee(ctx.state, MAXIMUM_CHUNK_BYTES + PATH_BYTES, CALLS["blobs.post_chunk"])
-    transaction_payment.prepay(ctx, origin, fee)
+    transaction_payment.prepay(ctx, origin, args.placement, fee)
     balances.hold(ctx, origin, challenge_reason(key), figures.challenge_bond)
     deadline = ctx.clock + figures.challenge_blocks
     CHALLENGES.put(ctx.state, key, Challenge(origin, figures.challenge_bond, deadline))

@@ -242,7 +242,7 @@ def _pay_for_answer(
     if spendable_at_work(ctx.state, who) < fee and can_owe(ctx.state, who, args.task, fee, DEMANDS_CREDIT):
         owe(ctx.state, who, args.task, fee)
     else:
-        transaction_payment.prepay(ctx, who, fee)
+        transaction_payment.prepay(ctx, who, args.task, fee)
 
 
 def _hold_costs(ctx: Context, task: Task, segment: int, who: bytes, name: bytes, pot: int) -> None:

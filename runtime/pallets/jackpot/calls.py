@@ -124,7 +124,8 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(found.sealed))
     balances.transfer(ctx, origin, groups.pot_of(ctx.state, args.task), fee)
     if not ROUNDS.contains(ctx.state, key):
-        prepay(ctx, origin, compute_duty_fee(ctx.state, EXPOSURE_BYTES + ROOT_BYTES * roots, _weigh_roots(roots)))
+        answer_fee = compute_duty_fee(ctx.state, EXPOSURE_BYTES + ROOT_BYTES * roots, _weigh_roots(roots))
+        prepay(ctx, origin, args.task, answer_fee)
     balances.hold(ctx, origin, bond_reason(key), bond)
     made = Sealed(origin, args.commitment, bond, ctx.number)
     ROUNDS.put(ctx.state, key, replace(found, sealed=(*found.sealed, made)))

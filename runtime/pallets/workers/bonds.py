@@ -148,6 +148,11 @@ def owe(state: State, who: bytes, job: bytes, calls: int = 0, moves: int = 0) ->
         TABS.put(state, (who, job), Tab(tab.calls + calls, tab.moves + moves))
 
 
+def tab_reason(job: bytes) -> bytes:
+    """Return the reason of the hold through which a job's tab is paid."""
+    return b"tab:" + job
+
+
 def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes, unlocked: int) -> None:
     """Pay the treasury the tab of a job that has ended: from the free balance, then from the bond.
 
@@ -163,7 +168,7 @@ def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes, unlocked: int) -> 
     missing = max(owed - balances.spendable(ctx.state, who), 0)
     free_spare(ctx, who, role, min(missing, spare_bond(ctx.state, who, role)))
     paid = min(owed, balances.spendable(ctx.state, who))
-    reason = b"tab:" + job  # through a hold, which counts against the cap in hooks too
+    reason = tab_reason(job)  # through a hold, which counts against the cap in hooks too
     balances.hold(ctx, who, reason, paid)
     balances.move_held(ctx, who, reason, treasury.ACCOUNT, paid)
 

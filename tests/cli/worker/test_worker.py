@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import io
 import urllib.request
 from collections.abc import Iterator
@@ -20,8 +21,10 @@ from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.limits import Limits, Need
 from solvent.ml.workers.common.metrics import TaskProgress
 from solvent.ml.workers.common.session import Session
+from solvent.rpc.index.earnings import PREPAID
+from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, blobs, disputes, timestamp
+from solvent.runtime.pallets import balances, blobs, disputes, timestamp, workers
 from solvent.runtime.pallets.workers import Worker
 from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
@@ -267,6 +270,52 @@ def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(t
     demander, solver = reports[account("//Whistle")], reports[account("//Solver1")]
     assert demander.penalties > solver.roles["defender"] > 0, "it has lost the bond of its challenge, too"
     assert demander.fees["storage"] > 0
+    assert demander.fees["duties"] > 0
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_on_tab", [True, False], ids=["a verifier's tab", "a whistleblower's bond"])
+def test_the_fees_of_a_dispute_are_counted_for_its_challenger(tmp_path: Path, is_on_tab: bool) -> None:
+    chain = LedgerChain(rules=newest_version())
+    market: Any = Market(tmp_path, chain=chain)
+    verifier = account("//Verifier1")
+    challenger = verifier if is_on_tab else account("//Whistle")
+    market.verifier("//Verifier1", "honest" if is_on_tab else "accomplice", friend="//Solver1")
+    market.solver("//Solver1", "corrupt")
+    tiny = tiny_task()
+    # A job's credit is a part of its stake, which follows from the price limit.
+    name = market.submit(dataclasses.replace(tiny, spec=replace(tiny.spec, price_limit=10**7)))
+    market.run_until(name, "training", "proved")
+    if is_on_tab:
+        assert chain.submit("//Verifier1", balances.TransferAll(account("//Verifier2"), keep_alive=True)).ok
+    else:
+        market.join("//Whistle", "whistleblower")
+    given_away = {verifier: balances.free(chain.state, account("//Verifier2")) - BALANCE}
+    market.run_until(name, "disputed")
+    market.run(lambda: not workers.LOCKS.contains(chain.state, (verifier, name)))
+
+    view = View(chain, tmp_path)
+    while view.indexes.advance():
+        pass
+    client: Any = IndexedNodeClient(view)
+    duty_fees = {}
+    for who in (verifier, account("//Solver1"), account("//Whistle")):
+        report = collect_earnings(client, who)
+        money = balances.account(chain.state, who)
+        today = view.indexes.takings(who, chain.read(timestamp.NOW), 0)
+        change = money.free + money.held - BALANCE + given_away.get(who, 0)
+        assert report.net == today.earned - today.slashed - today.fees == change
+        listed = client.call("workers_earnings", to_ss58(who), 100)["items"]
+        assert all(entry["task"] == "0x" + name.hex() for entry in listed)
+        duty_fees[who] = report.fees["duties"]
+    assert duty_fees[challenger] > 0
+    numbers = list(disputes.DISPUTES.keys(chain.state))
+    from_bonds = sum(int(client.call("disputes_get", number)["feesFromBond"]) for number in numbers)
+    history = client.call("explorer_accountHistory", to_ss58(account("//Whistle")), 100)["items"]
+    moved = [event["fields"] for item in history for event in item["events"] if event["name"] == "HeldMoved"]
+    prepaid = sum(int(fields["amount"]) for fields in moved if fields["reason"].startswith("0x" + PREPAID.hex()))
+    assert from_bonds + prepaid == duty_fees[account("//Whistle")]
+    view.indexes.close()
 
 
 def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_why(tmp_path: Path) -> None:

@@ -63,7 +63,9 @@ def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(gu
     story = guarded.result("tasks_timeline", "0x" + guarded.first.hex(), 100)["items"]
     [stood] = [entry for entry in story if entry["kind"] == "witness_stood"]
     assert stood["fields"]["winners"] == [WHISTLE]
-    [won] = guarded.result("workers_earnings", WHISTLE)["items"]
+    entries = guarded.result("workers_earnings", WHISTLE)["items"]
+    assert [entry["feeFor"] for entry in entries] == ["bets", None, "bets"]
+    won = entries[1]
     assert (won["role"], won["amount"]) == ("whistleblower", stood["fields"]["share"])
     [witness] = guarded.result("jackpot_open")["items"]
     assert (witness["task"], witness["phase"], witness["commitments"]) == ("0x" + guarded.second.hex(), "window", 1)
@@ -87,4 +89,8 @@ def test_the_command_line_counts_jackpots_and_holders_as_the_explorer_does(guard
     for suri in ("//Whistle", *HOLDERS[:2]):
         listed = guarded.result("workers_earnings", to_ss58(account(suri)))["items"]
         report = collect_earnings(client, account(suri))
-        assert report.roles.total() + report.penalties == sum(int(one["amount"]) for one in listed) > 0
+        assert (
+            report.roles.total() + report.penalties + report.fees["bets"]
+            == sum(int(one["amount"]) for one in listed)
+            > 0
+        )

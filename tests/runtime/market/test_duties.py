@@ -386,7 +386,7 @@ def test_a_client_knows_what_a_demand_pays_in_advance(demanded: tuple[Market, di
     demand = disputes.DemandState(answer.task, 2, b"")
     chain = market.chain.fork()
     assert chain.step([(SUBMITTER, demand)])[0].ok
-    (prepaid,) = (event for event in chain.events() if isinstance(event, balances.Transferred))
+    (prepaid,) = (event for event in chain.events() if isinstance(event, balances.HeldMoved))
     assert prepaid.amount == compute_prepaid_fees(market.connection(SUBMITTER), demand)
 
 

@@ -57,8 +57,8 @@ class WithholdingMarket(HolderMarket):
     def pay_for_demand(self, who: str, demand: disputes.DemandState) -> int:
         """Make a demand, and return its transaction fee together with those that it pays in advance."""
         fee = self.submit(who, demand).fee
-        (prepaid,) = self.events(balances.Transferred)
-        assert (prepaid.source, prepaid.to) == (account(who), balances.TREASURY)
+        (prepaid,) = self.events(balances.HeldMoved)
+        assert (prepaid.account, prepaid.to) == (account(who), balances.TREASURY)
         return int(fee + prepaid.amount)
 
     def answer_demand(self, segment: int, root: bytes | None = None) -> disputes.PlaceState:

@@ -6,10 +6,12 @@ from typing import Any
 
 import pytest
 
+from solvent.rpc.index.earnings import earnings_of
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, treasury, workers
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
+from solvent.runtime.pallets.transaction_payment import FeePaid
 from solvent.runtime.trees import hash_tagged
 from tests.runtime.market.market import FALSE, NAMES, SALT, SPEC, SUBMITTER, VERIFIERS, WHISTLEBLOWERS, Market
 from tests.support.chain import account
@@ -84,6 +86,22 @@ def test_a_doubted_verifier_has_the_time_of_a_dispute_and_those_who_bet_have_the
     market.skip(10)  # of 12
     market.submit(ANNA, market.reveal(FALSE))
     assert [dispute.kind for _, dispute in disputes.DISPUTES.items(market.state)] == ["witness"]
+
+
+@pytest.mark.parametrize("rarity", [ALWAYS, NEVER])
+def test_the_index_accounts_for_all_that_a_bet_and_its_reveal_cost(rarity: int) -> None:
+    market = FullPotMarket(rarity)
+    before = market.owned(ANNA)
+    market.commit(ANNA, market.truth)
+    events = market.events()
+    market.to_revealing()
+    market.submit(market.verifier, market.exposure(market.verifier))
+    market.submit(ANNA, market.reveal(market.truth))
+    events += market.events()
+    fees = sum(event.fee for event in events if isinstance(event, FeePaid))
+    losses = [earning for at, event in enumerate(events) for earning in earnings_of(event, events[:at])]
+    assert all(loss.is_slash and loss.about == market.task for loss in losses)
+    assert before - market.owned(ANNA) == fees + sum(loss.amount for loss in losses)
 
 
 def test_whoever_can_bet_can_go_through_with_it() -> None:
