@@ -80,7 +80,7 @@ def test_a_tolerance_needs_its_mode_and_has_usual_figures() -> None:
 
 
 def test_who_asks_for_segments_of_one_step_gets_two_where_a_replay_could_not_be_proved_else() -> None:
-    asked = {"usual": 5, "steps": 10}
+    asked = {"default_interval": 5, "steps": 10}
     assert usable_interval(Request(checkpoint_interval=1), **asked) == 2
     assert usable_interval(Request(checkpoint_interval=1, mode="tolerant"), **asked) == 1
     assert usable_interval(Request(checkpoint_interval=7), **asked) == 7
