@@ -10,7 +10,8 @@ from solvent.cli.output import ACCOUNT, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.options import TASK_ARGUMENT, in_options
 from solvent.client import Client
-from solvent.ml.submitter.inputs.private_tasks import change_keys, keys_folder, restore_keys
+from solvent.ml.submitter.inputs.key_rotation import change_keys
+from solvent.ml.submitter.inputs.private_tasks import keys_folder, restore_keys
 
 
 @click.command(name="keys")

@@ -21,7 +21,8 @@ from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
-from solvent.ml.submitter.inputs.start_state import Start, choose_course
+from solvent.ml.submitter.inputs.local_start import choose_local_start
+from solvent.ml.submitter.inputs.start_state import Start
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -57,7 +58,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
             with Client(url) as client:
                 recompile = plan_recompile(program, steps, batch_size)
                 bundle = match_base(client, start, bundle, recompile, bundle.folder)
-        bundle, course = choose_course(url, bundle, start)
+        bundle, course = choose_local_start(url, bundle, start)
         start_time = time.perf_counter()
         losses: list[float] = []
         update_ends = _find_update_ends(bundle, course.first_step, course.last_step)

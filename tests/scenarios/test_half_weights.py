@@ -25,7 +25,7 @@ from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts, Single
-from solvent.ml.submitter.request import make_offer
+from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.train_call import fingerprint, stages
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
