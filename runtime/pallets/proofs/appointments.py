@@ -165,10 +165,13 @@ def _call(ctx: Context, item: Appointment, board: Board, audit: Audit, market: M
 def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
     """Draw the verifiers that are missing, and look again later where there are too few."""
     identity = encode((item.task, item.attempt, len(board.audits)))
-    randomness = system.beacon(ctx.state, board.since, b"verifiers", identity)
-    if randomness is None:
+    beacon = system.beacon(ctx.state, board.since, b"verifiers", identity)
+    if beacon is None:
         APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
         return
+    # The beacon is public before it is final. Whoever knew the order then could make just those verifiers busy that
+    # come before an accomplice, or cause a wait to get another draw.
+    randomness = beacon + ctx.output
     verifiers = _find_verifiers(ctx, item.task, task, board)
     drawn_before = [audit.verifier for audit in board.audits]
     replaced = [audit.verifier for audit in board.audits if audit.status == REPLACED]
@@ -241,7 +244,7 @@ def _draw_verifiers(
     """Fill the board with verifiers, as far as they can be found."""
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     if tasks.options_of(ctx.state, name).full_audit:
-        shares = shuffle_shares(list_open_shares(task.spec, board), randomness + ctx.output)
+        shares = shuffle_shares(list_open_shares(task.spec, board), randomness)
     else:
         shares = [board.required] * count_missing(task, board)
     wanted = min(len(shares), MAXIMUM_BOARD - len(board.audits))

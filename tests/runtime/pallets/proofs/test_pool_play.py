@@ -8,8 +8,9 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import MemoryChain
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.harness.tasks import TaskPlan
-from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
+from solvent.bench.market.harness.tasks import TaskPlan, key_of
+from solvent.ml.privacy.keys import public_keys, seal_keys
+from solvent.runtime.pallets import disputes, groups, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = pytest.mark.extended
@@ -73,7 +74,7 @@ def test_a_cheat_that_proves_while_only_its_accomplice_could_be_drawn_must_wait(
 
 
 def run_to_public_beacon(market: PalletMarket) -> bytes:
-    """Submit a full audit with a share for each verifier, and play until anybody can compute their order."""
+    """Submit a full audit with a share for each verifier, and play until the beacon of their draw is public."""
     market.solver(CHEAT, bond=50 * BOND)
     for name in (ACCOMPLICE, *HONEST):
         market.verifier(name, bond=BOND)
@@ -102,7 +103,7 @@ def test_an_accomplice_that_dislikes_the_beacon_cannot_have_a_full_audit_drawn_a
         assert {audit.verifier for audit in draw_audits(market.chain, task)} == set(map(account, HONEST))
 
 
-def test_the_beacon_tells_who_is_drawn_but_not_for_which_share() -> None:
+def test_the_beacon_tells_neither_who_is_drawn_nor_for_which_share() -> None:
     with build_market() as market:
         task = run_to_public_beacon(market)
         orders = set()
@@ -113,8 +114,51 @@ def test_the_beacon_tells_who_is_drawn_but_not_for_which_share() -> None:
             audits = draw_audits(chain, task)
             orders.add(tuple(audit.verifier for audit in audits))
             shares.add(audits[0].required)
-        assert len(orders) == 1
+        assert {order[0] for order in orders} == set(map(account, (ACCOMPLICE, *HONEST)))
         assert shares == set(proofs.list_shares(market.task(task).spec))
+
+
+def test_a_private_task_cannot_take_out_just_the_verifiers_that_come_before_an_accomplice() -> None:
+    """The accomplice has a fifth of the stake. The cheat's submitter edits the allowlist of a tiny private task once
+    the beacon is public, so that its draw makes the right verifiers busy. It has no later block's VRF output."""
+    verifiers = (ACCOMPLICE, *HONEST)
+    keys = (key_of(SUBMITTER), bytes(32))
+    with build_market() as market:
+        market.price = 1
+        market.solver(CHEAT, bond=50 * BOND)
+        market.set_conduct(CHEAT, filter=lambda _, call: None if isinstance(call, proofs.RegisterProof) else call)
+        for name in verifiers:
+            market.verifier(name, bond=1_000 * TOKEN)
+        target = submit(market, TaskPlan(fee=250 * TOKEN), tasks.Requirements(2_500 * TOKEN))
+        decoy = market.submit(SUBMITTER, TaskPlan(fee=100 * TOKEN, verifiers=4, readers=(CHEAT, *HONEST), salt=1))
+        market.step()
+        market.run(lambda: market.task(target).status == market.task(decoy).status == "training")
+
+    def lock_out(chain: MemoryChain, victims: list[bytes]) -> bytes | None:
+        """Return who is drawn for the target if the decoy lists only these verifiers."""
+        readers = seal_keys(keys, dict.fromkeys((account(SUBMITTER), account(CHEAT), *victims)), {})
+        assert chain.step([(SUBMITTER, groups.ChangeKeys(decoy, readers, public_keys(keys)[1]))])[0].ok
+        return next((audit.verifier for audit in draw_audits(chain, target)), None)
+
+    games = 40
+    wins = 0
+    for seed in range(2, 2 + games):
+        chain = market.chain.fork()
+        chain.seed = seed
+        false_proofs = (proofs.RegisterProof(task, (bytes(32),) * 11, (), bytes(32)) for task in (decoy, target))
+        assert all(sent.ok for sent in chain.step((CHEAT, proof) for proof in false_proofs))
+        for _ in range(system.beacon_due(chain.state, 0)):
+            chain.step()
+        victims: list[bytes] = []
+        while len(victims) < 2:  # with more, the target would wait for its pool
+            rehearsal = chain.fork()
+            rehearsal.seed = 1_000 + seed
+            drawn = lock_out(rehearsal, victims)
+            if drawn in (None, account(ACCOMPLICE)):
+                break
+            victims.append(drawn)
+        wins += lock_out(chain, victims) == account(ACCOMPLICE)
+    assert wins < games // 2, "blind, it wins a third of the draws at most; with the order known, three fifths"
 
 
 def test_a_solver_that_undeclares_after_the_draw_and_withholds_a_state_loses_its_stake() -> None:
