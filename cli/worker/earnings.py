@@ -142,9 +142,9 @@ def _count(report: Earnings, earning: dict[str, Any]) -> None:
 
 def _task(report: Earnings, task: str, at: tuple[int, int]) -> TaskEarnings:
     """Return a task's entry in the report, and advance its last height and time to ``at``."""
-    found = report.tasks.setdefault(task, TaskEarnings())
-    found.block, found.time = max((found.block, found.time), at)
-    return found
+    entry = report.tasks.setdefault(task, TaskEarnings())
+    entry.block, entry.time = max((entry.block, entry.time), at)
+    return entry
 
 
 def print_earnings(report: Earnings) -> None:
