@@ -14,7 +14,7 @@ from solvent.cli.task import options as shared
 from solvent.cli.task.options import COUNT, take, take_request
 from solvent.cli.task.run_steps import follow_run, read_cap, require_writable, show_resumed, start_run
 from solvent.client import Client
-from solvent.ml.submitter.compat.submitter import create_in_parts
+from solvent.ml.submitter.engine.continued_parts import create_in_parts
 from solvent.ml.submitter.plan import Parts, Rule
 from solvent.moved import forward
 

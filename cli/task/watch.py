@@ -12,7 +12,7 @@ from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.options import task_command
 from solvent.cli.task.report import print_payments, relative_error, task_document, task_label
 from solvent.client import Client
-from solvent.ml.submitter.compat.submitter import secure_model
+from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.engine.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.inputs.private_tasks import KeyWatch

@@ -10,9 +10,20 @@ from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import Hosting
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Rule, Score
-from solvent.ml.submitter.request import Offer, Request
+from solvent.ml.submitter.pricing.offer import Offer
+from solvent.ml.submitter.request import Request
 
 __all__ = [
-    "Hosting", "Offer", "Request", "Rule", "Score", "Snapshot", "Start", "SubmittedTask", "Submitter", "SubmitterError",
-    "Trained", "TrainedPart",
-]  # fmt: skip
+    "Hosting",
+    "Offer",
+    "Request",
+    "Rule",
+    "Score",
+    "Snapshot",
+    "Start",
+    "SubmittedTask",
+    "Submitter",
+    "SubmitterError",
+    "Trained",
+    "TrainedPart",
+]

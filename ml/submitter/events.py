@@ -6,17 +6,19 @@ import shutil
 import sys
 import time
 from dataclasses import dataclass
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 from solvent.amounts import show_amount
 from solvent.ml.submitter.engine.retry import Waiting
 from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.plan import UNSCORED, Round
-from solvent.ml.submitter.request import most_of, paid_for
+from solvent.ml.submitter.pricing.costs import maximum_cost, paid_for
 from solvent.terminal import print_line, printable
 
-BAR = 20
-"""Characters of a full bar."""
+BAR_WIDTH = 20
+"""The characters of a full progress bar."""
+CLEAR_REST_OF_LINE = "\x1b[K"
+CURSOR_TO_PREVIOUS_LINE = "\x1b[F"
 QUIET_SECONDS = 30.0
 """Seconds between two lines in a log file while a task's stage does not change."""
 
@@ -85,42 +87,92 @@ class RunFinished:
 Event = TaskSubmitted | TaskProgress | TaskReplaced | RoundFinished | RunFinished | Waiting
 
 
+class _PrintedLine(NamedTuple):
+    """The stage that a task's last line showed, and when it was printed, by `time.monotonic`."""
+
+    stage: str
+    time: float
+
+
 class Display:
     """Shows each event that it is called with: as bars in a terminal or a notebook, else as lines. Mutable."""
 
     def __init__(self, stream: IO[str] | None = None) -> None:
-        self._stream, self._began = stream or sys.stdout, time.monotonic()
-        ipython = sys.modules.get("IPython")
-        self._notebook = ipython.display.display if ipython and hasattr(ipython.get_ipython(), "kernel") else None
-        self._handle: Any = None
+        self._stream = stream or sys.stdout
+        self._began = time.monotonic()
+        self._display_in_notebook = _find_notebook_display()
+        self._notebook_output: Any = None
+        """The handle of the cell output that has the current bars."""
         self._bars: dict[str, str] = {}
-        self._printed: dict[str, tuple[str, float]] = {}
+        """The bars that are still redrawn, by task name."""
+        self._last_lines: dict[str, _PrintedLine] = {}
 
     def __call__(self, event: Event) -> None:
         if isinstance(event, TaskProgress):
             self.show(event.name, event.snapshot)
-        else:
-            self._bars, self._handle = {}, None  # they stay as they are, above this line
-            print_line(str(event), self._stream)
+            return
+        # The current bars stay as they are, above this line.
+        self._bars = {}
+        self._notebook_output = None
+        print_line(str(event), self._stream)
 
     def show(self, name: str, snapshot: Snapshot, note: str = "") -> None:
         """Draw a task, described by ``note`` or by its stage."""
-        task, done, drawn, now = snapshot.task, snapshot.steps_done, len(self._bars), time.monotonic()
-        bar, stage = ("━" * (BAR * done // task.spec.steps)).ljust(BAR, "─"), note or snapshot.stage
-        loss = "" if snapshot.loss is None else f"  loss {snapshot.loss:.4f}"
-        cost = show_amount(paid_for(task)) if snapshot.over else f"up to {show_amount(most_of(task.estimate), 'up')}"
-        updates, total = map(snapshot.count_updates, (done, task.spec.steps))
-        state = f"{updates:,}/{total:,}{loss}  {stage}{snapshot.time_left}"
-        self._bars[name] = printable(f"{name}  {bar} {state}  {now - self._began:.0f} s  {cost}")
-        if self._notebook is not None:
-            content = {"text/plain": "\n".join(self._bars.values())}
-            if self._handle is None:
-                self._handle = self._notebook(content, raw=True, display_id=True)
-            else:
-                self._handle.update(content, raw=True)
-        elif self._stream.isatty() and len(self._bars) < (size := shutil.get_terminal_size()).lines:
-            lines = "".join(f"{line[: size.columns - 1]}\x1b[K\n" for line in self._bars.values())
-            print("\x1b[F" * drawn + lines, end="", file=self._stream, flush=True)
-        elif stage != (last := self._printed.get(name, ("", now)))[0] or now - last[1] >= QUIET_SECONDS:
-            self._printed[name] = stage, now
-            print_line(f"{name}: {state}", self._stream)
+        now = time.monotonic()
+        stage = note or snapshot.stage
+        progress = _describe_progress(snapshot, stage)
+        drawn_bars = len(self._bars)
+        elapsed = f"{now - self._began:.0f} s"
+        self._bars[name] = printable(f"{name}  {_draw_bar(snapshot)} {progress}  {elapsed}  {_describe_cost(snapshot)}")
+
+        if self._display_in_notebook is not None:
+            self._redraw_in_notebook()
+        elif self._stream.isatty() and len(self._bars) < shutil.get_terminal_size().lines:
+            self._redraw_in_terminal(drawn_bars)
+        else:
+            last = self._last_lines.get(name, _PrintedLine(stage="", time=now))
+            if stage != last.stage or now - last.time >= QUIET_SECONDS:
+                self._last_lines[name] = _PrintedLine(stage, now)
+                print_line(f"{name}: {progress}", self._stream)
+
+    def _redraw_in_notebook(self) -> None:
+        content = {"text/plain": "\n".join(self._bars.values())}
+        if self._notebook_output is None:
+            self._notebook_output = self._display_in_notebook(content, raw=True, display_id=True)
+        else:
+            self._notebook_output.update(content, raw=True)
+
+    def _redraw_in_terminal(self, drawn_bars: int) -> None:
+        width = shutil.get_terminal_size().columns - 1  # a line that wraps could not be overwritten
+        lines = "".join(f"{bar[:width]}{CLEAR_REST_OF_LINE}\n" for bar in self._bars.values())
+        print(CURSOR_TO_PREVIOUS_LINE * drawn_bars + lines, end="", file=self._stream, flush=True)
+
+
+def _find_notebook_display() -> Any:
+    """Return IPython's ``display`` function if this process is a notebook's kernel; otherwise None."""
+    ipython = sys.modules.get("IPython")
+    if ipython and hasattr(ipython.get_ipython(), "kernel"):
+        return ipython.display.display
+    return None
+
+
+def _draw_bar(snapshot: Snapshot) -> str:
+    filled = BAR_WIDTH * snapshot.steps_done // snapshot.task.spec.steps
+    return ("━" * filled).ljust(BAR_WIDTH, "─")
+
+
+def _describe_progress(snapshot: Snapshot, stage: str) -> str:
+    updates_done = snapshot.count_updates(snapshot.steps_done)
+    updates = snapshot.count_updates(snapshot.task.spec.steps)
+    loss = "" if snapshot.loss is None else f"  loss {snapshot.loss:.4f}"
+    return f"{updates_done:,}/{updates:,}{loss}  {stage}{snapshot.time_left}"
+
+
+def _describe_cost(snapshot: Snapshot) -> str:
+    if snapshot.over:
+        return show_amount(paid_for(snapshot.task))
+    return f"up to {show_amount(maximum_cost(snapshot.task.estimate), 'up')}"
+
+
+BAR = BAR_WIDTH
+"""The name in releases up to 0.4.0."""

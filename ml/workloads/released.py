@@ -12,7 +12,8 @@ from solvent.client import Client
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.submitter import plan
-from solvent.ml.submitter.compat.submitter import Submitter, start_with_max_fee
+from solvent.ml.submitter.compat.max_fee import start_with_max_fee
+from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.engine.journal import Entry, Journal, describe_plan, describe_request, find_run, read_plan
 from solvent.ml.submitter.engine.task_names import free_name, read_note
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable

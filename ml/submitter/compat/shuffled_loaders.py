@@ -16,7 +16,8 @@ from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.capture.process import warn
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
-from solvent.ml.submitter.inputs.start_state import Start, resumes
+from solvent.ml.submitter.inputs.schedule_parts import resumes
+from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import capture, is_url, open_compiled
 from solvent.ml.training.updates import RECORDED, RECORDED_ORDER
 from solvent.runtime.pallets import tasks
@@ -42,22 +43,23 @@ def find_released_base(client: Client, start: Start) -> TaskSpec | None:
     base: Task | None = client.read(tasks.TASKS, start.continues)
     if base is None or base.spec.data.order_seed == RECORDED_ORDER:
         return None
-    first = base.spec
-    while first.salt.startswith(training.proof.READS_PARTIAL):  # a later release submitted this part
-        if first.init_program:
+
+    # Walk back over the parts that later releases submitted. They must all continue the same samples.
+    part = base.spec
+    while part.salt.startswith(training.proof.READS_PARTIAL):
+        if part.init_program:  # a later release began the training
             return None
-        before: Task | None = client.read(tasks.TASKS, first.base)
-        if before is None:  # pruned, so the samples alone decide
+        previous: Task | None = client.read(tasks.TASKS, part.base)
+        if previous is None:  # pruned, so the samples alone decide
             break
-        if before.spec.data.root != first.data.root:
+        if previous.spec.data.root != part.data.root:
             return None
-        first = before.spec
+        part = previous.spec
     return base.spec
 
 
 def resumes_released(released: Bundle, start: Start, base: TaskSpec) -> bool:
-    """Return whether a bundle that was compiled as 0.2.0 did continues ``base``, and warn if so. Raises as
-    `resumes`."""
+    """Return whether a bundle, compiled as in 0.2.0, continues ``base``, and warn if so. Raises as `resumes`."""
     assert isinstance(start.continues, bytes)
     if released.record.data_root != base.data.root:
         return False
@@ -74,36 +76,38 @@ def plan_recompile(source: Source, steps: int | None, batch_size: int | None, *o
     return lambda folder: capture(Path(source), folder, steps, batch_size, figures=overrides, is_released=True)
 
 
-def match_base(client: Client, start: Start, given: Bundle, recompile: Recompile | None, folder: Path) -> Bundle:
-    """Return the bundle that continues the task of ``start``: ``given``, or the one that 0.2.0 compiled its file to.
+def match_base(client: Client, start: Start, bundle: Bundle, recompile: Recompile | None, folder: Path) -> Bundle:
+    """Return the bundle that continues the task of ``start``: ``bundle``, or the one that 0.2.0 compiled its file to.
 
     The latter replaces ``folder``. Raises `InvalidRequest` if it is undecidable whether the schedule resumes.
     """
-    base = find_released_base(client, start) if RECORDED in given.record.scalar_names else None
+    if RECORDED not in bundle.record.scalar_names:  # it has no recorded batches, so 0.2.0 read it the same way
+        return bundle
+    base = find_released_base(client, start)
     if base is None:
-        return given
+        return bundle
     if recompile is None:
-        _require_first_step(given, start, base)
-        return given
+        _require_first_step(bundle, start, base)
+        return bundle
     with TemporaryDirectory(dir=folder.parent) as scratch:
         try:
             released = recompile(Path(scratch) / "task")
         except CaptureFailed:  # then 0.2.0 did not compile this file either
-            return given
+            return bundle
         if not resumes_released(released, start, base):
-            return given
+            return bundle
         shutil.rmtree(folder)
         released.folder.rename(folder)
     return open_compiled(folder)
 
 
-def _require_first_step(given: Bundle, start: Start, base: TaskSpec) -> None:
+def _require_first_step(bundle: Bundle, start: Start, base: TaskSpec) -> None:
     """Raise `InvalidRequest` if recorded batches may be those of the unfinished ``base``, which would be paid again."""
-    done = base.first_step + base.steps
-    is_alike = (given.record.fields, given.record.batch_size) == (base.data.fields, base.data.batch_size)
-    if is_alike and start.first_step is None and done < base.scalar_rows:
+    last_step = base.first_step + base.steps
+    has_same_shape = bundle.record.fields == base.data.fields and bundle.record.batch_size == base.data.batch_size
+    if has_same_shape and start.first_step is None and last_step < base.scalar_rows:
         raise InvalidRequest(
-            f"the task to continue ended at step {done} of {base.scalar_rows} on shuffled samples, and this compiled "
-            "task has a loader's batches in order: give the task file instead to resume the schedule as release 0.2.0 "
-            "did, or `first_step` to train on these batches"
+            f"the task to continue ended at step {last_step} of {base.scalar_rows} on shuffled samples, and this "
+            "compiled task has a loader's batches in order: give the task file instead to resume the schedule as "
+            "release 0.2.0 did, or `first_step` to train on these batches"
         )

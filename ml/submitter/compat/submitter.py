@@ -1,12 +1,10 @@
-"""`Submitter` and ``max_fee``: the interface of release 0.2.0, as adapters of `Run`."""
+"""`Submitter`: the interface of release 0.2.0, as an adapter of `Run`."""
 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -16,23 +14,27 @@ from solvent.errors import WaitTimedOut
 from solvent.extrinsics.arguments import require_seed
 from solvent.keys import account_of, seed_of
 from solvent.ml import training
+from solvent.ml.submitter.compat.max_fee import (
+    limit_of,  # noqa: F401 - releases up to 0.4.0 had it here
+    start_with_max_fee,
+)
 from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.engine.builder import Compile
-from solvent.ml.submitter.engine.retry import Waiting
+from solvent.ml.submitter.engine.continued_parts import create_in_parts
+from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.engine.snapshots import Snapshot, find_tasks, follow, take_snapshot
 from solvent.ml.submitter.engine.submission import cancel_task
-from solvent.ml.submitter.engine.task_names import find_task, read_note, require_public_name
+from solvent.ml.submitter.engine.task_names import find_task, require_public_name
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.inputs.private_tasks import KeyWatch
-from solvent.ml.submitter.inputs.start_state import is_same_course, resumes
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch
 from solvent.ml.submitter.inputs.task_files import as_compiled, kept_bundle, open_task
-from solvent.ml.submitter.outputs.results import Trained, fetch_end, fetch_trained
-from solvent.ml.submitter.plan import Parts, Rule, Score, Single
-from solvent.ml.submitter.pricing.detection_guarantee import log_warnings
+from solvent.ml.submitter.outputs.results import Trained, fetch_trained
+from solvent.ml.submitter.plan import Parts, Rule, Score
+from solvent.ml.submitter.pricing.offer import Offer, make_offer
 from solvent.ml.submitter.pricing.worker_snapshot import take_census
-from solvent.ml.submitter.request import USUAL, Offer, Request, make_offer, paid_for, require_affordable
-from solvent.ml.submitter.run import SINGLE, Run
-from solvent.runtime.pallets import tasks
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.run import DEFAULT_URL, SINGLE, Run
+from solvent.runtime.pallets.tasks.storage import SETTLED
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.compat.shuffled_loaders import Recompile
@@ -61,8 +63,10 @@ class SubmittedTask:
         return self._follow(timeout)
 
     def _follow(self, timeout: float | None, have: Tensors | None = None) -> Iterator[Snapshot]:
-        client, seed = self.submitter.client, self.submitter.seed
-        return follow(client, self.name, timeout, self._watch_keys(), secure_model(client, self.name, seed, have))
+        client = self.submitter.client
+        key_watch = self._watch_keys()
+        secure = secure_model(client, self.name, self.submitter.seed, have)
+        return follow(client, self.name, timeout, key_watch, secure)
 
     def wait(self, timeout: float | None = None) -> Snapshot:
         """`follow` the task until it ends, with any status. Raises `WaitTimedOut` after ``timeout`` seconds."""
@@ -77,11 +81,13 @@ class SubmittedTask:
         return snapshot
 
     def result(self, timeout: float | None = None, have: Tensors | None = None) -> Trained:
-        """Wait until the task settles, and download its result, except frozen weights that are in ``have``. Raises
-        `NoResult` if it ends otherwise, or `WaitTimedOut` after ``timeout`` seconds."""
+        """Wait until the task settles, and download its result, except frozen weights that are in ``have``.
+
+        Raises `NoResult` if it ends otherwise, or `WaitTimedOut` after ``timeout`` seconds.
+        """
         snapshot = self._wait(timeout, have)
-        if snapshot.task.status != "settled":
-            reason = snapshot.failure and f": {snapshot.failure}"
+        if snapshot.task.status != SETTLED:
+            reason = f": {snapshot.failure}" if snapshot.failure else ""
             raise NoResult(f"task 0x{self.name.hex()} ended as {snapshot.task.status}{reason}")
         return fetch_trained(self.submitter.client, self.name, kept_bundle(self.name), have)
 
@@ -109,16 +115,17 @@ class Submitter:
     :param node: the node's URL, or a `Client`, which `close` leaves open.
     """
 
-    def __init__(self, secret: str | bytes, node: Client | str = "http://127.0.0.1:9944") -> None:
+    def __init__(self, secret: str | bytes, node: Client | str = DEFAULT_URL) -> None:
         self.seed = seed_of(secret) if isinstance(secret, str) else require_seed(secret)
-        self.client, self._is_mine = (Client(node), True) if isinstance(node, str) else (node, False)
+        self.client = Client(node) if isinstance(node, str) else node
+        self._owns_client = isinstance(node, str)
         self._folder = tempfile.TemporaryDirectory(prefix="solvent-", ignore_cleanup_errors=True)
         self._recompile: dict[Path, Recompile] = {}
         """How to compile the task files again, by the folders of the bundles that `compile` made of them."""
 
     def close(self) -> None:
         """Close the connection, and delete what was compiled but not submitted."""
-        if self._is_mine:
+        if self._owns_client:
             self.client.close()
         self._folder.cleanup()
 
@@ -137,7 +144,8 @@ class Submitter:
         Raises `CaptureFailed`, or `AlreadyCompiled` if a compiled task is given overrides.
         """
         bundle = open_task(source, self._make_folder(), steps, batch_size, reach=reach)
-        if recompile := plan_recompile(source, steps, batch_size):
+        recompile = plan_recompile(source, steps, batch_size)
+        if recompile is not None:
             self._recompile[bundle.folder] = recompile
         return bundle
 
@@ -146,7 +154,8 @@ class Submitter:
 
     def _match_base(self, bundle: Bundle, request: Request) -> Bundle:
         """Return a bundle in the form that resumes the task which ``request`` continues."""
-        return match_base(self.client, request.start, bundle, self._recompile.get(bundle.folder), self._make_folder())
+        recompile = self._recompile.get(bundle.folder)
+        return match_base(self.client, request.start, bundle, recompile, self._make_folder())
 
     def _as_continued(self, source: Source, request: Request) -> Source | Compile:
         """Match a result of `compile` with the continued task. A run does that itself for every other source."""
@@ -154,14 +163,14 @@ class Submitter:
             return source
         return as_compiled(self._match_base(source, request))
 
-    def price(self, source: Source, request: Request = USUAL) -> Offer:
+    def price(self, source: Source, request: Request = DEFAULT_REQUEST) -> Offer:
         """Price a task without paying; ``estimate.escrow`` is the maximum, in nano-SOLV. Raises as `submit`."""
         bundle = self.compile(source, reach=request.hosting.reach)
         census = take_census(self.client, account_of(self.seed))
         return make_offer(self.client, self._match_base(bundle, request), request, census)
 
     def submit(
-        self, source: Source, request: Request = USUAL, max_fee: int | None = None, name: str = ""
+        self, source: Source, request: Request = DEFAULT_REQUEST, max_fee: int | None = None, name: str = ""
     ) -> SubmittedTask:
         """Submit one task, and return once it is on chain.
 
@@ -181,10 +190,16 @@ class Submitter:
             require_public_name(self.client, name)
         run = Run.create(self.seed, self.client, self._as_continued(source, request), SINGLE, request, name)
         start_with_max_fee(run, max_fee, public=name)
-        return SubmittedTask(run.submit_round()[0], self)
+        task_ids = run.submit_round()
+        return SubmittedTask(task_ids[0], self)
 
     def train(
-        self, source: Source, rule: Rule, request: Request = USUAL, part: int | None = None, max_fee: int | None = None
+        self,
+        source: Source,
+        rule: Rule,
+        request: Request = DEFAULT_REQUEST,
+        part: int | None = None,
+        max_fee: int | None = None,
     ) -> Iterator[TrainedPart]:
         """Train in parts of ``part`` steps until ``rule`` is met, for at most ``max_fee`` nano-SOLV; yield each part.
 
@@ -193,72 +208,20 @@ class Submitter:
         """
         run = create_in_parts(self.seed, self.client, self._as_continued(source, request), Parts(part, rule), request)
         start_with_max_fee(run, max_fee)
-        return (
-            TrainedPart(SubmittedTask(one.task, self), run.trained(one), one.score, run.journal.paid)
-            for done in run.rounds()
-            for one in done.round.ranking
-        )
+        return self._yield_parts(run)  # a generator of its own, so that a refusal is raised before the loop
+
+    def _yield_parts(self, run: Run) -> Iterator[TrainedPart]:
+        for event in run.rounds():
+            for finished in event.round.ranking:
+                task = SubmittedTask(finished.task, self)
+                yield TrainedPart(task, run.trained(finished), finished.score, run.journal.paid)
 
     def task(self, name: bytes | str) -> SubmittedTask:
         """Return a task by its id (bytes or hex) or its name. Raises `UnknownTask`."""
-        return SubmittedTask(name if isinstance(name, bytes) else find_task(name, self.client), self)
+        task_id = name if isinstance(name, bytes) else find_task(name, self.client)
+        return SubmittedTask(task_id, self)
 
     def tasks(self, status: str | None = None) -> list[SubmittedTask]:
         """List this account's tasks on chain, newest first, optionally only those with a ``status``."""
-        found = find_tasks(self.client, account_of(self.seed), status)
-        return [SubmittedTask(name, self) for name, _ in found]
-
-
-def secure_model(
-    client: Client, name: bytes, seed: bytes = b"", have: Tensors | None = None
-) -> Callable[[bytes], Iterable[Waiting]]:
-    """Return what `follow` calls so that a task's model is downloaded before settlement, or demanded with ``seed``. It
-    does nothing for a task of another account and another machine, or without NumPy."""
-    task: tasks.Task | None = client.read(tasks.TASKS, name)
-    is_own = task is not None and bool(seed) and task.submitter == account_of(seed)
-    if not (is_own or read_note(name)) or find_spec("numpy") is None:
-        return lambda _: ()
-    from solvent.ml.submitter.outputs.delivery import Delivery
-
-    return Delivery(client, seed if is_own else b"", fetch=partial(fetch_end, client, have=have)).look
-
-
-def create_in_parts(
-    seed: bytes, client: Client, source: Source | Compile, plan: Parts, request: Request, steps: int | None = None,
-    batch_size: int | None = None,
-) -> Run:  # fmt: skip
-    """Create a run in parts. A part of the same schedule that it continues, settled or not, is its first task."""
-    run = Run.create(seed, client, source, plan, request, "", steps, batch_size)
-    base, given = request.start.base, run.builder.bundle
-    if base is not None and request.start.continues is not None and request.start.first_step is None:
-        task = last = take_snapshot(client, base).task
-        if resumes(given, base, last.spec):
-            earlier = {}
-            while task.spec.first_step and (before := task.spec.base):
-                task = take_snapshot(client, before).task
-                if task.submitter != last.submitter or not is_same_course(given, task.spec):
-                    break
-                earlier[before] = paid_for(task)
-            run.adopt(base, last.spec, earlier)
-    return run
-
-
-def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
-    """Return the budget that ``max_fee`` means, and whether it covers fees.
-
-    Raises `BudgetExceeded` if it is too little.
-
-    For one task it bounds the escrow, for parts their cost if they settle, and for other plans everything.
-    """
-    quote, covers_fees = run.quote, not isinstance(run.plan, Single | Parts)
-    uncounted = quote.deposits if isinstance(run.plan, Parts) else 0
-    needed = quote.total if covers_fees else quote.tasks + quote.deposits - uncounted
-    require_affordable(needed, max_fee)
-    return (needed if max_fee is None else max_fee) + uncounted, covers_fees
-
-
-def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
-    """Start a run within ``max_fee`` units, or else within its quote. Raises `BudgetExceeded`."""
-    limit, covers_fees = limit_of(run, max_fee)
-    log_warnings(run.quote.promises)
-    run.start(limit, covers_fees, **extras)
+        own_tasks = find_tasks(self.client, account_of(self.seed), status)
+        return [SubmittedTask(task_id, self) for task_id, _ in own_tasks]

@@ -1,18 +1,21 @@
-"""A run's budget: escrows, transaction fees and holders' pay are journaled at their maximum before they are sent."""
+"""A run's budget: escrows, transaction fees and holders' pay are journaled at their maximum before they are sent.
+
+A crash can therefore leave the journal with more than was paid, but never with less.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.ml import training
-from solvent.ml.submitter.engine.journal import Journal
+from solvent.ml.submitter.engine.journal import Journal, PendingCall
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.inputs.private_tasks import find_chosen
+from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import Hosting
-from solvent.ml.submitter.pricing.market import ENVELOPE_BYTES
+from solvent.ml.submitter.pricing.block_space import ENVELOPE_BYTES
 from solvent.ml.submitter.request import Request
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record, encode
@@ -29,147 +32,226 @@ from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-RISE = 8
-"""A fee may rise by one part in so many until its call is in a block: twice what full blocks make of it in an era."""
-SPEC_BYTES, READER_BYTES = 768, 160
-"""What a submission has besides its programs: a spec, and keys for each reader of a private task."""
+FEE_RISE_DIVISOR = 8
+"""A fee may rise by an eighth until its call is in a block: twice what full blocks make of it in an era."""
+SPEC_BYTES = 768
+"""The bytes that a submission needs for its spec."""
+READER_BYTES = 160
+"""The bytes that a private task's submission needs for each reader's keys."""
 HOSTED_FILES = 3
 """The files of a compiled folder that workers may fetch from its URL: samples, step scalars and start state."""
 LOCATION_BYTES = 80
 """What a location has besides the URL that the user gave: a root, a file's name, and their encoding."""
 
 
+class _SentCall(NamedTuple):
+    """What `Budget.submit` hands to `Budget.wait`."""
+
+    handle: Any
+    """The result of `Client.submit`."""
+    pending: PendingCall
+    max_fee: int
+    """The part of the pending call's maximum that is its transaction fee."""
+
+
 class Budget:
-    """The `Line` by which a run sends every call. Mutable: it counts in the journal, which ``save`` writes."""
+    """The `Sender` by which a run sends every call. Mutable: it counts in the journal, which ``save`` writes."""
 
     def __init__(self, client: Client, journal: Journal, save: Callable[[], None], signer: bytes = b"") -> None:
         """``signer`` is the key whose nonces the calls use, if that is a proxy."""
+        self._client = client
+        self._journal = journal
+        self._save = save
         self._signer = signer or journal.account
-        self._client, self._journal, self._save = client, journal, save
 
     def require(self, escrow: int, fees: int, what: str) -> None:
         """Raise `BudgetExceeded` if these further costs could exceed the budget."""
         journal = self._journal
-        held = sum(one.escrow if one.paid is None else one.paid for one in journal.entries if not one.is_adopted)
-        left, units = journal.limit - held - journal.fees * journal.covers_fees, escrow + fees * journal.covers_fees
-        if units > max(left, 0):
+        committed = sum(entry.max_cost for entry in journal.entries if not entry.is_adopted)
+        cost = escrow
+        if journal.covers_fees:
+            committed += journal.fees
+            cost += fees
+        remaining = max(journal.limit - committed, 0)
+        if cost > remaining:
             raise BudgetExceeded(
-                f"{what} may cost {show_amount(units, 'up')}, and {show_amount(max(left, 0), 'down')} are left of the "
+                f"{what} may cost {show_amount(cost, 'up')}, and {show_amount(remaining, 'down')} are left of the "
                 f"budget of {format_amount(journal.limit)}; resume with a higher `budget`"
             )
 
     def recover(self) -> bool:
-        """Resolve calls of unknown outcome; return False while the mempool still has one. Calls that reached no block
-        cost nothing, and the others stay counted at their maximum."""
+        """Resolve the calls whose outcome was not journaled. Return False while the mempool may still have one."""
         journal = self._journal
-        if journal.pending:
-            queued, nonce = self._client.call("system_accountNextIndex", to_ss58(self._signer)), self._nonce()
-            if queued > nonce:
-                return False
-            journal.fees -= sum(most for number, most in journal.pending if number >= nonce)
-            journal.pending.clear()
-            self._save()
+        if not journal.pending:
+            return True
+        # The mempool is read first. In the other order, a call that enters a block in between would seem dropped.
+        nonce_after_mempool = self._client.call("system_accountNextIndex", to_ss58(self._signer))
+        chain_nonce = self._read_nonce()
+        if nonce_after_mempool > chain_nonce:
+            return False
+
+        # A call whose nonce is unused reached no block, and cost nothing. The others stay counted at their maximum.
+        journal.fees -= sum(call.max_cost for call in journal.pending if call.nonce >= chain_nonce)
+        journal.pending.clear()
+        self._save()
         return True
 
     def foresee(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Failure | None:
+        """Dry-run a call, which costs nothing."""
         return self._client.foresee(seed, pallet, args, anchor=anchor)
 
     def submit(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Any:
-        """Count a call and submit it. Raises `BudgetExceeded`."""
-        fee = self._client.estimate_fee(seed, pallet, args)
-        most, holders = fee + fee // RISE, self._cost_of(args)
-        self.require(-self._refunded(args), most + holders, "the next call to the chain")
-        pending = max([self._nonce(), *(nonce + 1 for nonce, _ in self._journal.pending)]), most + holders
-        self._journal.pending.append(pending)
-        self._journal.fees += most + holders
+        """Journal a call at its maximum cost, then submit it. Raises `BudgetExceeded`."""
+        journal = self._journal
+        max_fee = _allow_for_rise(self._client.estimate_fee(seed, pallet, args))
+        max_cost = max_fee + self._price_charges(args)
+        self.require(escrow=-self._read_refund(args), fees=max_cost, what="the next call to the chain")
+
+        # The write comes before the call, so that after a crash `recover` knows which nonce to ask about.
+        pending = PendingCall(self._predict_nonce(), max_cost)
+        journal.pending.append(pending)
+        journal.fees += max_cost
         self._save()
-        return self._client.submit(seed, pallet, args, anchor=anchor), pending, most
+        handle = self._client.submit(seed, pallet, args, anchor=anchor)
+        return _SentCall(handle, pending, max_fee)
 
     def wait(self, submitted: Any, timeout: float = 60.0) -> Outcome:
-        """Wait for a call's block, and count its actual fee."""
-        sent, pending, most = submitted
-        outcome = self._client.wait(sent, timeout)
-        self._journal.pending.remove(pending)
-        self._journal.fees += outcome.fee - (most if outcome.ok else pending[1])
+        """Wait for a call's block, and journal its actual fee instead of the maximum."""
+        handle, pending, max_fee = submitted
+        outcome = self._client.wait(handle, timeout)
+        journal = self._journal
+        journal.pending.remove(pending)
+        if outcome.ok:  # its other charges stay counted
+            journal.fees -= max_fee
+        else:
+            journal.fees -= pending.max_cost
+        journal.fees += outcome.fee
         self._save()
         return outcome
 
-    def _refunded(self, call: Record) -> int:
+    def _read_nonce(self) -> int:
+        return self._client.read(system.NONCES, self._signer) or 0
+
+    def _predict_nonce(self) -> int:
+        """Return the nonce of the next call, which follows those on chain and those that are pending."""
+        nonce = self._read_nonce()
+        for call in self._journal.pending:
+            nonce = max(nonce, call.nonce + 1)
+        return nonce
+
+    def _read_refund(self, call: Record) -> int:
         """Return the listing fee of a task whose model a call secures. It comes back, since the task was trained."""
         if not isinstance(call, disputes.DemandState | disputes.RejectState):
             return 0
         return int(self._client.read(tasks.TASKS, call.task).estimate.listing_fee)
 
-    def _nonce(self) -> int:
-        return self._client.read(system.NONCES, self._signer) or 0
-
-    def _cost_of(self, call: Record) -> int:
-        """Return the most that a call costs besides its fee and an escrow."""
+    def _price_charges(self, call: Record) -> int:
+        """Return the most that a call costs besides its transaction fee and an escrow."""
         if isinstance(call, disputes.DemandState):
             return price_demand(self._client, call.task)
         if isinstance(call, blobs.ChallengeChunk):
             bond: int = self._client.read(system.PARAMETERS).blobs.challenge_bond
             return bond + _price_answer(self._client, call)
-        return self._pay_of_holders(call) if isinstance(call, tasks.PlaceData) else 0
-
-    def _pay_of_holders(self, call: tasks.PlaceData) -> int:
-        read = self._client.read
-        spec, readers = read(tasks.TASKS, call.task).spec, read(groups.READERS, call.task)
-        start = readers.start if readers is not None else read(tasks.STARTS, call.task) or ()
-        size = call.data_size + scalar_bytes(spec) + sum(item.size for item in start)
-        return blobs.pot_for(read(system.PARAMETERS).blobs, size)
+        if isinstance(call, tasks.PlaceData):
+            return _price_placement(self._client, call)
+        return 0
 
 
-def price_demand(client: Client, name: bytes) -> int:
+# --- What calls cost besides their transaction fee
+
+
+def price_demand(client: Client, task_id: bytes) -> int:
     """Return the most that its submitter pays for a task's final state, if that is delivered on its demand."""
-    task, network = client.read(tasks.TASKS, name), client.read(system.PARAMETERS)
+    task = client.read(tasks.TASKS, task_id)
+    network = client.read(system.PARAMETERS)
     program = check_bytes(client.read(tasks.PROGRAMS, task.spec.program))
-    size = sum(sealed_sizes(program)) if client.read(groups.READERS, name) else state_bytes(program)
-    pot = blobs.pot_for(network.blobs, size)
-    demand = disputes.DemandState(name, tasks.segment_count(task.spec), b"")
-    return pot + disputes.compute_delivery_price(network, task, pot) + _price_answer(client, demand)
+    is_private = bool(client.read(groups.READERS, task_id))
+    size = sum(sealed_sizes(program)) if is_private else state_bytes(program)
+
+    holders_pay = blobs.pot_for(network.blobs, size)
+    delivery_price = disputes.compute_delivery_price(network, task, holders_pay)
+    demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
+    return holders_pay + delivery_price + _price_answer(client, demand)
 
 
 def _price_answer(client: Client, call: disputes.DemandState | blobs.ChallengeChunk) -> int:
     """Return the most that a call pays in advance for the fees of its answer."""
     from solvent.ml.workers.common.demand_costs import compute_prepaid_fees  # the workers are slow to import
 
-    fees = compute_prepaid_fees(client, call)
-    return fees + fees // RISE
+    return _allow_for_rise(compute_prepaid_fees(client, call))
+
+
+def _price_placement(client: Client, call: tasks.PlaceData) -> int:
+    """Return what holders are paid for a task's samples, step scalars and start state."""
+    spec = client.read(tasks.TASKS, call.task).spec
+    readers = client.read(groups.READERS, call.task)
+    # A private task's start state is encrypted, and so has other sizes.
+    start_blobs = client.read(tasks.STARTS, call.task) if readers is None else readers.start
+    start_bytes = sum(blob.size for blob in start_blobs or ())
+    size = call.data_size + scalar_bytes(spec) + start_bytes
+    return blobs.pot_for(client.read(system.PARAMETERS).blobs, size)
+
+
+# --- Estimates for a quote, before the calls exist
 
 
 def estimate_fees(
-    client: Client, request: Request, bundle: Bundle, init: bytes, shards: int = 1,
-    more: Sequence[tuple[int, int]] = (), options: tasks.Options = tasks.NO_OPTIONS,
-) -> int:  # fmt: skip
-    """Return the maximum transaction and holder fees for submitting a bundle with an ``init`` program, on the samples
-    of one of ``shards`` shards. ``more`` has the bytes and weight of the task's other calls."""
+    client: Client,
+    request: Request,
+    bundle: Bundle,
+    init: bytes,
+    shards: int = 1,
+    other_calls: Sequence[tuple[int, int]] = (),
+    options: tasks.Options = tasks.NO_OPTIONS,
+) -> int:
+    """Return the maximum transaction fees and holders' pay for submitting a bundle with an ``init`` program.
+
+    :param shards: the task has the samples of one of so many shards.
+    :param other_calls: the bytes and weight of each further call that the task needs.
+    """
     from solvent.ml.privacy.encryption import sealed_size
 
     network = client.read(system.PARAMETERS)
-    chosen = find_chosen(client, request.readers)
-    readers, train = len(chosen.accounts) + 1 if chosen else 0, bundle.record.train
-    start = [kind.bytes for _, _, kind in check_bytes(init or train).start_state]
-    submission = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * len(start))
-    weight = tasks.weigh_submission(submission, sum(check_bytes(one).distinct_nodes for one in (train, init) if one))
-    if client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE:  # nearly every task then has requirements
-        weight += tasks.weigh_options(submission, options)
-    length = len(encode(submission)) + len(options.base_url) + READER_BYTES * readers
-    calls = [*more, (length, weight + CALLS["groups.key"] * readers)]
-    if urls_length := _measure_urls(request.hosting):
+    train = bundle.record.train
+    start_sizes = [tensor_type.bytes for _, _, tensor_type in check_bytes(init or train).start_state]
+    calls = [*other_calls, _measure_submission(client, request, train, init, len(start_sizes), options)]
+
+    urls_length = _measure_urls(request.hosting)
+    if urls_length:
         calls.append((urls_length, CALLS["tasks.locate"]))
-    pot = 0
+
+    holders_pay = 0
     if network.blobs.receipts:
-        weight = CALLS["blobs.holder"] * len(client.read(blobs.ROSTER)) + CALLS["tasks.submit.tensor"] * len(start)
-        calls.append((0, CALLS["tasks.place_data"] + weight))
-        size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start)
-        pot = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
-    return _price_calls(client, calls) + pot
+        holders_weight = CALLS["blobs.holder"] * len(client.read(blobs.ROSTER))
+        tensors_weight = CALLS["tasks.submit.tensor"] * len(start_sizes)
+        calls.append((0, CALLS["tasks.place_data"] + holders_weight + tensors_weight))
+        size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start_sizes)
+        holders_pay = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
+    return _price_calls(client, calls) + holders_pay
 
 
 def estimate_naming_fee(client: Client) -> int:
     """Return the maximum transaction fee for giving a task a public name."""
     return _price_calls(client, [(MAXIMUM_NAME, CALLS["tasks.name"])])
+
+
+def _measure_submission(
+    client: Client, request: Request, train: bytes, init: bytes, start_tensors: int, options: tasks.Options
+) -> tuple[int, int]:
+    """Return the most bytes and weight of the call that submits a task with these programs."""
+    placeholder = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * start_tensors)
+    length = len(encode(placeholder)) + len(options.base_url)
+    distinct_nodes = sum(check_bytes(program).distinct_nodes for program in (train, init) if program)
+    weight = tasks.weigh_submission(placeholder, distinct_nodes)
+    if client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE:  # nearly every task then has requirements
+        weight += tasks.weigh_options(placeholder, options)
+
+    allowlist = resolve_allowlist(client, request.readers)
+    if allowlist:
+        readers = len(allowlist.accounts) + 1  # the submitter is one too
+        length += READER_BYTES * readers
+        weight += CALLS["groups.key"] * readers
+    return length, weight
 
 
 def _measure_urls(hosting: Hosting) -> int:
@@ -186,4 +268,12 @@ def _price_calls(client: Client, calls: Sequence[tuple[int, int]]) -> int:
     for call_length, weight in calls:
         length = call_length + ENVELOPE_BYTES
         fees += fee_at(schedule, multiplier, length, compute_extrinsic_weight(length, weight))
-    return fees + fees // RISE
+    return _allow_for_rise(fees)
+
+
+def _allow_for_rise(fee: int) -> int:
+    return fee + fee // FEE_RISE_DIVISOR
+
+
+RISE = FEE_RISE_DIVISOR
+"""The name in releases up to 0.4.0."""

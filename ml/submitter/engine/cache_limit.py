@@ -11,16 +11,17 @@ from typing import NamedTuple
 from solvent.machine.directories import data_path
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
-from solvent.ml.submitter.engine.journal import JOURNAL_FILE, Journal
+from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, Journal
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable
 from solvent.ml.submitter.plan import Single
 
-LIMIT_VARIABLE, USUAL_GIB = "SOLVENT_CACHE_GIB", 20
+LIMIT_VARIABLE = "SOLVENT_CACHE_GIB"
+DEFAULT_GIB = 20
 STARTING_SECONDS = 24 * 3600
 """How long a run without a journal may still be waiting for its user's confirmation."""
 
 
-class Cached(NamedTuple):
+class CachedTensor(NamedTuple):
     """A cached tensor's file, its size in bytes, and whether a run still has to read it."""
 
     path: Path
@@ -30,52 +31,63 @@ class Cached(NamedTuple):
 
 def read_limit() -> int:
     """Return the cache's size limit in bytes. Raises `InvalidRequest`."""
-    text = os.environ.get(LIMIT_VARIABLE) or str(USUAL_GIB)
+    text = os.environ.get(LIMIT_VARIABLE) or str(DEFAULT_GIB)
     try:
         return parse_size(text, default_unit=2**30)
     except InvalidSize:
         raise InvalidRequest(
-            f"{LIMIT_VARIABLE} is {text!r}; it must be a number of GiB, such as {USUAL_GIB}, or a size such as 500MB"
+            f"{LIMIT_VARIABLE} is {text!r}; it must be a number of GiB, such as {DEFAULT_GIB}, or a size such as 500MB"
         ) from None
 
 
-def list_weights() -> list[Cached]:
+def list_weights() -> list[CachedTensor]:
     """List the cached tensors, the least recently used first."""
-    needed, found = _find_needed(), []
+    needed_roots = _find_needed_roots()
+    tensors_by_time = []
     for path in training.weights.weight_cache.cache_folder().glob("[0-9a-f]*"):
         with suppress(FileNotFoundError):  # another process has pruned it
             status = path.stat()
-            found.append((status.st_mtime_ns, Cached(path, status.st_size, path.name in needed)))
-    return [one for _, one in sorted(found)]
+            tensor = CachedTensor(path, status.st_size, is_needed=path.name in needed_roots)
+            tensors_by_time.append((status.st_mtime_ns, tensor))
+    return [tensor for _, tensor in sorted(tensors_by_time)]
 
 
 def prune_weights(limit: int) -> int:
     """Delete unneeded tensors, the least recently used first, down to ``limit`` bytes. Return the bytes freed."""
-    cached, freed = list_weights(), 0
-    excess = sum(one.size for one in cached) - limit
-    for one in cached:
-        if freed < excess and not one.is_needed:
-            one.path.unlink(missing_ok=True)
-            freed += one.size
+    tensors = list_weights()
+    excess = sum(tensor.size for tensor in tensors) - limit
+    freed = 0
+    for tensor in tensors:
+        if freed < excess and not tensor.is_needed:
+            tensor.path.unlink(missing_ok=True)
+            freed += tensor.size
     return freed
 
 
-def _find_needed() -> set[str]:
+def _find_needed_roots() -> set[str]:
     """Return the roots, in hex, of the tensors that runs may still upload."""
-    needed = set[str]()
-    for path in data_path("runs").glob(f"*/*/{training.bundle.START_FILE}"):
+    roots: set[str] = set()
+    for start_file in data_path("runs").glob(f"*/*/{training.bundle.START_FILE}"):
         with suppress(OSError, training.tensors.ArtifactError):
-            if _may_upload(path.parents[1]):
-                needed |= {one.root.hex() for one in training.weights.weight_cache.list_shared(path)}
-    return needed
+            if _may_upload(run_folder=start_file.parents[1]):
+                roots |= {tensor.root.hex() for tensor in training.weights.weight_cache.list_shared(start_file)}
+    return roots
 
 
-def _may_upload(run: Path) -> bool:
-    if not (run / JOURNAL_FILE).exists():
-        return time.time() - run.stat().st_mtime < STARTING_SECONDS
+def _may_upload(run_folder: Path) -> bool:
+    if not (run_folder / JOURNAL_FILE).exists():
+        return time.time() - run_folder.stat().st_mtime < STARTING_SECONDS
     try:
-        journal = Journal.read(run)
-    except JournalUnreadable:
+        journal = Journal.read(run_folder)
+    except JournalUnreadable:  # its user may restore it
         return True
-    is_submitted = any(not one.spec for one in journal.get_round(0).values())
-    return not journal.is_finished and not (is_submitted and journal.plan[0].endswith(f":{Single.__name__}"))
+    if journal.is_finished:
+        return False
+    has_one_task = journal.plan.class_path.endswith(f":{Single.__name__}")
+    is_submitted = any(entry.state is EntryState.SUBMITTED for entry in journal.get_round(0).values())
+    return not (has_one_task and is_submitted)
+
+
+# The names in releases up to 0.4.0.
+Cached = CachedTensor
+USUAL_GIB = DEFAULT_GIB

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.amounts import format_amount, show_amount
-from solvent.ml.submitter.compat.submitter import limit_of
+from solvent.ml.submitter.compat.max_fee import limit_of
 from solvent.ml.submitter.engine.budget import estimate_naming_fee
 from solvent.ml.submitter.engine.journal import Journal
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
@@ -37,21 +37,21 @@ class Cap:
         """Whether the user gave an amount."""
         return self.budget is not None or self.max_fee is not None
 
-    def choose_limit(self, run: Run, most: int) -> tuple[int, bool]:
-        """Return the limit for `Run.start`, and whether it covers fees. ``most`` is the run's `quote_maximum`.
+    def choose_limit(self, run: Run, maximum: int) -> tuple[int, bool]:
+        """Return the limit for `Run.start`, and whether it covers fees. ``maximum`` is the run's `quote_maximum`.
 
         Raises `BudgetExceeded` if the cap is below the price.
         """
         if self.budget is not None:
-            if most > self.budget:
+            if maximum > self.budget:
                 raise BudgetExceeded(
-                    f"it may cost {show_amount(most, 'up')} with transaction fees, more than `budget` "
+                    f"it may cost {show_amount(maximum, 'up')} with transaction fees, more than `budget` "
                     f"{format_amount(self.budget)}"
                 )
             return self.budget, True
         limit, covers_fees = limit_of(run, self.max_fee)
         if covers_fees and self.max_fee is None:
-            return most, True
+            return maximum, True
         return limit, covers_fees
 
     def apply_to(self, journal: Journal) -> None:
@@ -67,19 +67,19 @@ def quote_maximum(run: Run, public_name: str = "") -> int:
 
     With a ``public_name``, each task takes one more call, which sets it.
     """
-    task_count = sum(len(prices) for prices in run.quote.rounds)
-    naming_fees = task_count * estimate_naming_fee(run.client) if public_name else 0
-    return run.quote.total + naming_fees
+    if not public_name:
+        return run.quote.total
+    return run.quote.total + len(run.quote.prices) * estimate_naming_fee(run.client)
 
 
-def describe_excess(most: int, limit: int, covers_fees: bool, option: str) -> str:
-    """Say when a run can cost more than its `quote_maximum`; empty if its ``limit`` rules that out.
+def describe_excess(maximum: int, limit: int, covers_fees: bool, option: str) -> str:
+    """Describe when a run can cost more than its `quote_maximum`; empty if its ``limit`` rules that out.
 
     ``option`` is how the user sets a budget.
     """
     causes = "Only rising fees or a solver that fails can add to that"
     if not covers_fees:
         return f"{causes}; {option} sets a hard cap."
-    if limit > most:
+    if limit > maximum:
         return f"{causes}, and never beyond the budget of {format_amount(limit)}."
     return ""

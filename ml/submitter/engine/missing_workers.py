@@ -10,34 +10,50 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallets import groups, tasks, workers
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.releases.quotes import pool_as_of
+from solvent.runtime.state import State
 
 
-def describe_shortage(stake: int, wanted: int) -> str:
-    """Describe a pool that has ``stake``, and that a task does not accept."""
-    return f"verifiers with {show_amount(wanted, 'up')} of stake (those that can audit it have {show_amount(stake)})"
+def describe_shortage(stake: int, required: int) -> str:
+    """Describe a pool of verifiers that has less ``stake`` than its task has ``required``."""
+    return f"verifiers with {show_amount(required, 'up')} of stake (those that can audit it have {show_amount(stake)})"
 
 
-def find_shortage(client: Client, name: bytes, task: tasks.Task) -> str:
+def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     """Describe which requirement keeps a solver from being drawn; empty if none does."""
-    requirements: tasks.Requirements | None = client.read(tasks.REQUIREMENTS, name)
-    if requirements is None and client.read(tasks.OPTIONS, name) is None:
+    requirements: tasks.Requirements | None = client.read(tasks.REQUIREMENTS, task_id)
+    if requirements is None and client.read(tasks.OPTIONS, task_id) is None:
         return ""
     state = build_state(client, take_census(client))
+
     if requirements is not None and requirements.pool_stake:
-        readers = groups.READERS.get(state, name)
-        allowlist = {key.account for key in readers.keys} if readers else None
-        program = tasks.PROGRAMS.get(state, task.spec.program) or b""
-        init = tasks.PROGRAMS.get(state, task.spec.init_program) if task.spec.init_program else None
-        submission = encode(task.spec), program, init or b""
-        try:
-            drawn = pool_as_of(state, submission, tasks.options_of(state, name), task.submitter, allowlist)
-        except DispatchError:  # since a change of the parameters, such a task could not be submitted
-            drawn = None
-        if drawn is not None and drawn.pool.stake < requirements.pool_stake:
-            return describe_shortage(drawn.pool.stake, requirements.pool_stake)
-    solvers = workers.roster(state, workers.SOLVER)
-    active = [who for who in solvers if workers.require_worker(state, who, workers.SOLVER).capacity]
-    needs_declared = requirements is None or requirements.slashable
-    if needs_declared and active and not any(consent.can_resume(state, who, workers.SOLVER) for who in active):
+        stake = _compute_pool_stake(state, task_id, task)
+        if stake is not None and stake < requirements.pool_stake:
+            return describe_shortage(stake, requirements.pool_stake)
+
+    # Without requirements, having any option asks for such a solver.
+    needs_slashable_solver = requirements is None or requirements.slashable
+    if needs_slashable_solver and _has_only_unslashable_solvers(state):
         return f"a solver that can be slashed (none declares runtime version {consent.CONSENT_SINCE} or later)"
     return ""
+
+
+def _compute_pool_stake(state: State, task_id: bytes, task: tasks.Task) -> int | None:
+    """Return the stake of the verifiers that can audit a task today; None if that is unknown."""
+    readers = groups.READERS.get(state, task_id)
+    allowlist = {key.account for key in readers.keys} if readers else None
+    program = tasks.PROGRAMS.get(state, task.spec.program) or b""
+    init_program = b""
+    if task.spec.init_program:
+        init_program = tasks.PROGRAMS.get(state, task.spec.init_program) or b""
+    submission = (encode(task.spec), program, init_program)
+    try:
+        drawn = pool_as_of(state, submission, tasks.options_of(state, task_id), task.submitter, allowlist)
+    except DispatchError:  # since a change of the parameters, such a task could not be submitted
+        return None
+    return None if drawn is None else drawn.pool.stake
+
+
+def _has_only_unslashable_solvers(state: State) -> bool:
+    solvers = workers.roster(state, workers.SOLVER)
+    active = [solver for solver in solvers if workers.require_worker(state, solver, workers.SOLVER).capacity]
+    return bool(active) and not any(consent.can_resume(state, solver, workers.SOLVER) for solver in active)

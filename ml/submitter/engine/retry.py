@@ -6,6 +6,7 @@ import math
 import time
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
+from http import HTTPStatus
 from typing import TypeVar
 
 from solvent import errors
@@ -18,9 +19,17 @@ from solvent.websocket import Subscription
 T = TypeVar("T")
 TICK_SECONDS = 1.0
 """The longest wait for a block: finality may advance without one."""
-FIRST_PAUSE, LONGEST_PAUSE, OUTAGE_SECONDS = 0.5, 60.0, 900.0
-"""Seconds between two tries, which double; and after which a node that does not answer is given up."""
-RATE_LIMITED, POOL_FULL = -32999, 1016
+SHORTEST_WAIT = 0.01
+"""The seconds that a subscription gets to deliver a block which has arrived already."""
+FIRST_PAUSE = 0.5
+"""The seconds before the first retry. They double with each further one, unless the node does not answer at all."""
+LONGEST_PAUSE = 60.0
+OUTAGE_SECONDS = 900.0
+"""How long a node may not answer before it is given up."""
+RATE_LIMITED = -32999
+"""The JSON-RPC error code for an exceeded rate limit."""
+POOL_FULL = 1016
+"""The JSON-RPC error code for a full mempool."""
 
 
 @dataclass(frozen=True)
@@ -46,72 +55,97 @@ def describe_obstacle(error: BaseException) -> str:
         return "No block has included the call yet"
     if isinstance(error, MarketBusy):
         return "The market is full"
+    # A call fails with a JSON-RPC code, and a blob's transfer with an HTTP status.
     code = error.code if isinstance(error, errors.RpcFailed) else getattr(error, "status", None)
     if code == POOL_FULL:
         return "The node's mempool is full"
-    return "The node's rate limit is reached" if code in (RATE_LIMITED, 429, 503) else ""
+    if code in (RATE_LIMITED, HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE):
+        return "The node's rate limit is reached"
+    return ""
 
 
 def is_transient(error: BaseException) -> bool:
+    """Return whether the same request may succeed later."""
     return bool(describe_obstacle(error))
 
 
 def repeat(
-    client: Client, step: Callable[[], Generator[T, None, bool]], timeout: float | None = None,
+    client: Client,
+    step: Callable[[], Generator[T, None, bool]],
+    timeout: float | None = None,
     outage: float = OUTAGE_SECONDS,
-) -> Generator[T | Waiting, None, None]:  # fmt: skip
-    """Run ``step`` now and after every block, and yield what it yields, until it returns True or the seconds are up.
-    After a transient error, yield `Waiting` and run it again. Raises `NodeUnreachable` after ``outage`` seconds."""
-    deadline, heads = time.monotonic() + (math.inf if timeout is None else timeout), None
-    obstacle, pause, answered = "", FIRST_PAUSE, time.monotonic()
+) -> Generator[T | Waiting, None, None]:
+    """Run ``step`` now and after every block, and yield what it yields, until it returns True or ``timeout`` passes.
+
+    After a transient error, yield `Waiting` and run it again from its start, so it must be safe to repeat.
+
+    :raises NodeUnreachable: if the node has not answered for ``outage`` seconds.
+    """
+    deadline = math.inf if timeout is None else time.monotonic() + timeout
+    new_heads = None
+    reported_obstacle = ""  # empty while the last step succeeded
+    pause = FIRST_PAUSE
+    outage_began = time.monotonic()
     try:
         while True:
             try:
-                if (yield from step()):
+                is_done = yield from step()
+                if is_done:
                     return
-                obstacle, pause, answered = "", FIRST_PAUSE, time.monotonic()
-                heads = _await_block(client, heads, min(TICK_SECONDS, deadline - time.monotonic()))
+                reported_obstacle = ""
+                pause = FIRST_PAUSE
+                new_heads = _await_block(client, new_heads, min(TICK_SECONDS, deadline - time.monotonic()))
             except SolventError as error:
-                is_away, now = isinstance(error, errors.NodeUnreachable), time.monotonic()
-                answered = answered if is_away and obstacle else now
-                if not is_transient(error) or (is_away and now - answered >= outage):
+                if not is_transient(error):
                     raise
-                if obstacle != (obstacle := describe_obstacle(error)):
+                now = time.monotonic()
+                is_unreachable = isinstance(error, errors.NodeUnreachable)
+                is_same_outage = is_unreachable and bool(reported_obstacle)
+                if not is_same_outage:
+                    outage_began = now
+                if is_unreachable and now - outage_began >= outage:
+                    raise
+
+                obstacle = describe_obstacle(error)
+                if obstacle != reported_obstacle:
+                    reported_obstacle = obstacle
                     yield Waiting(f"{obstacle}; waiting, and trying again.")
-                time.sleep(max(0, min(FIRST_PAUSE if is_away else pause, deadline - now)))
+                # Backing off relieves a busy node. One that is down gains nothing by it.
+                seconds = FIRST_PAUSE if is_unreachable else pause
+                time.sleep(max(0, min(seconds, deadline - now)))
                 pause = min(2 * pause, LONGEST_PAUSE)
             if time.monotonic() >= deadline:
                 return
     finally:
-        if heads is not None:
-            heads.close()
-
-
-def _await_block(client: Client, heads: Subscription | None, seconds: float) -> Subscription | None:
-    """Wait for a new block, or for a fixed time if the node offers no subscription. Return the subscription."""
-    try:
-        heads = heads or client.subscribe("chain_subscribeNewHeads")
-        heads.next_within(max(seconds, 0.01))
-        while True:
-            heads.next_within(0.01)  # skip the blocks that came during the last step
-    except errors.WaitTimedOut:
-        return heads
-    except errors.ClientError:
-        if heads is not None:
-            heads.close()
-        time.sleep(max(seconds, 0))
-        return None
+        if new_heads is not None:
+            new_heads.close()
 
 
 def patiently(client: Client, read: Callable[[], T]) -> T:
-    """Call ``read``, which must pay nothing, and retry while the node is busy."""
-    found = []
+    """Call ``read``, which must pay nothing, and retry while the node is busy. One that is down is not waited for."""
+    results = []
 
     def step() -> Generator[Waiting, None, bool]:
-        found.append(read())
-        yield from ()
+        results.append(read())
+        yield from ()  # `repeat` takes a generator, but this step has no events
         return True
 
     for waiting in repeat(client, step, outage=0):
         log(waiting)
-    return found[0]
+    return results[0]
+
+
+def _await_block(client: Client, new_heads: Subscription | None, seconds: float) -> Subscription | None:
+    """Wait for a new block, or for a fixed time if the node offers no subscription. Return the subscription."""
+    try:
+        new_heads = new_heads or client.subscribe("chain_subscribeNewHeads")
+        new_heads.next_within(max(seconds, SHORTEST_WAIT))
+        while True:  # skip the blocks that came during the last step, until waiting for another times out
+            new_heads.next_within(SHORTEST_WAIT)
+    except errors.WaitTimedOut:
+        return new_heads
+    except errors.ClientError:
+        if new_heads is not None:
+            new_heads.close()
+        time.sleep(max(seconds, 0))
+        return None

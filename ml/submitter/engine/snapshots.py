@@ -7,6 +7,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from solvent.caching import CachingClient
 from solvent.client import Client
@@ -14,19 +15,33 @@ from solvent.errors import BlobFailed, UnknownTask
 from solvent.ml.submitter.engine.missing_workers import describe_shortage, find_shortage
 from solvent.ml.submitter.engine.retry import Waiting, log, repeat
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import KeyWatch
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch
 from solvent.ml.training.updates import ENDS, find_update_ends
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
+from solvent.runtime.pallets.proofs.storage import HEARING, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
-from solvent.runtime.pallets.tasks.storage import ASSIGNED, EXPIRED, FAILED, LIVE, POOLED, PROFILING, TRAINING
+from solvent.runtime.pallets.tasks.storage import (
+    ASSIGNED,
+    AUDITING,
+    DISPUTED,
+    EXPIRED,
+    FAILED,
+    LIVE,
+    POOLED,
+    PROFILING,
+    PROVED,
+    TRAINING,
+)
 
 AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing", "confirmed": "refuted the proof"}
 """Plain words for the statuses of audits that need them."""
-FIRST_DIAGNOSIS, DIAGNOSIS_BLOCKS = 32, 64
-"""After how many blocks without a solver a `Watcher` looks for the cause, and how often. It reads every worker."""
+FIRST_DIAGNOSIS = 32
+"""After how many blocks without a solver a `Watcher` looks for the cause."""
+DIAGNOSIS_BLOCKS = 64
+"""The blocks between two such searches. They are rare, since each reads every worker."""
 
 
 @dataclass(frozen=True)
@@ -53,13 +68,19 @@ class Snapshot:
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
-        first, ends = self.task.spec.first_step, self.update_ends
-        return bisect_right(ends, first + steps) - bisect_right(ends, first) if ends else steps
+        if not self.update_ends:
+            return steps
+        first_step = self.task.spec.first_step
+        updates_before_task = bisect_right(self.update_ends, first_step)
+        return bisect_right(self.update_ends, first_step + steps) - updates_before_task
 
     @property
     def time_left(self) -> str:
         """The `seconds_left`, as text to append to `stage`."""
-        return "" if self.seconds_left is None else ", up to {}:{:02} left".format(*divmod(self.seconds_left, 60))
+        if self.seconds_left is None:
+            return ""
+        minutes, seconds = divmod(self.seconds_left, 60)
+        return f", up to {minutes}:{seconds:02} left"
 
     @property
     def over(self) -> bool:
@@ -69,20 +90,18 @@ class Snapshot:
     @property
     def steps_done(self) -> int:
         """Steps trained so far, according to the heartbeats."""
-        return self.step if self.task.status in (PROFILING, POOLED, ASSIGNED, TRAINING) else self.task.spec.steps
+        if self.task.status in (PROFILING, POOLED, ASSIGNED, TRAINING):
+            return self.step
+        return self.task.spec.steps
 
     @property
     def failure(self) -> str:
         """Why the task expired or was unfit for tolerant mode; otherwise empty."""
         if self.task.status == EXPIRED:
-            return f"no solver{self._version}, or too few verifiers, could be found in time at its price limit"
-        is_unfit = self.task.status == FAILED and self.finding is not None and not self.finding.fit
-        return profiles.explain_unfit(self.task, self.finding) if is_unfit and self.finding else ""
-
-    @property
-    def _version(self) -> str:
-        version = f" with runtime version {self.rules}" if self.rules > system.FIRST_RULES else ""
-        return version + (f" that promises {self.min_speed:,g} GFLOP/s" if self.min_speed else "")
+            return f"no solver{self._worker_terms}, or too few verifiers, could be found in time at its price limit"
+        if self.task.status == FAILED and self.finding is not None and not self.finding.fit:
+            return profiles.explain_unfit(self.task, self.finding)
+        return ""
 
     @property
     def stage(self) -> str:
@@ -92,142 +111,247 @@ class Snapshot:
             return "waiting for the demanded model"
         if self.shortage:
             return f"waiting for {self.shortage}"
-        if status in ("proved", "auditing") and self.board is not None:
-            live = [audit for audit in self.board.audits if audit.status != "replaced"]
-            verdicts = ", ".join(f"audit {AUDIT_STAGES.get(audit.status, audit.status)}" for audit in live)
-            if self.board.phase == "window":
-                return f"challenge window of {self.board.window - self.board.begun} blocks ({verdicts})"
-            if self.board.phase == "hearing":
-                return f"challenge hearing ({verdicts})"
-            return verdicts or "drawing verifiers"
-        if status == "training" and self.step == self.task.spec.steps:
+        if status in (PROVED, AUDITING) and self.board is not None:
+            return _describe_audits(self.board)
+        if status == TRAINING and self.step == self.task.spec.steps:
             return "storing its checkpoints"
-        if status == "profiling":
+        if status == PROFILING:
             if self.task.deadline:
-                return f"waiting for a verifier{self._version} to profile its noise"
+                return f"waiting for a verifier{self._worker_terms} to profile its noise"
             return "profile open to challenges" if self.finding else "a verifier is profiling its noise"
-        if status == "pooled":
-            return f"waiting for {'another' if self.task.attempt else 'a'} solver{self._version}"
+        if status == POOLED:
+            solver = "another solver" if self.task.attempt else "a solver"
+            return f"waiting for {solver}{self._worker_terms}"
         return status
 
+    @property
+    def _worker_terms(self) -> str:
+        """What the task requires of a worker, as text to append to "a solver" or "a verifier"."""
+        terms = ""
+        if self.rules > system.FIRST_RULES:
+            terms += f" with runtime version {self.rules}"
+        if self.min_speed:
+            terms += f" that promises {self.min_speed:,g} GFLOP/s"
+        return terms
+
     def __str__(self) -> str:
-        if self.task.status != "training" or self.loss is None:
+        if self.task.status != TRAINING or self.loss is None:
             return self.stage
-        done, total = map(self.count_updates, (self.step, self.task.spec.steps))
-        return f"step {done:,} of {total:,}, loss {self.loss:.4f}"
+        updates_done = self.count_updates(self.step)
+        updates = self.count_updates(self.task.spec.steps)
+        return f"step {updates_done:,} of {updates:,}, loss {self.loss:.4f}"
+
+
+def _describe_audits(board: Board) -> str:
+    statuses = [AUDIT_STAGES.get(audit.status, audit.status) for audit in board.audits if audit.status != "replaced"]
+    verdicts = ", ".join(f"audit {status}" for status in statuses)
+    if board.phase == WINDOW:
+        return f"challenge window of {board.window - board.begun} blocks ({verdicts})"
+    if board.phase == HEARING:
+        return f"challenge hearing ({verdicts})"
+    return verdicts or "drawing verifiers"
+
+
+# --- Reading tasks
+
+
+def take_snapshot(client: Client, task_id: bytes, at: bytes | None = None) -> Snapshot:
+    """Read a task at block ``at``, by default the best block. Raises `UnknownTask`."""
+    task: Task | None = client.read(tasks.TASKS, task_id, at)
+    if task is None:
+        raise UnknownTask(f"the chain has no task 0x{task_id.hex()}; is this the right node?")
+    heartbeat: tasks.Progress | None = client.read(tasks.PROGRESS, task_id, at)
+    board: Board | None = client.read(proofs.AUDITS, task_id, at)
+    finding = _read_finding(client, task_id, task, at)
+    runtime_version = client.read(tasks.NEEDS, task_id, at) or system.FIRST_RULES
+    demand = _read_open_demand(client, task_id, task, at)
+    return Snapshot(
+        task=task,
+        step=heartbeat.step if heartbeat else 0,
+        loss=_float_from_bits(heartbeat.loss_bits) if heartbeat else None,
+        board=board,
+        finding=finding,
+        rules=runtime_version,
+        seconds_left=_read_seconds_left(client, _find_deadline(task, board, demand), at),
+        is_demanded=demand is not None,
+        min_speed=_read_min_speed(client, task_id, task, runtime_version, at),
+        shortage=_read_verifier_shortage(client, task_id, task, board, at),
+    )
+
+
+def _float_from_bits(bits: int) -> float:
+    number: float = struct.unpack("<f", struct.pack("<I", bits))[0]
+    return number
+
+
+def _read_finding(client: Client, task_id: bytes, task: Task, at: bytes | None) -> Finding | None:
+    """Return the latest noise profile of a tolerant task, if it has one."""
+    if task.spec.mode != tasks.TOLERANT:
+        return None
+    verifier = client.read(profiles.LATEST, task_id, at)
+    if not verifier:
+        return None
+    finding: Finding | None = client.read(profiles.FINDINGS, profiles.ProfileKey(task_id, verifier), at)
+    return finding
+
+
+def _read_open_demand(client: Client, task_id: bytes, task: Task, at: bytes | None) -> disputes.Demand | None:
+    """Return the open demand for the final state of the task's current attempt, if there is one."""
+    if task.status != DISPUTED:
+        return None
+    last_checkpoint = disputes.DemandKey(task_id, tasks.segment_count(task.spec))
+    demand: disputes.Demand | None = client.read(disputes.DEMANDS, last_checkpoint, at)
+    if demand is not None and demand.open and demand.attempt == task.attempt:
+        return demand
+    return None
+
+
+def _find_deadline(task: Task, board: Board | None, open_demand: disputes.Demand | None) -> int | None:
+    """Return the clock height at which the answer to a demand is due, or else the challenge window closes."""
+    if open_demand is not None:
+        return None if open_demand.answered else open_demand.deadline
+    if board is not None and board.phase == WINDOW and task.status in LIVE:
+        return board.window
+    return None
+
+
+def _read_seconds_left(client: Client, deadline: int | None, at: bytes | None) -> int | None:
+    if deadline is None:
+        return None
+    blocks: int = max(0, deadline - client.read(system.CLOCK, at=at))
+    slot_milliseconds: int = client.read(system.PARAMETERS).block.slot_milliseconds
+    return blocks * slot_milliseconds // 1000
+
+
+def _read_min_speed(client: Client, task_id: bytes, task: Task, runtime_version: int, at: bytes | None) -> float:
+    """Return the GFLOP/s that a task which waits for a solver requires; otherwise 0."""
+    if task.status != POOLED or runtime_version < tasks.OPTIONS_SINCE:
+        return 0.0
+    options: tasks.Options | None = client.read(tasks.OPTIONS, task_id, at)
+    if options is None:
+        return 0.0
+    return speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9
+
+
+def _read_verifier_shortage(client: Client, task_id: bytes, task: Task, board: Board | None, at: bytes | None) -> str:
+    """Describe the verifiers for which a task's proof waits; empty if it waits for none."""
+    if board is None or board.phase != SEARCHING or task.status not in LIVE:
+        return ""
+    shortage: proofs.Shortage | None = client.read(proofs.SHORTAGES, task_id, at)
+    if shortage is None or not shortage.is_waiting or shortage.attempt != task.attempt:
+        return ""
+    return describe_shortage(shortage.stake, shortage.wanted)
 
 
 def fetch_update_ends(client: Client, spec: tasks.TaskSpec) -> Sequence[int]:
     """Return a task's `Snapshot.update_ends`; none if each step is an update, or the node lacks its step scalars."""
+    if ENDS not in spec.scalar_names:
+        return ()
+    size = 4 * spec.scalar_rows * len(spec.scalar_names)  # a float32 for each step and name
     with suppress(BlobFailed):
-        if ENDS in spec.scalar_names:
-            size = 4 * spec.scalar_rows * len(spec.scalar_names)
-            if len(table := client.get_blob(spec.scalars_blob, size)) == size:
-                return find_update_ends(spec.scalar_names, table)
+        table = client.get_blob(spec.scalars_blob, size)
+        if len(table) == size:
+            return find_update_ends(spec.scalar_names, table)
     return ()
-
-
-def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snapshot:
-    """Read a task at block ``at``, by default the best block. Raises `UnknownTask`."""
-    task: Task | None = client.read(tasks.TASKS, name, at)
-    if task is None:
-        raise UnknownTask(f"the chain has no task 0x{name.hex()}; is this the right node?")
-    progress: tasks.Progress | None = client.read(tasks.PROGRESS, name, at)
-    board: Board | None = client.read(proofs.AUDITS, name, at)
-    verifier = client.read(profiles.LATEST, name, at) if task.spec.mode == tasks.TOLERANT else None
-    found = client.read(profiles.FINDINGS, profiles.ProfileKey(name, verifier), at) if verifier else None
-    rules = client.read(tasks.NEEDS, name, at) or system.FIRST_RULES
-    deadline = board.window if board is not None and board.phase == "window" and task.status in LIVE else None
-    last = disputes.DemandKey(name, tasks.segment_count(task.spec))
-    demand: disputes.Demand | None = client.read(disputes.DEMANDS, last, at) if task.status == "disputed" else None
-    is_demanded = demand is not None and demand.open and demand.attempt == task.attempt
-    if demand is not None and is_demanded:
-        deadline = None if demand.answered else demand.deadline
-    left = None
-    if deadline is not None:
-        blocks = max(0, deadline - client.read(system.CLOCK, at=at))
-        left = blocks * client.read(system.PARAMETERS).block.slot_milliseconds // 1000
-    loss = struct.unpack("<f", struct.pack("<I", progress.loss_bits))[0] if progress else None
-    options = client.read(tasks.OPTIONS, name, at) if task.status == POOLED and rules >= tasks.OPTIONS_SINCE else None
-    speed = speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9 if options else 0.0
-    step = progress.step if progress else 0
-    shortage = ""
-    if board is not None and board.phase == "searching" and task.status in LIVE:
-        wait: proofs.Shortage | None = client.read(proofs.SHORTAGES, name, at)
-        if wait is not None and wait.is_waiting and wait.attempt == task.attempt:
-            shortage = describe_shortage(wait.stake, wait.wanted)
-    return Snapshot(task, step, loss, board, found, rules, left, is_demanded, min_speed=speed, shortage=shortage)
-
-
-def look(client: Client, name: bytes) -> Snapshot | None:
-    """Return a snapshot, or None while the task has ended only in an unfinalized block. Raises `UnknownTask`."""
-    snapshot = take_snapshot(client, name)
-    if not snapshot.over:
-        return snapshot
-    task: Task | None = client.read(tasks.TASKS, name, final := client.finalized_hash())
-    return take_snapshot(client, name, final) if task is not None and task.status not in LIVE else None
-
-
-class Watcher:
-    """Looks at tasks again and again, with two calls per look for all of them together. Mutable."""
-
-    def __init__(self, client: Client) -> None:
-        self._reader = CachingClient(client) if type(client) is Client else client
-        self._diagnoses: dict[bytes, tuple[int, str]] = {}
-        """Task -> the block of the last search for what it lacks, and the result."""
-
-    def look(self, names: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
-        """Return `look` of each task."""
-        if isinstance(self._reader, CachingClient):
-            self._reader.refresh()
-            self._reader.prefetch(tasks.TASKS, names)
-        return {name: self._diagnose(name, look(self._reader, name)) for name in names}
-
-    def _diagnose(self, name: bytes, snapshot: Snapshot | None) -> Snapshot | None:
-        """Add why a task gets no solver. The chain does not record that."""
-        if snapshot is None or snapshot.task.status != POOLED:
-            self._diagnoses.pop(name, None)
-            return snapshot
-        number = self._reader.read(system.NUMBER)
-        if number < snapshot.task.pooled + FIRST_DIAGNOSIS:
-            return snapshot
-        if name not in self._diagnoses or number >= self._diagnoses[name][0] + DIAGNOSIS_BLOCKS:
-            self._diagnoses[name] = number, find_shortage(self._reader, name, snapshot.task)
-        return replace(snapshot, shortage=self._diagnoses[name][1])
-
-
-def follow(
-    client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None,
-    secure: Callable[[bytes], Iterable[Waiting]] = lambda _: (),
-) -> Iterator[Snapshot]:  # fmt: skip
-    """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed. ``secure`` is
-    `Delivery.look`; its notices are logged."""
-    last, watcher = None, Watcher(client)
-
-    def step() -> Generator[Snapshot | Waiting, None, bool]:
-        nonlocal last
-        if keys is not None:
-            keys.look()
-        yield from secure(name)
-        if (snapshot := watcher.look([name])[name]) is not None and snapshot != last:
-            last = snapshot
-            yield snapshot
-        return snapshot is not None and snapshot.over
-
-    for event in repeat(client, step, timeout):
-        if isinstance(event, Waiting):
-            log(event)
-        else:
-            yield event
 
 
 def find_tasks(client: Client, submitter: bytes | None = None, status: str | None = None) -> list[tuple[bytes, Task]]:
     """List the tasks on chain with their ids, newest first, optionally filtered. Raises `InvalidRequest`."""
     if status is not None and status not in list(tasks.TaskStatus):
         raise InvalidRequest(f"`status` is {status!r}; it must be one of {', '.join(tasks.TaskStatus)}")
-    found = [
-        (name, task)
-        for name, task in client.items(tasks.TASKS)
+    matches = {
+        task_id: task
+        for task_id, task in client.items(tasks.TASKS)
         if submitter in (None, task.submitter) and status in (None, task.status)
-    ]
-    return sorted(found, key=lambda one: (-one[1].pooled, one[0]))
+    }
+    newest_first = sorted(matches, key=lambda task_id: (-matches[task_id].pooled, task_id))
+    return [(task_id, matches[task_id]) for task_id in newest_first]
+
+
+# --- Following tasks
+
+
+def look(client: Client, task_id: bytes) -> Snapshot | None:
+    """Return a snapshot, or None while the task has ended only in an unfinalized block. Raises `UnknownTask`.
+
+    A fork could undo such an ending, so nothing may be journaled or paid because of it.
+    """
+    snapshot = take_snapshot(client, task_id)
+    if not snapshot.over:
+        return snapshot
+    finalized = client.finalized_hash()
+    task: Task | None = client.read(tasks.TASKS, task_id, finalized)
+    if task is None or task.status in LIVE:
+        return None
+    return take_snapshot(client, task_id, finalized)
+
+
+class _Diagnosis(NamedTuple):
+    """The workers that a waiting task lacked at a block; empty if it lacked none."""
+
+    block_number: int
+    shortage: str
+
+
+class Watcher:
+    """Polls tasks, with two calls to the node per poll for all of them together. Mutable."""
+
+    def __init__(self, client: Client) -> None:
+        self._reader = CachingClient(client) if type(client) is Client else client
+        self._diagnoses: dict[bytes, _Diagnosis] = {}
+
+    def look(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
+        """Return what the function `look` returns for each task, with the reason if it gets no solver."""
+        if isinstance(self._reader, CachingClient):
+            self._reader.refresh()
+            self._reader.prefetch(tasks.TASKS, task_ids)
+        return {task_id: self._diagnose(task_id, look(self._reader, task_id)) for task_id in task_ids}
+
+    def _diagnose(self, task_id: bytes, snapshot: Snapshot | None) -> Snapshot | None:
+        """Add why a task gets no solver. The chain does not record that."""
+        if snapshot is None or snapshot.task.status != POOLED:
+            self._diagnoses.pop(task_id, None)
+            return snapshot
+        block_number = self._reader.read(system.NUMBER)
+        if block_number < snapshot.task.pooled + FIRST_DIAGNOSIS:
+            return snapshot
+        diagnosis = self._diagnoses.get(task_id)
+        if diagnosis is None or block_number >= diagnosis.block_number + DIAGNOSIS_BLOCKS:
+            diagnosis = _Diagnosis(block_number, find_shortage(self._reader, task_id, snapshot.task))
+            self._diagnoses[task_id] = diagnosis
+        return replace(snapshot, shortage=diagnosis.shortage)
+
+
+def follow(
+    client: Client,
+    task_id: bytes,
+    timeout: float | None = None,
+    keys: KeyWatch | None = None,
+    secure: Callable[[bytes], Iterable[Waiting]] = lambda _: (),
+) -> Iterator[Snapshot]:
+    """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed.
+
+    :param keys: rotates a private task's keys when a worker leaves its group.
+    :param secure: downloads or demands the task's model, as `Delivery.look` does. Its notices are logged.
+    """
+    watcher = Watcher(client)
+    last_snapshot = None
+
+    def poll() -> Generator[Snapshot | Waiting, None, bool]:
+        nonlocal last_snapshot
+        if keys is not None:
+            keys.look()
+        yield from secure(task_id)
+        snapshot = watcher.look([task_id])[task_id]
+        if snapshot is None:
+            return False
+        if snapshot != last_snapshot:
+            last_snapshot = snapshot
+            yield snapshot
+        return snapshot.over
+
+    for event in repeat(client, poll, timeout):
+        if isinstance(event, Waiting):
+            log(event)
+        else:
+            yield event

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client, Outcome
-from solvent.extrinsics.balance_checks import require_means
-from solvent.extrinsics.sending import Line, describe_refusal, send_and_wait
+from solvent.extrinsics.balance_checks import require_balance
+from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
 from solvent.formats.model_format import read_format
 from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
@@ -16,21 +16,28 @@ from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
-from solvent.ml.submitter.inputs.private_tasks import Chosen, KeyWatch, find_proxies, keep_keys, who_stayed
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch
+from solvent.ml.submitter.inputs.private_tasks import Allowlist, find_proxies, keep_keys, list_remaining_workers
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import locate
+from solvent.ml.submitter.pricing.costs import market_of, price
+from solvent.ml.submitter.pricing.offer import Offer, make_offer
 from solvent.ml.submitter.pricing.worker_snapshot import Census
-from solvent.ml.submitter.request import USUAL, Offer, Request, make_offer, market_of, price
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, groups, system, tasks
-from solvent.runtime.pallets.tasks import Location, TaskSpec, task_id
+from solvent.runtime.pallets.tasks import Location, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Tensors
+
+SALT_BYTES = 32
+SALT_MARK_BYTES = 8
+"""The start of a salt can carry marks for workers, such as that the task is interim. The rest is random."""
 
 
 class Submission(NamedTuple):
@@ -43,65 +50,110 @@ class Submission(NamedTuple):
 
 def prepare(
     client: Client,
-    given: Bundle,
-    request: Request = USUAL,
+    bundle: Bundle,
+    request: Request = DEFAULT_REQUEST,
     state: Tensors | None = None,
     offer: Offer | None = None,
     census: Census | None = None,
 ) -> Submission:
-    """Prepare a bundle's submission under a request, reusing the start ``state`` and the ``offer`` if given. Raises
-    `SolventError` if it does not match the task to continue, or a URL serves the wrong content."""
-    offer = offer or make_offer(client, given, request, census)
+    """Prepare a bundle's submission under a request, reusing the start ``state`` and the ``offer`` if given.
+
+    :raises SolventError: if the bundle does not match the task to continue, or a URL serves the wrong content.
+    """
+    offer = offer or make_offer(client, bundle, request, census)
     with stage("preparing the task"):
         locations = locate(request.hosting, offer.bundle, offer.spec)
-        return Submission(offer, locations, state or fetch_start(client, offer.bundle, offer.spec, request.hosting))
+        state = state or fetch_start(client, offer.bundle, offer.spec, request.hosting)
+        return Submission(offer, locations, state)
 
 
 def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
-    client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, locations: Sequence[Location] = (),
-    state: Tensors | None = None, chosen: Chosen | None = None, line: Line | None = None,
-    record: Callable[[TaskSpec], None] = lambda _: None, options: tasks.Options = tasks.NO_OPTIONS,
+    client: Client,
+    seed: bytes,
+    bundle: Bundle,
+    spec: TaskSpec,
+    locations: Sequence[Location] = (),
+    state: Tensors | None = None,
+    allowlist: Allowlist | None = None,
+    sender: Sender | None = None,
+    record: Callable[[TaskSpec], None] = lambda _: None,
+    options: tasks.Options = tasks.NO_OPTIONS,
     requirements: tasks.Requirements = NO_REQUIREMENTS,
-) -> bytes:  # fmt: skip
-    """Upload a task's blobs, submit it through ``line``, and have holders keep its data; return its id.
+) -> bytes:
+    """Upload a task's blobs, submit it, and have holders keep its data; return its id.
 
-    What the chain or the node has already is not sent again, so a call that was interrupted can be repeated. A private
-    task is encrypted for its allowlist, ``chosen``. If somebody else has taken its id, it gets another salt, and
-    ``record`` is called first. Raises `InsufficientBalance`, before anything is uploaded, or `ChainRefused`.
+    What the chain or the node has already is not sent again, so an interrupted call can be repeated with the same spec.
+
+    :param allowlist: the readers of a private task, for whom it is encrypted.
+    :param sender: sends the calls; by default the client.
+    :param record: is called with the new spec, before that is sent, if another account has taken the task's id.
+    :raises InsufficientBalance: before anything is uploaded.
+    :raises ChainRefused: if the chain rejects a call.
     """
-    from solvent.ml.privacy.encryption import sealed_size
+    require_kept_private(client, spec, allowlist)
+    sender = sender or client
+    state = state or {}
+    account = account_of(seed)
+    has_holders = client.read(system.PARAMETERS).blobs.receipts > 0
+    if allowlist is not None and not allowlist.keys:
+        spec, allowlist = seal_samples(client, seed, bundle, spec, allowlist)
 
-    require_kept_private(client, spec, chosen)
-    line, is_placed = line or client, client.read(system.PARAMETERS).blobs.receipts > 0
-    if chosen is not None and not chosen.keys:
-        spec, chosen = seal_samples(client, seed, bundle, spec, chosen)
-    while (found := client.read(tasks.TASKS, name := task_id(spec))) is None or found.submitter != account_of(seed):
-        if found is not None:  # a copy out of the mempool came first
-            spec = replace(spec, salt=spec.salt[:8] + secrets.token_bytes(24))
-            if chosen is not None:
-                keep_keys(task_id(spec), chosen.keys)
+    while True:
+        task_id = tasks.task_id(spec)
+        existing: Task | None = client.read(tasks.TASKS, task_id)
+        if existing is not None and existing.submitter == account:
+            break  # an earlier attempt has paid
+        if existing is not None:
+            # Somebody copied the spec out of the mempool and came first. The chain refuses that id now, so this
+            # account pays only for the new one.
+            spec = _with_new_salt(spec)
+            if allowlist is not None:
+                keep_keys(tasks.task_id(spec), allowlist.keys)
             record(spec)
             continue
-        require_means(client, account_of(seed), price(client, bundle, spec, options).escrow, "the task's escrow")
-        hosted = set() if is_placed else {location.root for location in locations}
+
+        require_balance(client, account, price(client, bundle, spec, options).escrow, "the task's escrow")
+        # Holders fetch a task's data from the node, so for them even hosted files are uploaded.
+        hosted_roots = set() if has_holders else {location.root for location in locations}
         if options.base_url:
-            url, referred = _refer(bundle, spec, state or {})
-            options, hosted = replace(options, base_url=url), hosted | referred
-        submission = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
-        outcome = send_and_wait(line, seed, "tasks", build_call(client, spec, submission, options, requirements))
-        if outcome.ok or client.read(tasks.TASKS, name) is None:
+            base_url, base_roots = _find_base_model(bundle, spec, state)
+            options = replace(options, base_url=base_url)
+            hosted_roots |= base_roots
+        submission = _upload(client, seed, bundle, spec, state, allowlist, hosted_roots)
+
+        # This is the call that pays the escrow.
+        outcome = send_and_wait(sender, seed, "tasks", build_call(client, spec, submission, options, requirements))
+        was_overtaken = not outcome.ok and client.read(tasks.TASKS, task_id) is not None
+        if not was_overtaken:  # otherwise the next pass finds out by whom
             require_accepted(outcome, "the task")
             break
-    undo, size = f"; cancel task 0x{name.hex()} to recover the escrow", bundle.data_file.stat().st_size
-    is_open = found is None or found.status not in tasks.OVER
-    if is_open and locations and not client.read(tasks.LOCATIONS, name):
-        require_accepted(send_and_wait(line, seed, "tasks", tasks.Locate(name, tuple(locations))), "its URLs", undo)
-    if is_open and is_placed and client.read(blobs.PLACEMENTS, name) is None:
-        call = tasks.PlaceData(name, size if chosen is None else sealed_size(size))
-        require_accepted(send_and_wait(line, seed, "tasks", call), "to place its data", undo)
-    if chosen is not None:
-        KeyWatch(client, chosen.group, account_of(seed), seed, line).look()
-    return name
+
+    if existing is None or existing.status not in tasks.OVER:
+        _send_locations(client, sender, seed, task_id, locations)
+        if has_holders:
+            _place_data(client, sender, seed, task_id, bundle, is_private=allowlist is not None)
+    if allowlist is not None:
+        KeyWatch(client, allowlist.group, account, seed, sender).look()
+    return task_id
+
+
+def seal_samples(
+    client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, allowlist: Allowlist
+) -> tuple[TaskSpec, Allowlist]:
+    """Encrypt and upload a private task's samples, and store the key. Raises `InsufficientBalance`.
+
+    Return the final spec, which names the encrypted samples, and the allowlist with the key.
+    """
+    from solvent.ml.privacy.blobs import SealedBlobs
+    from solvent.ml.privacy.keys import make_key
+
+    require_balance(client, account_of(seed), price(client, bundle, spec).escrow, "the task's escrow")
+    keys = (make_key(),)
+    with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
+        encrypted_root = SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, seed)
+    spec = replace(spec, data_blob=encrypted_root)
+    keep_keys(tasks.task_id(spec), keys)
+    return spec, allowlist._replace(keys=keys)
 
 
 def build_call(
@@ -120,9 +172,17 @@ def build_call(
     return call
 
 
-def require_kept_private(client: Client, spec: TaskSpec, chosen: Chosen | None) -> None:
+def cancel_task(client: Client, seed: bytes, task_id: bytes) -> int:
+    """Cancel a task before training, and return the refund in nano-SOLV. Raises `UnknownTask` or `ChainRefused`."""
+    take_snapshot(client, task_id)  # only to raise `UnknownTask`
+    outcome = send_and_wait(client, seed, "tasks", tasks.Cancel(task_id))
+    require_accepted(outcome, "to cancel the task")
+    return next(event.refund for _, _, event in outcome.events if isinstance(event, tasks.Cancelled))
+
+
+def require_kept_private(client: Client, spec: TaskSpec, allowlist: Allowlist | None) -> None:
     """Raise `InvalidRequest` if a public task would start from the state of a private one."""
-    if chosen is None and spec.base and client.read(groups.READERS, spec.base) is not None:
+    if allowlist is None and spec.base and client.read(groups.READERS, spec.base) is not None:
         raise InvalidRequest(
             f"task 0x{spec.base.hex()} is private, and a public task would reveal its model: give `readers`"
         )
@@ -130,83 +190,150 @@ def require_kept_private(client: Client, spec: TaskSpec, chosen: Chosen | None) 
 
 def require_accepted(outcome: Outcome, what: str, advice: str = "") -> None:
     """Raise `ChainRefused`, or `MarketBusy`, if a call has failed."""
-    if not outcome.ok:
-        is_full = outcome.error is not None and outcome.error.code == tasks.MarketFull.__name__
-        kind = MarketBusy if is_full else ChainRefused
-        raise kind(f"the chain refused {what}: {describe_refusal(outcome)}{advice}")
+    if outcome.ok:
+        return
+    message = f"the chain refused {what}: {describe_refusal(outcome)}{advice}"
+    if outcome.error is not None and outcome.error.code == tasks.MarketFull.__name__:
+        raise MarketBusy(message)
+    raise ChainRefused(message)
 
 
-def _refer(bundle: Bundle, spec: TaskSpec, state: Tensors) -> tuple[str, frozenset[bytes]]:
+def _with_new_salt(spec: TaskSpec) -> TaskSpec:
+    marks = spec.salt[:SALT_MARK_BYTES]
+    return replace(spec, salt=marks + secrets.token_bytes(SALT_BYTES - SALT_MARK_BYTES))
+
+
+# --- The calls that follow the payment. Each is skipped if the chain shows that an earlier attempt sent it.
+
+
+def _send_locations(client: Client, sender: Sender, seed: bytes, task_id: bytes, locations: Sequence[Location]) -> None:
+    if not locations or client.read(tasks.LOCATIONS, task_id):
+        return
+    outcome = send_and_wait(sender, seed, "tasks", tasks.Locate(task_id, tuple(locations)))
+    require_accepted(outcome, "its URLs", _advise_cancelling(task_id))
+
+
+def _place_data(client: Client, sender: Sender, seed: bytes, task_id: bytes, bundle: Bundle, is_private: bool) -> None:
+    """Pay holders to keep a task's data."""
+    from solvent.ml.privacy.encryption import sealed_size
+
+    if client.read(blobs.PLACEMENTS, task_id) is not None:
+        return
+    size = bundle.data_file.stat().st_size
+    if is_private:
+        size = sealed_size(size)
+    outcome = send_and_wait(sender, seed, "tasks", tasks.PlaceData(task_id, size))
+    require_accepted(outcome, "to place its data", _advise_cancelling(task_id))
+
+
+def _advise_cancelling(task_id: bytes) -> str:
+    return f"; cancel task 0x{task_id.hex()} to recover the escrow"
+
+
+# --- Uploads. They cost nothing, and a blob is named by its hash, so they can be repeated.
+
+
+def _find_base_model(bundle: Bundle, spec: TaskSpec, state: Tensors) -> tuple[str, frozenset[bytes]]:
     """Return the URL of the base model and the roots of the start tensors that it has; empty if it has none."""
     best = find_best(bundle.repository or "", state, _hash_start(bundle, spec, state))
-    return (best[0].url, best[1]) if best else ("", frozenset())
+    if not best:
+        return "", frozenset()
+    base_model, tensor_roots = best
+    return base_model.url, tensor_roots
 
 
 def _hash_start(bundle: Bundle, spec: TaskSpec, state: Tensors) -> dict[str, bytes]:
     """Return the root of each start tensor."""
-    is_own = not spec.base and state.keys() == bundle.start_layout.keys()
-    return bundle.start_roots if is_own else training.bundle.hash_weights(state)
+    is_bundled_start = not spec.base and state.keys() == bundle.start_layout.keys()
+    if is_bundled_start:  # it was hashed when the bundle was compiled
+        return bundle.start_roots
+    return training.bundle.hash_weights(state)
 
 
 def _upload(
-    client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, chosen: Chosen | None,
-    hosted: set[bytes],
-) -> Record:  # fmt: skip
-    """Upload a task's blobs unless they are ``hosted``, and return the call that submits it."""
-    from solvent.ml.privacy.keys import holders_seed, seal_keys
-    from solvent.ml.privacy.packs import choose_packs, store_start
+    client: Client,
+    seed: bytes,
+    bundle: Bundle,
+    spec: TaskSpec,
+    state: Tensors,
+    allowlist: Allowlist | None,
+    hosted_roots: Set[bytes],
+) -> Record:
+    """Upload a task's blobs unless they are hosted, and return the call that submits it, without its options."""
+    if allowlist is None:
+        return _upload_public(client, seed, bundle, spec, state, hosted_roots)
+    return _upload_private(client, seed, bundle, spec, state, allowlist, hosted_roots)
+
+
+def _upload_public(
+    client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, hosted_roots: Set[bytes]
+) -> Record:
     from solvent.ml.training.saved_models.companions import upload_companions
 
-    record, hashing = bundle.record, training.hashing
-    size = len(bundle.scalars) + (0 if chosen else bundle.data_file.stat().st_size)
-    known = _hash_start(bundle, spec, state) if chosen is None else {}
-    sent = {name: array for name, array in state.items() if hosted.isdisjoint((spec.start, known.get(name)))}
-    with transferring("uploading", size + sum(array.nbytes for array in sent.values())):
-        if chosen is None and spec.data_blob not in hosted:
+    tensor_roots = _hash_start(bundle, spec, state)
+    tensors_to_upload = {}
+    if spec.start not in hosted_roots:
+        tensors_to_upload = {name: array for name, array in state.items() if tensor_roots[name] not in hosted_roots}
+    tensor_bytes = sum(array.nbytes for array in tensors_to_upload.values())
+
+    with transferring("uploading", len(bundle.scalars) + bundle.data_file.stat().st_size + tensor_bytes):
+        if spec.data_blob not in hosted_roots:
             client.put_blob(bundle.data_file, seed, spec.data_blob)
-        if bundle.scalars and spec.scalars_blob not in hosted:
-            client.put_blob(bundle.scalars, seed)
-        for name, array in sorted(sent.items()) if chosen is None else ():
-            client.put_blob(hashing.tensor_content(array), seed, known[name])
+        _upload_scalars(client, seed, bundle, spec, hosted_roots)
+        for name, array in sorted(tensors_to_upload.items()):
+            client.put_blob(training.hashing.tensor_content(array), seed, tensor_roots[name])
             training.large_arrays.page_out(array)
-        if chosen is None and (model_format := read_format(record.init)):
+        model_format = read_format(bundle.record.init)
+        if model_format:
             upload_companions(client, seed, model_format, bundle.folder / training.bundle.COMPANIONS)
-        roots = hashing.list_roots(state) if chosen else tuple(known[name] for name in sorted(state))
-        submission = tasks.Submit(encode(spec), record.train, record.init, roots)
-        if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
+        return _build_submission(client, bundle, spec, tuple(tensor_roots[name] for name in sorted(state)))
+
+
+def _upload_private(
+    client: Client,
+    seed: bytes,
+    bundle: Bundle,
+    spec: TaskSpec,
+    state: Tensors,
+    allowlist: Allowlist,
+    hosted_roots: Set[bytes],
+) -> Record:
+    """Upload the step scalars and the encrypted start state. `seal_samples` has uploaded the samples."""
+    from solvent.ml.privacy.keys import holders_seed, seal_keys
+    from solvent.ml.privacy.packs import choose_packs, store_start
+
+    record = bundle.record
+    tensor_bytes = sum(array.nbytes for array in state.values())
+    with transferring("uploading", len(bundle.scalars) + tensor_bytes):
+        _upload_scalars(client, seed, bundle, spec, hosted_roots)
+        submission = _build_submission(client, bundle, spec, training.hashing.list_roots(state))
+        if isinstance(submission, tasks.Submit):  # runtime version 1 has no call for a private task
             return submission
-        counted = tasks.SubmitCounted(submission, tasks.count_distinct(submission, market_of(client)))
-        if chosen is None:
-            return counted
-        packs = choose_packs(check_bytes(record.train), check_bytes(record.init) if record.init else None)
-        sealed = store_start(client, seed, chosen.keys[-1], state, packs) if state else ()
-    stayed, signer = who_stayed(client, chosen), public_key(seed) if isinstance(seed, ProxySeed) else None
-    proxies = find_proxies(client, stayed) | {account_of(seed): signer}
-    boxes = seal_keys(chosen.keys, (account_of(seed), *stayed), proxies)
-    return tasks.SubmitFor(counted, chosen.group, boxes, sealed, public_key(holders_seed(chosen.keys)))
+        train_program = check_bytes(record.train)
+        init_program = check_bytes(record.init) if record.init else None
+        packs = choose_packs(train_program, init_program)
+        encrypted_start = store_start(client, seed, allowlist.keys[-1], state, packs) if state else ()
+
+    # The task's keys go on chain, encrypted for each reader and for the submitter itself.
+    submitter = account_of(seed)
+    workers = list_remaining_workers(client, allowlist)
+    proxies = find_proxies(client, workers)
+    proxies[submitter] = public_key(seed) if isinstance(seed, ProxySeed) else None
+    encrypted_keys = seal_keys(allowlist.keys, (submitter, *workers), proxies)
+    holders_key = public_key(holders_seed(allowlist.keys))
+    return tasks.SubmitFor(submission, allowlist.group, encrypted_keys, encrypted_start, holders_key)
 
 
-def seal_samples(
-    client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, chosen: Chosen
-) -> tuple[TaskSpec, Chosen]:
-    """Encrypt and upload a private task's samples, keep the key, and return the final spec.
-
-    Raises `InsufficientBalance`.
-    """
-    from solvent.ml.privacy.blobs import SealedBlobs
-    from solvent.ml.privacy.keys import make_key
-
-    require_means(client, account_of(seed), price(client, bundle, spec).escrow, "the task's escrow")
-    keys = (make_key(),)
-    with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
-        spec = replace(spec, data_blob=SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, seed))
-    keep_keys(task_id(spec), keys)
-    return spec, chosen._replace(keys=keys)
+def _upload_scalars(client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, hosted_roots: Set[bytes]) -> None:
+    if bundle.scalars and spec.scalars_blob not in hosted_roots:
+        client.put_blob(bundle.scalars, seed)
 
 
-def cancel_task(client: Client, seed: bytes, name: bytes) -> int:
-    """Cancel a task before training, and return the refund in nano-SOLV. Raises `UnknownTask` or `ChainRefused`."""
-    take_snapshot(client, name)
-    outcome = send_and_wait(client, seed, "tasks", tasks.Cancel(name))
-    require_accepted(outcome, "to cancel the task")
-    return next(event.refund for _, _, event in outcome.events if isinstance(event, tasks.Cancelled))
+def _build_submission(
+    client: Client, bundle: Bundle, spec: TaskSpec, tensor_roots: tuple[bytes, ...]
+) -> tasks.Submit | tasks.SubmitCounted:
+    """Return the plain call that submits a task. Since runtime version 2 it states its programs' distinct nodes."""
+    submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, tensor_roots)
+    if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
+        return submission
+    return tasks.SubmitCounted(submission, tasks.count_distinct(submission, market_of(client)))

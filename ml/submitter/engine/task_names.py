@@ -10,9 +10,8 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from hashlib import sha256
 from inspect import signature
-from itertools import count
 from pathlib import Path
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO, NamedTuple, TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
@@ -27,13 +26,13 @@ from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 Stored = TypeVar("Stored")
 NOTE_FILE = "note.json"
 TASK_ID = re.compile(r"(0x)?[0-9a-fA-F]{64}")
-USUAL_NAME = "task"
+DEFAULT_NAME = "task"
 """The name of a task whose source suggests none."""
 
 
 @dataclass(frozen=True)
 class Note:
-    """The local record of a task that was submitted from this machine."""
+    """The local record of a task that was submitted from this machine. Its fields are the keys of a stored file."""
 
     name: str
     chain: str
@@ -41,98 +40,137 @@ class Note:
     written: float
     """Seconds since 1970."""
     training: str = ""
-    """The digest of the compiled training, where `solvent.train` submitted it
-    (`solvent.ml.submitter.train_call.deduplication`)."""
+    """The digest of the compiled training, if `solvent.train` submitted it."""
     spec: str = ""
-    """What was submitted, in hex digits, so that the very same can be sent again."""
+    """The encoded spec in hex, if `solvent.train` submitted it, so that a repeated call can send the same."""
     model: str = ""
     """The digest of the trained model, once it was loaded."""
 
 
-def write_note(task: bytes, note: Note) -> None:
+def write_note(task_id: bytes, note: Note) -> None:
     """Store a note with the task's bundle."""
-    write_atomically(tasks_folder() / task.hex() / NOTE_FILE, json.dumps(asdict(note)).encode())
+    write_atomically(tasks_folder() / task_id.hex() / NOTE_FILE, json.dumps(asdict(note)).encode())
 
 
-def read_note(task: bytes) -> Note | None:
+def read_note(task_id: bytes) -> Note | None:
     """Return a task's local note, if it has one."""
-    return read_record(tasks_folder() / task.hex() / NOTE_FILE, Note)
+    return read_record(tasks_folder() / task_id.hex() / NOTE_FILE, Note)
 
 
 def read_record(path: Path, kind: type[Stored]) -> Stored | None:
     """Read a dataclass from a JSON file, ignoring unknown fields; None if the file is missing or damaged."""
     try:
-        found = json.loads(path.read_text(encoding="utf-8"))
-        return kind(**{name: found[name] for name in signature(kind).parameters if name in found})
+        stored = json.loads(path.read_text(encoding="utf-8"))
+        return kind(**{name: stored[name] for name in signature(kind).parameters if name in stored})
     except (OSError, ValueError, TypeError):
         return None
 
 
 def read_notes() -> Iterator[tuple[bytes, Note]]:
-    """Return all notes with their tasks, the latest first."""
-    found = ((path.parent.name, read_record(path, Note)) for path in tasks_folder().glob(f"*/{NOTE_FILE}"))
-    known = [(bytes.fromhex(task), note) for task, note in found if note is not None and TASK_ID.fullmatch(task)]
-    yield from sorted(known, key=lambda one: one[1].written, reverse=True)
+    """Yield all notes with their task ids, the latest first."""
+    notes = []
+    for path in tasks_folder().glob(f"*/{NOTE_FILE}"):
+        note = read_record(path, Note)
+        if note is not None and TASK_ID.fullmatch(path.parent.name):
+            notes.append((bytes.fromhex(path.parent.name), note))
+    yield from sorted(notes, key=lambda id_and_note: id_and_note[1].written, reverse=True)
 
 
-def free_name(wanted: str, client: Client, claimed: Container[str] = ()) -> str:
-    """Return the name, with a number appended if it is ``claimed`` or another task of this chain has it."""
-    plain = re.sub(r"\s+", " ", wanted).strip() or USUAL_NAME
-    runs, notes = list_runs().values(), list(read_notes())
-    names = (plain if number == 1 else f"{plain}-{number}" for number in count(1))
-
-    def is_taken(name: str) -> bool:
-        """Return whether a name is in use. Development chains share a genesis, and lose their tasks."""
-        named = [task for task, note in notes if note.name == name]
-        named += [entry.task for run in runs if run.name == name for entry in run.entries[-1:] + run.entries[:1]]
-        return any(client.read(tasks.TASKS, task) is not None for task in named)
-
-    return next(name for name in names if name not in claimed and not is_taken(name))
-
-
-def claim_name(wanted: str, client: Client) -> tuple[str, BinaryIO]:
-    """Return a free name and its lock file. Other processes do not choose the name until that is closed."""
-    folder, claimed = data_path("locks"), set[str]()
-    folder.mkdir(parents=True, exist_ok=True)
-    while True:
-        name = free_name(wanted, client, claimed)
-        with ExitStack() as stack:
-            lock = stack.enter_context((folder / sha256(f"{client.url} {name!a}".encode()).hexdigest()).open("wb"))
-            try:
-                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except (BlockingIOError, PermissionError):
-                claimed.add(name)
-            if free_name(wanted, client, claimed) == name:  # its last holder may just have submitted a task
-                stack.pop_all()
-                return name, lock
+# --- Choosing the name of a new run
 
 
 def suggest_name(source: object) -> str:
     """Return the default name of a task: that of its file or folder."""
-    return Path(source).stem if isinstance(source, str | Path) else USUAL_NAME
+    return Path(source).stem if isinstance(source, str | Path) else DEFAULT_NAME
+
+
+def free_name(preferred: str, client: Client, claimed: Container[str] = ()) -> str:
+    """Return the ``preferred`` name, with a number appended if it is ``claimed`` or a task of this chain has it."""
+    runs = list_runs().values()
+    notes = list(read_notes())
+
+    def is_taken(name: str) -> bool:
+        task_ids = [task_id for task_id, note in notes if note.name == name]
+        for run in runs:
+            if run.name == name and run.entries:
+                task_ids += [run.entries[-1].task, run.entries[0].task]
+        # The genesis hash would not tell: development chains share one, and lose their tasks when they restart.
+        return any(client.read(tasks.TASKS, task_id) is not None for task_id in task_ids)
+
+    stem = re.sub(r"\s+", " ", preferred).strip() or DEFAULT_NAME
+    name = stem
+    number = 1
+    while name in claimed or is_taken(name):
+        number += 1
+        name = f"{stem}-{number}"
+    return name
+
+
+def claim_name(preferred: str, client: Client) -> tuple[str, BinaryIO]:
+    """Return a free name and its lock file. Other processes do not choose the name until that is closed."""
+    folder = data_path("locks")
+    folder.mkdir(parents=True, exist_ok=True)
+    claimed_by_others: set[str] = set()
+    while True:
+        name = free_name(preferred, client, claimed_by_others)
+        lock_path = folder / sha256(f"{client.url} {name!a}".encode()).hexdigest()
+        with ExitStack() as unless_returned:
+            lock = unless_returned.enter_context(lock_path.open("wb"))
+            try:
+                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except (BlockingIOError, PermissionError):
+                claimed_by_others.add(name)
+            # Check again with the lock: its last holder may just have submitted a task.
+            if free_name(preferred, client, claimed_by_others) == name:
+                unless_returned.pop_all()
+                return name, lock
+
+
+# --- Finding a task by its name
+
+
+class _LocalMatch(NamedTuple):
+    """A task or a run on this machine that has the name in question."""
+
+    task_id: bytes
+    created: float
+    chain: str
 
 
 def find_task(text: str, client: Client | None = None) -> bytes:
-    """Resolve a hex id, or a local or else public name.
+    """Return the id of the task that a user means by a hex id or a name.
 
-    Raises `UnknownTask`, or `InvalidRequest` if it is ambiguous.
+    A local name on this chain comes first, then a public name, then a local name on any other chain.
+
+    :raises UnknownTask: if no task has the name.
+    :raises InvalidRequest: if several have it as their public name.
     """
     if TASK_ID.fullmatch(text):
         return bytes.fromhex(text.removeprefix("0x"))
     chain = genesis_of(client)
-    known = [(task, note.written, note.chain) for task, note in read_notes() if note.name == text]
-    known += [(x.latest, x.created, x.chain.hex()) for x in list_runs().values() if x.name == text and x.latest]
-    known.sort(key=lambda one: -one[1])
-    here = next((task for task, _, where in known if where == chain), None)
-    if here is not None:
-        return here
-    public = [task for task, name in read_public_names(client).items() if name == text]
-    if len(public) > 1:
-        ids = ", ".join(f"0x{task.hex()}" for task in sorted(public))
-        raise InvalidRequest(f"{len(public)} tasks are called {text!r}; give the id of one: {ids}")
-    if public or known:
-        return public[0] if public else known[0][0]
+    local_matches = _list_local_matches(text)
+    for match in local_matches:
+        if match.chain == chain:
+            return match.task_id
+
+    public_matches = [task_id for task_id, name in read_public_names(client).items() if name == text]
+    if len(public_matches) > 1:
+        ids = ", ".join(f"0x{task_id.hex()}" for task_id in sorted(public_matches))
+        raise InvalidRequest(f"{len(public_matches)} tasks are called {text!r}; give the id of one: {ids}")
+    if public_matches:
+        return public_matches[0]
+    if local_matches:
+        return local_matches[0].task_id
     raise UnknownTask(f"no task is called {text!r}; `solvent task list` shows the names and the ids (0x and 64 digits)")
+
+
+def _list_local_matches(name: str) -> list[_LocalMatch]:
+    """Return the tasks and runs that have a local name, the latest first. A run stands for its latest task."""
+    matches = [_LocalMatch(task_id, note.written, note.chain) for task_id, note in read_notes() if note.name == name]
+    for run in list_runs().values():
+        if run.name == name and run.latest:
+            matches.append(_LocalMatch(run.latest, run.created, run.chain.hex()))
+    return sorted(matches, key=lambda match: match.created, reverse=True)
 
 
 def genesis_of(client: Client | None) -> str:
@@ -153,7 +191,12 @@ def read_public_names(client: Client | None) -> dict[bytes, str]:
 
 def list_names(client: Client) -> dict[bytes, str]:
     """Return the names of a chain's tasks: the local name, or else the public one."""
-    return read_public_names(client) | {task: note.name for task, note in read_notes()}
+    public_names = read_public_names(client)
+    local_names = {task_id: note.name for task_id, note in read_notes()}
+    return public_names | local_names
+
+
+# --- Public names
 
 
 def require_public_name(client: Client, name: str) -> None:
@@ -167,3 +210,7 @@ def require_public_name(client: Client, name: str) -> None:
 def is_public(client: Client, name: str) -> bool:
     """Return whether the chain would accept a name."""
     return is_name(name) and client.read(system.RUNTIME_VERSION) >= tasks.NAMES_SINCE
+
+
+USUAL_NAME = DEFAULT_NAME
+"""The name in releases up to 0.4.0."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.amounts import format_amount, show_amount
-from solvent.ml.submitter.compat.submitter import limit_of
+from solvent.ml.submitter.compat.max_fee import limit_of
 from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, describe_readers, keeps_samples_local

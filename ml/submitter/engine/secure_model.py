@@ -1,0 +1,37 @@
+"""Downloading the model of a task that is followed without a `Run`, while its solver can still be made to deliver."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+from solvent.client import Client
+from solvent.keys import account_of
+from solvent.ml.submitter.engine.retry import Waiting
+from solvent.ml.submitter.engine.task_names import read_note
+from solvent.ml.submitter.outputs.results import fetch_end
+from solvent.runtime.pallets import tasks
+
+if TYPE_CHECKING:
+    from solvent.ml.training.tensors import Tensors
+
+
+def secure_model(
+    client: Client, task_id: bytes, seed: bytes = b"", have: Tensors | None = None
+) -> Callable[[bytes], Iterable[Waiting]]:
+    """Return the ``secure`` for `follow` that downloads a task's model before settlement, or demands it with ``seed``.
+
+    It does nothing for a task of another account and another machine, or without NumPy.
+    """
+    task: tasks.Task | None = client.read(tasks.TASKS, task_id)
+    is_own_task = task is not None and bool(seed) and task.submitter == account_of(seed)
+    is_wanted_here = is_own_task or read_note(task_id) is not None
+    if not is_wanted_here or find_spec("numpy") is None:
+        return lambda _: ()
+
+    from solvent.ml.submitter.outputs.delivery import Delivery  # it needs NumPy
+
+    demanding_seed = seed if is_own_task else b""
+    return Delivery(client, demanding_seed, fetch=partial(fetch_end, client, have=have)).look
