@@ -9,16 +9,18 @@ from functools import partial
 from pathlib import Path
 
 from solvent.certificates import InvalidCertificate, Verified
-from solvent.certificates.evidence import require, show_hash
+from solvent.certificates.evidence import quote, require, show_hash
 from solvent.certificates.findings import STATED_FORMAT, is_fully_traced, show_some
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
 from solvent.ml.certificates.formats import confirm_format, is_same_init
+from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
 from solvent.ml.certificates.shards import rebuild_shards
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, initialise
+from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.inputs.task_files import capture, open_task
 from solvent.ml.submitter.outputs.results import SCORED
 from solvent.ml.training.bundle import Bundle, describe_local_part
@@ -63,16 +65,43 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     last = verified.certified.last
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
     halves = find_halves({**layout_of(_map_model(verified)), **omitted})
-    if source.is_dir() or last.origins:
+    if source.is_dir():
         return open_task(source, scratch).with_halves(halves)
+    if last.origins:
+        return _take_drawn_scalars(verified, open_task(source, scratch).with_halves(halves), source, scratch)
     bundle = _compile_closest(source, scratch, last.spec, halves)
     first = list_parts(verified.certified)[0].spec
     if _list_uploaded_draws(verified.certified, first, bundle):
         with suppress(CaptureFailed):
             as_script = _compile_closest(source, scratch / "script", last.spec, halves, as_script=True)
             if as_script.start_root == first.start:
-                return as_script
-    return bundle
+                bundle = as_script
+    return _take_drawn_scalars(verified, bundle, source, scratch)
+
+
+def _take_drawn_scalars(verified: Verified, bundle: Bundle, file: Path, scratch: Path) -> Bundle:
+    """Give a bundle the certified values of the one-element weights that its file draws anew in each compilation."""
+    certified = verified.certified
+    first = next(task for task in certified.lineage.values() if not task.spec.base and not task.origins)
+    init = certified.programs.get(first.spec.init_program)
+    if init is None or list_parts(certified)[0].spec.base:  # a start from another training draws nothing
+        return bundle
+    certified_scalars = read_scalars(init)
+    own = read_scalars(bundle.record.init)
+    differing = sorted(name for name in own.keys() & certified_scalars.keys() if own[name] != certified_scalars[name])
+    if not differing:
+        return bundle
+    try:
+        again = read_scalars(capture(file, scratch / "again", for_verification=True).record.init)
+    except CaptureFailed:
+        return bundle
+    drawn = {name: certified_scalars[name] for name in differing if again.get(name, own[name]) != own[name]}
+    for name, scalar in drawn.items():
+        verified.findings.assumed.append(
+            f"The initial value {read_value(scalar):.4g} of {quote(name)} is one that the task file may draw. It draws "
+            "another each time, and the submitter's machine chose this one."
+        )
+    return with_init(bundle, with_scalars(bundle.record.init, drawn))
 
 
 def _list_uploaded_draws(certified: Certified, spec: TaskSpec, bundle: Bundle) -> list[str]:
@@ -209,7 +238,7 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
 
 def _confirm_shards(verified: Verified, bundle: Bundle, source: Path) -> dict[bytes, Bundle]:
     certified = verified.certified
-    shards = rebuild_shards(certified, source, bundle.folder / "shards", bundle.halves) if source.is_file() else {}
+    shards = rebuild_shards(certified, source, bundle) if source.is_file() else {}
     if not shards:
         verified.findings.unconfirmed.append(
             "Cannot confirm the program or the data: the shards could not be built again from this task. That needs "

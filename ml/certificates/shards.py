@@ -8,19 +8,20 @@ from pathlib import Path
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.ml.certificates.formats import is_same_init
+from solvent.ml.certificates.scalar_draws import read_scalars, with_scalars
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
+from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.precision.half_programs import Formats
 from solvent.ml.workloads.merging import merge_program
 from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, RoundSchedule, plan_rounds
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 
 
-def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Formats) -> dict[bytes, Bundle]:
+def rebuild_shards(certified: Certified, file: Path, bundle: Bundle) -> dict[bytes, Bundle]:
     """Return the bundle of every shard and merge by task, in training order, if the task file gives all their programs,
-    samples and learning rates. Otherwise return none. ``halves`` are the certified model's half-precision weights.
+    samples and learning rates. Otherwise return none. ``bundle`` is what `open_source` made of the file.
 
     The plan is inferred from the lineage. That fails for a training that stopped early, so failure proves nothing.
     """
@@ -33,17 +34,19 @@ def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Form
     round_count = len(rounds) - 2 if is_alone else len(rounds) - 1
     # A file that returns a trainer refuses to be given its sizes.
     for name, sizes in (("resized", (steps, batch_size)), ("as-written", (None, None))):
-        compile_shard = partial(_compile_shard, file, sizes, halves)
+        compile_shard = partial(_compile_shard, file, sizes, bundle)
+        folder = bundle.folder / "shards" / name
         with suppress(InvalidRequest, CaptureFailed):
-            course = plan_rounds(compile_shard, scratch / name, shards, round_count, MOMENTUM if is_alone else MEAN)
+            course = plan_rounds(compile_shard, folder, shards, round_count, MOMENTUM if is_alone else MEAN)
             return _match_rounds(certified, course, rounds)
     return {}
 
 
 def _compile_shard(
-    file: Path, sizes: tuple[int | None, int | None], halves: Formats, folder: Path, shards: int
+    file: Path, sizes: tuple[int | None, int | None], whole: Bundle, folder: Path, shards: int
 ) -> Bundle:
-    return capture(file, folder, *sizes, shards=shards).with_halves(halves)
+    shard = capture(file, folder, *sizes, shards=shards).with_halves(whole.halves)
+    return with_init(shard, with_scalars(shard.record.init, read_scalars(whole.record.init)))
 
 
 def _list_rounds(certified: Certified) -> list[list[SettledTask]]:

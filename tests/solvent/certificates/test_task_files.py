@@ -1,0 +1,79 @@
+"""``solvent verify --task`` with task files: trainings in shards, and weights of one element."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from solvent import Run, Shards
+from solvent.ml.capture.file import capture_file
+from solvent.ml.submitter.inputs import task_files
+from tests.solvent.certificates.test_command import verify
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.extended
+TASK = """
+import torch
+
+DATA = (torch.linspace(-1, 1, 64)[:, None], torch.linspace(0, 1, 64)[:, None])
+STEPS = 5
+BATCH_SIZE = 4
+COMPARE = False
+
+def build():
+    model = torch.nn.Sequential(torch.nn.Linear(1, 4), torch.nn.Linear(4, 1))
+    return model, torch.nn.MSELoss(), torch.optim.Adam(model.parameters(), lr=0.1)
+"""
+
+
+class Sharded(NamedTuple):
+    """The certified folder of a training with one warm-up round and two rounds of two shards."""
+
+    notebook: Notebook
+    file: Path
+    folder: Path
+
+
+def capture_here(file: Path, arguments: list[str]) -> None:
+    """Stand in for the subprocess that compiles a task file, which would import PyTorch again each time."""
+    folder, *words = (word for word in arguments if word != "--for-verification")
+    options = dict(zip(words[::2], map(int, words[1::2]), strict=True))
+    sizes = (options.get("--steps"), options.get("--batch-size"))
+    capture_file(file, Path(folder), *sizes, shards=options.get("--shards", 1))
+
+
+@pytest.fixture(scope="module")
+def sharded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sharded]:
+    root = tmp_path_factory.mktemp("shards")
+    with pytest.MonkeyPatch.context() as patches, closing(Notebook(root, patches)) as notebook:
+        patches.setattr(task_files, "run_capture", capture_here)
+        file = root / "task.py"
+        file.write_text(TASK)
+        run = Run.create(notebook.me.seed, notebook.client, file, Shards(2, 2, "momentum"), notebook.terms["request"])
+        run.start(50 * 10**9)
+        run.result()
+        run.certify(root / "model")
+        yield Sharded(notebook, file, root / "model")
+
+
+def test_the_task_file_confirms_every_shard_and_merge(sharded: Sharded) -> None:
+    document = verify(sharded.notebook.site, sharded.folder, "--task", sharded.file, "--replay", "all")
+    assert document["ok"], document["error"]
+
+
+def test_the_bias_of_a_single_output_may_differ_only_if_the_file_draws_it(sharded: Sharded, tmp_path: Path) -> None:
+    notebook = sharded.notebook
+    folder = tmp_path / "model"
+    bundle = task_files.capture(sharded.file, tmp_path / "task")
+    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
+    document = verify(notebook.site, folder, "--task", sharded.file)
+    assert document["ok"], document["error"]
+    assert "of `model.1.bias` is one that the task file may draw" in " ".join(document["assumed"])
+
+    fixed = tmp_path / "fixed.py"
+    fixed.write_text(TASK.replace("    return", "    torch.nn.init.constant_(model[1].bias, 0.25)\n    return"))
+    assert not verify(notebook.site, folder, "--task", fixed)["ok"]
