@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -13,8 +15,9 @@ from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.workloads.merging import merge_program
-from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, RoundSchedule, plan_rounds
+from solvent.ml.training.tensors import Layout
+from solvent.ml.workloads.merging import Mix, merge_program, read_by_merge
+from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, RoundSchedule, layout_of_state, plan_rounds
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 
@@ -58,25 +61,53 @@ def _list_rounds(certified: Certified) -> list[list[SettledTask]]:
 
 
 def _match_rounds(certified: Certified, course: RoundSchedule, rounds: list[list[SettledTask]]) -> dict[bytes, Bundle]:
-    places, bundles = dict[bytes, tuple[int, int]](), dict[bytes, Bundle]()
+    """Return the bundle of every task; none if a task is not the one that the schedule has in its place."""
+    if any(task.spec.base for task in certified.lineage.values()):  # a shard starts from the file, or from a merge
+        return {}
+    shard_of: list[dict[bytes, int]] = []  # for each round, by task
+    bundles: dict[bytes, Bundle] = {}
     for number, tasks in enumerate(rounds[:-1]):
         built = [course.bundle(number, shard) for shard in course.scheme.shards_of(number)]
         shards = {_summarize(bundle): shard for shard, bundle in enumerate(built)}
+        shard_of.append({})
         for task in tasks:
-            if (shard := shards.get(_summarize_task(task))) is None:
+            shard = shards.get(_summarize_task(task))
+            if shard is None:
                 return {}
-            places[task.id], bundles[task.id] = (number, shard), built[shard]
-            merged = [places[origin.base] for origin in task.origins]
-            ends = [{part: part for past, part in merged if past == read} for read in course.scheme.read_by(number)]
-            init = (
-                encode(merge_program(course.layout, course.order(ends, shard)[1])) if ends else course.whole.record.init
-            )
-            if not is_same_init(certified, task.spec, init):
+            shard_of[number][task.id] = shard
+            bundles[task.id] = built[shard]
+            ends = [_select_origins(task, shard_of[earlier]) for earlier in course.scheme.read_by(number)]
+            if ends:
+                has_start = _is_merge(certified, task, course.layout, *course.order(ends, shard))
+            else:
+                has_start = is_same_init(certified, task.spec, course.whole.record.init)
+            if not has_start:
                 return {}
-    last, blank = rounds[-1][0], course.whole.blank_state()
-    final = course.final_bundle({places[origin.base][1]: blank for origin in last.origins})
-    is_same = _summarize(final) == _summarize_task(last) and is_same_init(certified, last.spec, final.record.init)
-    return bundles | {last.id: final} if is_same else {}
+
+    last = rounds[-1][0]
+    last_ends = _select_origins(last, shard_of[-1])
+    final = course.final_bundle(dict.fromkeys(last_ends, course.whole.blank_state()))
+    is_merge = _is_merge(certified, last, layout_of_state(final), *course.order([last_ends], 0))
+    if not is_merge or _summarize(final) != _summarize_task(last):
+        return {}
+    return bundles | {last.id: final}
+
+
+def _select_origins(task: SettledTask, shard_of: Mapping[bytes, int]) -> dict[int, bytes]:
+    """Return the ids of a task's origins in one round, by shard."""
+    return {shard_of[origin.base]: origin.base for origin in task.origins if origin.base in shard_of}
+
+
+def _is_merge(certified: Certified, task: SettledTask, layout: Layout, bases: list[bytes], mix: Mix) -> bool:
+    """Return whether a task starts with this merge, and gives each of the ``bases`` its own place in it.
+
+    The program alone does not show that: with two origins swapped, momentum would point backwards.
+    """
+    tensor_counts = Counter(part for _, part, _ in read_by_merge(layout, mix))  # in the order of the origins
+    expected = [(bases[part], count) for part, count in tensor_counts.items()]
+    if [(origin.base, origin.tensors) for origin in task.origins] != expected:
+        return False
+    return is_same_init(certified, task.spec, encode(merge_program(layout, mix)))
 
 
 def _summarize(bundle: Bundle) -> tuple[object, ...]:

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from solvent import Run, Shards
+from solvent.certificates import verify_folder
+from solvent.certificates.records import SettledTask
 from solvent.ml.capture.file import capture_file
+from solvent.ml.certificates import shards
+from solvent.ml.certificates.inputs import open_source
 from solvent.ml.submitter.inputs import task_files
+from solvent.runtime import codec
 from tests.solvent.certificates.test_command import verify
 from tests.support.notebook import Notebook
 
@@ -63,6 +69,28 @@ def sharded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sharded]:
 def test_the_task_file_confirms_every_shard_and_merge(sharded: Sharded) -> None:
     document = verify(sharded.notebook.site, sharded.folder, "--task", sharded.file, "--replay", "all")
     assert document["ok"], document["error"]
+
+
+def continue_another(task: SettledTask) -> SettledTask:
+    return replace(task, task=codec.replace(task.task, spec=codec.replace(task.spec, base=bytes(32))))
+
+
+def swap_origins(task: SettledTask) -> SettledTask:
+    first, *between, last = task.origins
+    swapped = (codec.replace(first, base=last.base), *between, codec.replace(last, base=first.base))
+    return replace(task, origins=swapped)
+
+
+@pytest.mark.parametrize(("origin_count", "change"), [(0, continue_another), (3, swap_origins)])
+def test_a_shard_with_the_right_programs_and_another_start_is_not_confirmed(
+    sharded: Sharded, tmp_path: Path, origin_count: int, change: Callable[[SettledTask], SettledTask]
+) -> None:
+    verified = verify_folder(sharded.folder, sharded.notebook.site.genesis)
+    certified = verified.certified
+    bundle = open_source(verified, sharded.file, tmp_path)
+    task = next(task for task in certified.lineage.values() if len(task.origins) == origin_count)
+    changed = replace(certified, lineage={**certified.lineage, task.id: change(task)})
+    assert shards.rebuild_shards(changed, sharded.file, bundle) == {}
 
 
 def test_the_bias_of_a_single_output_may_differ_only_if_the_file_draws_it(sharded: Sharded, tmp_path: Path) -> None:
