@@ -30,6 +30,8 @@ PREFIX, DIGITS = "saved as ", 4
 PIECE = MAX_NAME - len(PREFIX) - DIGITS
 MAX_ENCODED, MAX_JSON = 64 * 1024, 4 * 1024 * 1024
 """The most characters of an encoded format, and the most bytes that it may expand to."""
+MAX_CONTAINERS = 100_000
+"""The most lists and objects in a format's JSON. Each takes two bytes there, and some eighty in memory."""
 MAX_COMPANIONS = 64
 MAX_UNFIXED = 128
 """The most unfixed files that a format names. Any one of them keeps a folder from being verified."""
@@ -194,7 +196,10 @@ def is_storable(model_format: ModelFormat) -> bool:
 def _read_stream(data: bytes) -> tuple[Any, bytes]:
     """Return the JSON value in the first zlib stream of ``data``, and the bytes that follow that stream."""
     stream = zlib.decompressobj()
-    return json.loads(stream.decompress(data, MAX_JSON)), stream.unused_data
+    text = stream.decompress(data, MAX_JSON)
+    if text.count(b"[") + text.count(b"{") > MAX_CONTAINERS:
+        raise ValueError("too many lists and objects")
+    return json.loads(text), stream.unused_data
 
 
 def read_format(init: bytes) -> ModelFormat | None:

@@ -7,7 +7,9 @@ import os
 import re
 import subprocess
 import sys
-from base64 import b64encode
+import tracemalloc
+import zlib
+from base64 import b64encode, b85encode
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -19,6 +21,7 @@ from solvent.certificates import folder as folder_module
 from solvent.certificates.evidence import quote
 from solvent.certificates.parsing import MAX_JSON_BYTES, MAX_JSON_VALUES, MAX_PACKED_VALUES, validate_packed_size
 from solvent.certificates.statement import CERTIFICATE_FILE, MAX_BYTES, MODEL_FILE, SCALARS_FILE
+from solvent.formats.model_format import MAX_ENCODED, MAX_JSON, decode_format
 from solvent.runtime.codec import encode, replace
 from tests.solvent.certificates.chains import edit_statement, read_evidence, rewrite_digests, write_evidence
 from tests.solvent.certificates.conftest import Settled
@@ -100,6 +103,20 @@ def test_a_folder_beyond_a_limit_is_refused_within_a_second_and_200_mb(dev: Sett
         assert re.search(cause, message), name
         assert seconds < 1, name
     assert peak_bytes < 200 * 10**6
+
+
+def test_a_submitters_format_of_nested_lists_is_refused_before_it_is_parsed() -> None:
+    nested = "[" * 50 + "]" * 50
+    text = '{"model": [' + ",".join([nested] * (MAX_JSON // 102)) + "]}"
+    encoded = b85encode(2 * zlib.compress(text.encode())).decode()
+    assert len(encoded) <= MAX_ENCODED
+    tracemalloc.start()
+    try:
+        assert decode_format(encoded) is None
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 4 * MAX_JSON
 
 
 def test_a_pipe_is_not_opened_and_a_crowded_folder_is_refused(
