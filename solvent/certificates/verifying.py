@@ -259,6 +259,8 @@ def _list_doubts(
     for name in absent:
         doubt = f"The task fixed no {quote(name)}, and the folder has none. A loader may need it for this model."
         yield name, LOADS_DIFFERENTLY if name == ALTERED_MODEL else doubt
+    if ADAPTER_CONFIG in model_format.files and model_format.weights_file != ADAPTER_FILE:
+        yield ADAPTER_CONFIG, f"{quote(ADAPTER_CONFIG)} makes a loader look for an adapter, and none is certified."
 
     base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
     name = posixpath.normpath(base)

@@ -247,6 +247,13 @@ def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, 
     assert "for the adapter's base model" in verify(dev.site, folder)["unconfirmed"][-1]
 
 
+def test_an_adapters_configuration_beside_full_weights_is_unconfirmed(dev: Settled, tmp_path: Path) -> None:
+    files = configure() | {"adapter_config.json": '{"base_model_name_or_path": "another"}'}
+    task_id = dev.site.settle_with(ModelFormat(FORMAT.model, files=files), PLAN._replace(salt=60))
+    (doubt,) = verify(dev.site, dev.site.certify(task_id, tmp_path / "model"))["unconfirmed"]
+    assert "makes a loader look for an adapter" in doubt
+
+
 def test_doubtful_settings_stay_unconfirmed_whichever_files_are_there(dev: Settled, tmp_path: Path) -> None:
     companions = {
         "special_tokens_map.json": '{"vocab": "model/NOTICE"}',
