@@ -10,7 +10,7 @@ from pathlib import Path
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import quote, require, show_hash
-from solvent.certificates.findings import STATED_FORMAT, is_fully_traced, show_some
+from solvent.certificates.findings import KEPT_FORMAT, STATED_FORMAT, is_fully_traced, show_some
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
@@ -224,7 +224,7 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
         )
         # A compiled folder only repeats what its author stated: it has no code that builds the model.
         if source.is_file():
-            findings.assumed.remove(STATED_FORMAT)
+            findings.assumed = [line for line in findings.assumed if line not in (STATED_FORMAT, KEPT_FORMAT)]
             if bundle.model_format.has_configuration:
                 findings.assumed.append(UNALTERED_MODEL)
     if not first.origins:

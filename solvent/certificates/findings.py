@@ -35,6 +35,10 @@ STATED_FORMAT = (
     "The configuration, the tensors' names and any tokenizer describe the model that was trained. They are the "
     "submitter's statement, which the chain fixes but cannot check; --task compares them with a task file."
 )
+KEPT_FORMAT = (
+    "The model stayed the same when training continued with another program, as it does for batches of another shape. "
+    "The configuration and any tokenizer are those that an earlier task fixed."
+)
 
 
 @dataclass
@@ -54,7 +58,7 @@ def describe_training(certified: Certified, weights: Weights) -> Findings:
     """Describe what the chain's records show about a model, and what they do not."""
     return Findings(
         established=[*_establish(certified, weights)],
-        assumed=[*_assume(certified), *_assume_about_format(weights)],
+        assumed=[*_assume(certified), *_assume_about_format(certified, weights)],
         warnings=[*_warn(certified, weights)],
         unconfirmed=[*_list_unconfirmed(certified, weights)],
     )
@@ -165,10 +169,22 @@ def _assume(certified: Certified) -> Iterator[str]:
     yield "The program, the data and any uploaded weights are benign. The chain fixes them, but does not judge them."
 
 
-def _assume_about_format(weights: Weights) -> Iterator[str]:
+def _continues_with_another_program(certified: Certified) -> bool:
+    """Return whether the program has changed since the last task with an init program, which alone fixes files."""
+    task = certified.last
+    while not task.spec.init_program:
+        task = certified.lineage[task.spec.base]
+        if task.spec.program != certified.last.spec.program:
+            return True
+    return False
+
+
+def _assume_about_format(certified: Certified, weights: Weights) -> Iterator[str]:
     model_format = weights.model_format
     if model_format != PLAIN:
         yield STATED_FORMAT
+    if model_format.has_configuration and _continues_with_another_program(certified):
+        yield KEPT_FORMAT
     if model_format.weights_file == ADAPTER_FILE:
         base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
         named = f" Its configuration names {quote(base)}, whose files this check does not read." if base else ""

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder, verifying
-from solvent.certificates.findings import NO_TOKENIZER, STATED_FORMAT, describe_training
+from solvent.certificates.findings import KEPT_FORMAT, NO_TOKENIZER, STATED_FORMAT, describe_training
 from solvent.certificates.folder import MAX_FILE_BYTES
 from solvent.certificates.records import Certified
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
@@ -252,6 +252,20 @@ def test_an_adapters_configuration_beside_full_weights_is_unconfirmed(dev: Settl
     task_id = dev.site.settle_with(ModelFormat(FORMAT.model, files=files), PLAN._replace(salt=60))
     (doubt,) = verify(dev.site, dev.site.certify(task_id, tmp_path / "model"))["unconfirmed"]
     assert "makes a loader look for an adapter" in doubt
+
+
+def test_files_that_another_programs_task_fixed_are_an_assumption(complete: Settled) -> None:
+    verified = verify_folder(complete.original, complete.site.genesis)
+    base = verified.certified.last
+
+    def list_assumed(program: bytes) -> list[str]:
+        spec = codec.replace(base.spec, program=program, init_program=b"", base=base.id)
+        continued = replace(base, id=bytes(32), task=codec.replace(base.task, spec=spec))
+        certified = replace(verified.certified, lineage={continued.id: continued, base.id: base})
+        return describe_training(certified, verified.weights).assumed
+
+    assert KEPT_FORMAT not in list_assumed(base.spec.program)
+    assert KEPT_FORMAT in list_assumed(bytes(32))
 
 
 def test_doubtful_settings_stay_unconfirmed_whichever_files_are_there(dev: Settled, tmp_path: Path) -> None:
