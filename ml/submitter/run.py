@@ -32,6 +32,7 @@ from solvent.keys import account_of, seed_of
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine import collector
+from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.engine.builder import Compile, make_builder
 from solvent.ml.submitter.engine.compilation import make_compiler
 from solvent.ml.submitter.engine.context import RunContext
@@ -39,6 +40,7 @@ from solvent.ml.submitter.engine.journal import (
     BEFORE_THE_RUN,
     JOURNAL_FILE,
     Entry,
+    EntryState,
     Journal,
     describe_plan,
     describe_request,
@@ -55,7 +57,6 @@ from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import claim_name, suggest_name
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskReplaced
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.submitter.outputs.results import PROVEN, Trained
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
@@ -237,30 +238,13 @@ class Run:
 
         The task need not have reached the chain. ``earlier`` has its ancestors' costs, in nano-SOLV.
         """
-        journal = self.journal
-        is_on_chain = self.client.read(tasks.TASKS, task) is not None
         for ancestor, paid in (earlier or {}).items():
-            journal.entries.append(
+            self.journal.entries.append(
                 Entry(BEFORE_THE_RUN, ONLY_JOB, name="", task=ancestor, escrow=0, paid=paid, is_adopted=True)
             )
-        entry = Entry(round=0, key=ONLY_JOB, name=self.name, task=task, escrow=0, is_adopted=is_on_chain)
-        if not is_on_chain:
-            entry.mark_sending(spec)
-        journal.entries.append(entry)
-
-        # The schedule now starts where the adopted task does.
-        until = self.request.start.until
-        last_step = min(until or spec.scalar_rows, spec.scalar_rows)
-        journal.steps = (spec.first_step, last_step)
-        self.builder.schedules = {ONLY_VARIANT: range(spec.first_step, last_step)}
-
-        # If the task fails and is submitted again, its replacement must have the same start.
-        base = spec.base or None
-        if spec.init_program:
-            start = Start(fine_tunes=base, until=until)
-        else:
-            start = Start(continues=base, first_step=spec.first_step, until=until)
-        journal.request = describe_request(replace(self.request, start=start))
+        is_on_chain = self.client.read(tasks.TASKS, task) is not None
+        state = EntryState.SUBMITTED if is_on_chain else EntryState.SENDING
+        adopt_task(self.journal, self.builder, task, spec, state)
 
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
         """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``."""

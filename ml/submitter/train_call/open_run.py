@@ -16,8 +16,9 @@ from dataclasses import replace
 from operator import attrgetter
 
 from solvent.ml.submitter.compat.interrupted_calls import keep_first_format
+from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.engine.cost_cap import Cap
-from solvent.ml.submitter.engine.journal import Journal, find_run, read_plan
+from solvent.ml.submitter.engine.journal import EntryState, Journal, find_run, read_plan
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import is_public
 from solvent.ml.submitter.errors import InvalidRequest
@@ -27,7 +28,7 @@ from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.confirmation import confirm_price
-from solvent.ml.submitter.train_call.deduplication import EarlierTask, RequestedTraining, read_live_task
+from solvent.ml.submitter.train_call.deduplication import LOST, EarlierTask, RequestedTraining
 from solvent.ml.submitter.train_call.fingerprint import (
     SINGLE_TASK,
     UNKNOWN_WEIGHTS,
@@ -55,10 +56,12 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     earlier = requested.earlier_task
     call.certified.validate_owner([earlier.task_id] if earlier else [], call.origin, call.advances)
 
-    task = read_live_task(payer.client, earlier.task_id) if earlier else None
-    if earlier is None or task is None:
+    # This one read decides. Pricing takes long, and an interrupted call's task may arrive meanwhile.
+    task: tasks.Task | None = payer.client.read(tasks.TASKS, earlier.task_id) if earlier else None
+    if earlier is None or task is None or task.status in LOST:
+        interrupted = earlier if task is None else None
         run = _create_run(payer, requested)
-        _price_and_start(run, payer, requested, extras)
+        _price_and_start(run, payer, requested, extras, interrupted)
         return run
 
     _reuse_task(requested, earlier, task.status)
@@ -128,19 +131,27 @@ def _create_run(payer: Payer, requested: RequestedTraining) -> Run:
     return run
 
 
-def _price_and_start(run: Run, payer: Payer, requested: RequestedTraining, extras: Mapping[str, str]) -> None:
-    """Show the price and, once it is accepted, write the run's journal. Nothing is paid yet."""
+def _price_and_start(
+    run: Run,
+    payer: Payer,
+    requested: RequestedTraining,
+    extras: Mapping[str, str],
+    interrupted: EarlierTask | None = None,
+) -> None:
+    """Show the price and, once it is accepted, write the run's journal. Nothing is paid yet.
+
+    :param interrupted: an earlier call's task that was not on chain when this call looked for it.
+    """
     first_spec = run.quote.rounds[0][0].offer.spec
     public_name = _choose_public_name(run, requested)
     allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
     limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist)
 
-    earlier = requested.earlier_task
-    if earlier is not None and payer.client.read(tasks.TASKS, earlier.task_id) is None:
-        # The interrupted call's task may still arrive. A new spec would have another id, and both would be paid.
-        sent_spec = decode_spec(earlier.note)
+    if interrupted is not None:
+        # That task may have arrived by now, or still may. A new spec would have another id, and both would be paid.
+        sent_spec = decode_spec(interrupted.note)
         if WORK(sent_spec) == WORK(first_spec):
-            run.adopt(earlier.task_id, sent_spec)
+            adopt_task(run.journal, run.builder, interrupted.task_id, sent_spec, EntryState.SENDING)
     run.start(limit, covers_fees, training=requested.identity.fingerprint.compiled, public=public_name, **extras)
 
 
