@@ -6,8 +6,9 @@ else reaches the treasury, or is put on a tab by somebody else's call, is a loss
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import Any, NamedTuple
 
 from solvent.bench.market.harness.accounts import account
@@ -16,10 +17,10 @@ from solvent.bench.market.profit.findings import COSTLY_DEMANDS, SLACK, Fault
 from solvent.bench.market.profit.world import SUBMITTER, World
 from solvent.ml.workers.common.demand_costs import compute_prepaid_fees
 from solvent.runtime.pallets import blobs, disputes, tasks
+from solvent.runtime.pallets.transaction_payment import prepaid_reason
+from solvent.runtime.pallets.workers.bonds import tab_reason
 from solvent.runtime.pallets.workers.storage import TABS, Tab
 
-TAB_REASON = b"tab:"
-"""Starts the reason of the hold through which a tab is paid. The job's id follows."""
 PAY_PER_DEMAND_FEE = 4
 """The manual says that the avoidable demands of a full audit cost at most one part in so many of the verifiers' pay,
 or else the listing fee. The workers have their own constant, so that they do not set their own limit."""
@@ -52,33 +53,23 @@ class FeeLedger:
         """Note the calls and events of a block."""
         for extrinsic in sent:
             self.paid[extrinsic.who] += extrinsic.fee
-        transfers = self._list_transfers(events)
+        moves = [event for event in events if type(event).__name__ == "HeldMoved"]
         for extrinsic in sent:
             if extrinsic.ok and extrinsic.who not in self.world.members:
-                self._note_call(extrinsic, transfers[extrinsic.who])
+                self._note_call(extrinsic, moves)
         for job in self._tabs:
             self._tabs[job] = self._read_tab(job)
-        for event in events:
-            if type(event).__name__ == "HeldMoved" and event.reason.startswith(TAB_REASON):
-                job = Job(self.market.names[event.account], event.reason.removeprefix(TAB_REASON))
-                self.paid[job.name] += min(event.amount, self._owed.pop(job, 0))
+        for job, move in product(list(self._owed), moves):
+            if move.reason == tab_reason(job.task) and move.account == account(job.name):
+                self.paid[job.name] += min(move.amount, self._owed.pop(job, 0))
 
-    def _list_transfers(self, events: Sequence[Any]) -> dict[str, deque[int]]:
-        """Return what each account has transferred to the treasury, in order."""
-        transfers: dict[str, deque[int]] = defaultdict(deque)
-        for event in events:
-            if type(event).__name__ == "Transferred" and event.to == self.world.rules.treasury.ACCOUNT:
-                transfers[self.market.names.get(event.source, "")].append(event.amount)
-        return transfers
-
-    def _note_call(self, extrinsic: Sent, transfers: deque[int]) -> None:
-        """Note what a successful call has paid for its answer, up to the quoted price, and has put on its tab."""
+    def _note_call(self, extrinsic: Sent, moves: list[Any]) -> None:
+        """Note what a successful call has paid for its answer, and has put on its tab."""
         name = extrinsic.who
         call = extrinsic.call
         prepaid = 0
-        if isinstance(call, disputes.DemandState | blobs.ChallengeChunk) and transfers:
-            quoted = compute_prepaid_fees(self.market.connection(SUBMITTER), call)
-            prepaid = min(transfers.popleft(), quoted)
+        if isinstance(call, disputes.DemandState | blobs.ChallengeChunk):
+            prepaid = self._take_prepaid(name, call, moves)
             self.paid[name] += prepaid
         task = getattr(call, "task", None)
         if task is None:
@@ -87,10 +78,21 @@ class FeeLedger:
         tab = self._read_tab(job)
         deferred = max(tab - self._tabs[job], 0)
         self._tabs[job] = tab
-        self._owed[job] += deferred
+        if deferred:
+            self._owed[job] += deferred
         if isinstance(call, disputes.DemandState) and self.world.roles.get(name) == "verifier":
             self._demand_costs[job] += extrinsic.fee + prepaid + deferred
             self._demanded[job].add(call.segment)
+
+    def _take_prepaid(self, name: str, call: disputes.DemandState | blobs.ChallengeChunk, moves: list[Any]) -> int:
+        """Remove a call's payment for its answer from a block's ``moves``, and return it, up to the quoted price."""
+        subject = call.task if isinstance(call, disputes.DemandState) else call.placement
+        for move in moves:
+            if move.reason == prepaid_reason(subject) and move.account == account(name):
+                moves.remove(move)
+                quoted = compute_prepaid_fees(self.market.connection(SUBMITTER), call)
+                return min(int(move.amount), quoted)
+        return 0
 
     def _read_tab(self, job: Job) -> int:
         tab = TABS.get(self.market.state, (account(job.name), job.task)) or Tab()

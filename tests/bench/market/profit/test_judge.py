@@ -68,7 +68,7 @@ def test_a_whistleblowers_demands_are_no_loss() -> None:
 @pytest.mark.extended
 def test_a_demand_that_costs_more_than_its_quote_is_a_loss(monkeypatch: pytest.MonkeyPatch) -> None:
     prepay = transaction_payment.prepay
-    monkeypatch.setattr(transaction_payment, "prepay", lambda ctx, who, fee: prepay(ctx, who, fee + SLACK))
+    monkeypatch.setattr(transaction_payment, "prepay", lambda ctx, who, task, fee: prepay(ctx, who, task, fee + SLACK))
     faults = build_game(CHEATING_SOLVER, ON_DEMAND).play().faults
     assert (POORER, "verifier") in {(fault.kind, fault.who) for fault in faults}
 
