@@ -23,7 +23,7 @@ CLEARED = 0.3
 """The evidence at which it is given up."""
 PROVEN = 1e6
 """The evidence that makes a finding. Fair draws reach it at most once in so many tests."""
-MOST_GAMES = 120
+MAX_GAMES = 120
 """Games of one test."""
 IDLE_GAMES = 12
 """Games without a draw, a gain or a loss, after which a test is given up."""
@@ -54,7 +54,7 @@ def confirm(play: Play, strategy: Strategy, suspicion: Fault) -> Fault | None:
     if suspicion.kind not in BY_CHANCE:
         return suspicion
     dice = Random(f"confirm {strategy.seed}")
-    games = (play(strategy._replace(seed=dice.getrandbits(32))) for _ in range(MOST_GAMES))
+    games = (play(strategy._replace(seed=dice.getrandbits(32))) for _ in range(MAX_GAMES))
     if suspicion.kind == RICHER:
         return _confirm_gain(games, suspicion)
     return _confirm_draws(games, suspicion)
@@ -91,7 +91,7 @@ def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
         if fmean(at_best) <= SLACK and played >= (IDLE_GAMES if is_idle else FEWEST_LOSING):
             break
         gains = [gain for gain in _list_gains(outcomes, taken or 0) if abs(gain) > SLACK]
-        fewest = FEWEST_GAINING if played < MOST_GAMES else FEWEST_AT_THE_END
+        fewest = FEWEST_GAINING if played < MAX_GAMES else FEWEST_AT_THE_END
         if len(gains) >= fewest and fmean(gains) - ERRORS * stdev(gains) / sqrt(len(gains)) > SLACK:
             return suspicion._replace(amount=int(sum(gains) / played), detail=f"the mean of {played} games")
     return None

@@ -31,7 +31,7 @@ from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.pallets.tasks import reservation_of
 
-WAGES = ("solver", "verifier", "audit_repaid")
+WORK_PAYMENTS = ("solver", "verifier", "audit_repaid")
 """Payments for work."""
 
 
@@ -179,7 +179,7 @@ class Judge:
     def _note_payment(self, event: Any) -> None:
         name = self._name(event.account)
         self._unpaid.pop((event.task, name), None)
-        if event.role not in WAGES:
+        if event.role not in WORK_PAYMENTS:
             return
         if name not in self.world.members:
             self._wages[name] += event.amount
@@ -255,7 +255,7 @@ class Judge:
         """Yield what the honest submitter paid members beyond their work."""
         for task_id in self.honest_tasks:
             for payment in self.market.task(task_id).payments:
-                if payment.account in self.world.accounts and payment.role in WAGES:
+                if payment.account in self.world.accounts and payment.role in WORK_PAYMENTS:
                     yield payment.amount
         yield -self._sums["earned"]
 

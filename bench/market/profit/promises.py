@@ -17,7 +17,7 @@ from solvent.runtime.pallets import proofs, tasks, workers
 from solvent.runtime.pallets.tasks.pricing import coverage_of
 from solvent.runtime.pallets.tasks.stakes import detection_of_one
 
-LEAST_CHANCE = 1e-3
+MIN_CHANCE = 1e-3
 """Stands for a stated chance of 0, whose first failure would otherwise be infinite evidence."""
 
 
@@ -123,7 +123,7 @@ class PromiseCheck:
             recorded = self._pools.get(proof.task)
             is_whole = recorded is not None and recorded.pool.stake >= promise.pool_stake
             detection = promise.detection if is_whole else promise.least_detection
-            self.draws.append(Draw(ESCAPED, "solver", max(1 - detection, LEAST_CHANCE), has_passed))
+            self.draws.append(Draw(ESCAPED, "solver", max(1 - detection, MIN_CHANCE), has_passed))
 
     def _note_loss(self, voided: Any) -> None:
         """Check that a solver whose false proof was caught lost the promised stake, and won back at most half."""

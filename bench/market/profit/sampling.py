@@ -55,7 +55,7 @@ FEES = {DEFAULT_BOND: (3, 10, 30, 60, 100, 150, 300), LARGE_BOND: (1_000,)}
 LARGE_SEGMENTS = (10, 24, 48, 48, 96)
 LARGE_TENSORS = {1: 24, 8: 6, 40: 6, 200: 3, 800: 1}
 """Tensors in a state, and how often each number is drawn."""
-MOST_TENSORS = 40_000
+MAX_TENSORS = 40_000
 """In all checkpoints of a task together."""
 FLOODS = (16, 16, 16, 16, 40, 130)
 """Tasks in a flood."""
@@ -117,7 +117,7 @@ def draw_setting(dice: Random, kind: str) -> Setting:
     setting = setting._replace(bond=bond, fee=dice.choice(FEES[bond]))
     if kind == "repeat":
         tensors = dice.choices(list(LARGE_TENSORS), list(LARGE_TENSORS.values()))[0]
-        segments = min(dice.choice(LARGE_SEGMENTS), MOST_TENSORS // tensors)
+        segments = min(dice.choice(LARGE_SEGMENTS), MAX_TENSORS // tensors)
         setting = setting._replace(tensors=tensors, segments=segments)
     if kind == "steer":
         setting = setting._replace(accounts=max(setting.accounts, 8), percent=dice.choice((2, 10)))
@@ -291,7 +291,7 @@ def add_strain(strategy: Strategy) -> Iterator[Strategy]:
     """Yield a strategy that has kept an honest worker busy with more of everything, and against the poorest workers."""
     setting = strategy.setting
     variants = (
-        setting._replace(segments=min(max(LARGE_SEGMENTS), MOST_TENSORS // setting.tensors)),
+        setting._replace(segments=min(max(LARGE_SEGMENTS), MAX_TENSORS // setting.tensors)),
         setting._replace(audits=max(DIMENSIONS["audits"]), challengers=max(DIMENSIONS["challengers"])),
         setting._replace(full_audit=True),
         setting._replace(proxies=True, fills_bond=True),

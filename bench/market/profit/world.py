@@ -49,15 +49,15 @@ HONEST_WORKERS = 6
 HONEST_BOND = LARGE_BOND * TOKEN
 USEFUL_BONDS = {"solver": 5_000 * TOKEN, "verifier": 4_000 * TOKEN, "holder": 100 * TOKEN}
 """With which a member can take a job of the default size."""
-MOST_SOLVERS = 4
+MAX_MEMBER_SOLVERS = 4
 """Among the members."""
-MOST_TOLERANT_TENSORS = 40
+MAX_TOLERANT_TENSORS = 40
 """With many more, the chain refuses the harness's tiny program in tolerant mode."""
 MAJORITY = 60
 """Percent of the solvers' stake, with which the cheapest asks win every auction."""
-POCKET = 2_000 * TOKEN
+SMALL_BALANCE = 2_000 * TOKEN
 """Free tokens of a member, a holder or a voter."""
-PURSE = 200_000 * TOKEN
+LARGE_BALANCE = 200_000 * TOKEN
 """Free tokens of those who submit or check tasks."""
 POT = 200_000 * TOKEN
 TREASURY = 100_000 * TOKEN
@@ -132,7 +132,7 @@ class World:
         balances = self._fund(bonds)
         self.ballot = 3 * sum(balances[name] for name in self.members) // max(len(self.voters), 1)
         """What each honest voter votes with, for itself."""
-        balances |= dict.fromkeys(self.voters, self.ballot + POCKET)
+        balances |= dict.fromkeys(self.voters, self.ballot + SMALL_BALANCE)
         faster = max(first_figures(setting.preset).term_blocks // TERM, 1) if setting.election else 1
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, TIMES)
         if self.voters and setting.election:
@@ -162,7 +162,7 @@ class World:
         setting = self.setting
         if role == "whistleblower":
             return setting.challengers
-        count = min(setting.accounts, MOST_SOLVERS) if role == "solver" else setting.accounts
+        count = min(setting.accounts, MAX_MEMBER_SOLVERS) if role == "solver" else setting.accounts
         if role == "holder" or setting.bond < LARGE_BOND:
             count = min(count, self._coalition_stake(role) // self._useful_bond(role))
         return max(count, 1)
@@ -180,14 +180,14 @@ class World:
 
     def _fund(self, bonds: dict[str, int]) -> dict[str, int]:
         """Return everybody's first balance, the voters' apart."""
-        balances = {name: bonds.get(name, 0) + POCKET for name in (*self.roles, *self.members)}
+        balances = {name: bonds.get(name, 0) + SMALL_BALANCE for name in (*self.roles, *self.members)}
         for name in (*self.honest["solver"], *self.honest["verifier"]):
             balances[name] = bonds[name] + round(self.setting.balance * TOKEN)
             if self.setting.proxies:
                 balances[name] += proxy.DEPOSIT
         for name in (SUBMITTER, LEADER, WHISTLEBLOWER, *self.staff.get("whistleblower", ())):
-            balances[name] = PURSE
-        balances[BANK] = POT + TREASURY + POCKET
+            balances[name] = LARGE_BALANCE
+        balances[BANK] = POT + TREASURY + SMALL_BALANCE
         return balances
 
     # --- the first blocks
@@ -275,7 +275,7 @@ class World:
         if "private" in kind and self.rules.version > 1:
             plan = plan._replace(readers=self._list_readers(is_own))
         if "tolerant" in kind:
-            plan = plan._replace(mode=tasks.TOLERANT, tensors=min(plan.tensors, MOST_TOLERANT_TENSORS))
+            plan = plan._replace(mode=tasks.TOLERANT, tensors=min(plan.tensors, MAX_TOLERANT_TENSORS))
         elif setting.full_audit:
             verifiers = min(setting.verifiers, setting.segments)
             plan = plan._replace(full_audit=True, audits=setting.sample, verifiers=verifiers)
