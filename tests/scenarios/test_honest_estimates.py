@@ -17,7 +17,7 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
-from solvent.runtime.codec import Record
+from solvent.runtime.codec import Record, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
@@ -257,6 +257,26 @@ def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(version: int, is
                 assert slashed >= promise.assurance.loss
             else:
                 assert (record.status, record.solver, record.attempt) == ("settled", account(SOLVER), 1)
+
+
+@VERSIONS
+def test_no_chance_is_promised_for_a_state_that_is_too_large_to_be_demanded(version: int) -> None:
+    with open_market(version, VERIFIERS[:1], price=SMALL.limit, faster=100) as market:
+        market.solver(CHEAT)
+        market.set_conduct(CHEAT, trains=False, shares=False)
+        assert estimate(market, SMALL)[1].assurance.detection > 0
+        state = market.state
+        network = system.parameters(state)
+        system.PARAMETERS.put(state, replace(network, blobs=replace(network.blobs, maximum_bytes=1_000)))
+        market.chain.commit(state)
+
+        order, promise = estimate(market, SMALL)
+        assert play_attempt(market, send(market, order)).status == "settled"
+        assert (promise.assurance.detection, promise.assurance.deterred) == (0, 0)
+        [warning] = promise.warnings
+        assert "too large to be demanded" in warning
+        with pytest.raises(InvalidRequest, match="no stake can deter"):
+            order_as_client(market, SUBMITTER, SMALL._replace(deterred=TOKEN))
 
 
 @pytest.mark.parametrize("version", [2, 4, DRAFT])

@@ -37,6 +37,8 @@ class Promise:
     """The verifiers that could be drawn; None before runtime version 4."""
     undeclared: int
     """The stake in that pool which cannot demand a withheld checkpoint, and so counts as careless."""
+    can_demand_states: bool
+    """Whether the task's checkpoints are small enough to be demanded."""
     requirements: tasks.Requirements
     bad_share: int
     """The parts of all verifier stake that may be careless or collude."""
@@ -87,6 +89,11 @@ class Promise:
         warnings = []
         if is_narrow(self.pool):
             warnings.append(f"Under half of all verifier stake can audit this task.{self._advise(self.pool)}")
+        if not self.can_demand_states:
+            warnings.append(
+                "This task's checkpoints are too large to be demanded on this network. A solver can withhold them and "
+                "the model, and is then paid without an audit. Train a smaller state, such as an adapter."
+            )
         if self.undeclared:
             warnings.append(
                 f"Verifiers with {show_amount(self.undeclared)} of the pool's stake have not declared runtime version "
@@ -106,7 +113,7 @@ class Promise:
         honest = f"{show_percent(self.honest_detection)} if its verifiers are honest"
         if self.pool is None:
             return f"{caught} {honest}"
-        if not self.pool.verifiers:
+        if not self.pool.verifiers or not self.can_demand_states:
             return f"{subject} may go unnoticed"
         condition = f"if {show_percent(self.bad_share)} of all verifier stake is careless or colludes"
         least = show_percent(self.risk.detection)
@@ -192,6 +199,7 @@ def make_promise(
         level=tasks.FULL if options.full_audit else tasks.SAMPLED,
         pool=drawn.pool if drawn else None,
         undeclared=drawn.undeclared if drawn else 0,
+        can_demand_states=pools.can_demand_states,
         requirements=tasks.Requirements(pool_stake=floor, slashable=is_slashable),
         bad_share=PARTS - pools.market.catch_chance,
         honest_detection=detection_of_one(segments, audits, verifiers, PARTS),
@@ -222,6 +230,7 @@ def find_weakest(promises: Sequence[Promise]) -> Promise:
     )
     return replace(
         narrowest,
+        can_demand_states=all(promise.can_demand_states for promise in promises),
         requirements=requirements,
         honest_detection=min(promise.honest_detection for promise in promises),
         loss=min(promise.loss for promise in promises),

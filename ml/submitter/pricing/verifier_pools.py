@@ -14,9 +14,11 @@ from solvent.client import Client
 from solvent.ml.submitter.pricing.worker_snapshot import Census, build_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
-from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options, TaskSpec
+from solvent.runtime.pallets.tasks.keeping import sealed_sizes
 from solvent.runtime.pallets.tasks.pricing import count_audited
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.releases.quotes import pool_as_of
@@ -78,7 +80,7 @@ class Pools:
         :param chosen: for a private task, assume that the bad stake is a part of its allowlist's, not of all.
         """
         estimate = self.estimate(spec, options)
-        if estimate is None or not estimate.bonds:
+        if estimate is None or not estimate.bonds or not self.can_demand_states:
             return 0
         pool = estimate.pool
         if stake is None:
@@ -90,6 +92,15 @@ class Pools:
         # Every share of a full audit needs its verifier. A sampled audit is only helped by further ones.
         draws = spec.verifiers if options.full_audit else min(spec.verifiers, pool.verifiers)
         return compute_catch_chance(estimate.bonds, stake, bad_stake, draws, self._smallest_bond)
+
+    @cached_property
+    def can_demand_states(self) -> bool:
+        """Whether a withheld checkpoint is small enough to be demanded. Only networks with holders refuse others."""
+        training, _ = self._programs
+        program = check_bytes(training)
+        sizes = [kind.bytes for _, _, kind in program.state] if self.allowlist is None else sealed_sizes(program)
+        limits = blobs.parameters(self._state)
+        return len(sizes) <= limits.maximum_items and sum(sizes) <= limits.maximum_bytes
 
     @cached_property
     def _smallest_bond(self) -> int:
