@@ -149,7 +149,7 @@ def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repea
         market.verifier(CHEAT, price=2 * SMALL.limit, bond=outside * TOKEN)
         order, promise = estimate(market, SMALL)
         assert promise.risk.detection == pytest.approx(detection, abs=1)
-        assert f"Below {promise.safe_stake // TOKEN:,} SOLV, colluding verifiers can have" in promise.sentences[-1]
+        assert f"Below {promise.safe_stake // TOKEN:,} SOLV no figure holds." in promise.sentences[-1]
 
         # A fifth of all stake leaves the pool after the proof.
         colluding = VERIFIERS[: -(-(3_000 + outside) // 5_000)]

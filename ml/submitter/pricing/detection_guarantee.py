@@ -134,12 +134,14 @@ class Promise:
     def _describe_wait(self) -> str:
         floor = show_amount(self.requirements.pool_stake, "up")
         safe_stake = show_amount(self.safe_stake, "up")
-        shrunk = f"; at that size {self._describe_risk(self.shrunk_risk)}" if self.shrunk_risk.detection else ""
+        longest_wait = _show_duration(self.wait_seconds)
+        shrunk = f"Below {safe_stake} no figure holds."
+        if self.shrunk_risk.detection:
+            shrunk = f"If it shrinks to {safe_stake}, {self._describe_risk(self.shrunk_risk)}. {shrunk}"
         return (
-            f"The task waits if this pool falls below {floor} of stake. Below {safe_stake}, colluding verifiers can "
-            f"have the draw repeated{shrunk}. Verifiers that decline it or miss a deadline count as careless, and it "
-            f"does not wait for them. If it has waited {_show_duration(self.wait_seconds)} after its proof, any "
-            "verifier may audit it, and its certificate warns of that."
+            f"The task waits if this pool falls below {floor} of stake. {shrunk} Verifiers that decline the audit or "
+            f"miss a deadline count as careless, and cause no wait. A proof waits for up to {longest_wait}. Then any "
+            "verifier may audit it, and its certificate warns if the pool was still too small."
         )
 
     def _describe_risk(self, risk: Risk) -> str:
@@ -162,8 +164,7 @@ class Promise:
 
 
 def _show_duration(seconds: int) -> str:
-    hours = seconds // 3600
-    return f"{hours:,} hours" if hours >= 2 else f"{seconds:,} seconds"
+    return f"about {round(seconds / 3600):,} hours" if seconds >= 2 * 3600 else f"{seconds:,} seconds"
 
 
 def make_promise(
