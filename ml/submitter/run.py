@@ -52,7 +52,7 @@ from solvent.ml.submitter.engine.journal import (
 from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.retry import Waiting, log, patiently, repeat
-from solvent.ml.submitter.engine.settlement import check_interim_proofs, record_costs, roll_back
+from solvent.ml.submitter.engine.settlement import check_interim_proofs, may_be_pruned, record_costs, roll_back
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import claim_name, suggest_name
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
@@ -392,7 +392,7 @@ class Run:
             journal.set_budget(parse_solv(budget, "budget"))
 
     def retry(self) -> None:
-        """Mark the current round's failed, expired or cancelled tasks for resubmission. Raises `RunBusy`.
+        """Mark the current round's failed, expired, cancelled or pruned tasks for resubmission. Raises `RunBusy`.
 
         If one has expired, the workers that it waited for may be gone, so the run continues with today's workers, and
         logs what they guarantee.
@@ -402,6 +402,7 @@ class Run:
             for entry in journal.current_entries.values():
                 task = self.client.read(tasks.TASKS, entry.task)
                 if task is None:
+                    entry.is_dropped = may_be_pruned(self.client, entry)
                     continue
                 if task.status in tasks.OVER and task.status not in PROVEN:
                     entry.is_dropped = True

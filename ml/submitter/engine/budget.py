@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.ml import training
-from solvent.ml.submitter.engine.journal import Journal, PendingCall
+from solvent.ml.submitter.engine.journal import EntryState, Journal, PendingCall
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import Hosting
@@ -111,6 +111,9 @@ class Budget:
         pending = PendingCall(self._predict_nonce(), max_cost)
         journal.pending.append(pending)
         journal.fees += max_cost
+        for entry in journal.current_entries.values():
+            if entry.state is EntryState.SENDING and entry.sent_at is None:  # a task's first call is the one that pays
+                entry.sent_at = self._client.read(system.CLOCK)
         self._save()
         handle = self._client.submit(seed, pallet, args, anchor=anchor)
         return _SentCall(handle, pending, max_fee)

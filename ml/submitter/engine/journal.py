@@ -63,6 +63,8 @@ class Entry:
     """Whether the run has given it up. Its cost still counts."""
     is_adopted: bool = False
     """Whether it was paid for before this run, and so outside its budget."""
+    sent_at: int | None = None
+    """The chain's clock when the call that pays for it was first sent. None before that, and up to release 0.4.0."""
 
     @property
     def state(self) -> EntryState:

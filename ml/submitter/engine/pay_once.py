@@ -15,6 +15,10 @@ Where the process crashes, and what the next one does:
 4. After the escrow is paid, but before the journal says so. The entry is still `EntryState.SENDING`, but the chain has
    its id. `submit_bundle` skips the payment, and only the calls that the chain still lacks are sent.
 5. After the last write. The entry is `EntryState.SUBMITTED`, and the job is skipped.
+
+The chain's answer expires: a week after a task has ended without settling, its id is pruned and could be paid again.
+From then on, case 4 looks like case 2. So if the paying call was sent that long ago, the run stops instead. The whole
+escrow stays counted against the budget, and only `Run.retry` submits the job again.
 """
 
 from __future__ import annotations
@@ -25,11 +29,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from solvent.amounts import show_amount
 from solvent.extrinsics.sending import send_all, send_and_wait
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.journal import Entry, EntryState
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.retry import log
+from solvent.ml.submitter.engine.settlement import may_be_pruned
 from solvent.ml.submitter.engine.submission import (
     Submission,
     require_accepted,
@@ -38,6 +44,7 @@ from solvent.ml.submitter.engine.submission import (
     submit_bundle,
 )
 from solvent.ml.submitter.engine.task_names import Note, write_note
+from solvent.ml.submitter.errors import PartFailed
 from solvent.ml.submitter.events import TaskSubmitted
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, kept_keys, resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import keep_bundle
@@ -151,14 +158,24 @@ def _prepare_new_task(context: RunContext, job: Job) -> _PreparedTask:
 
 
 def _prepare_interrupted_task(context: RunContext, job: Job, entry: Entry) -> _PreparedTask:
-    """Prepare the task whose spec an earlier attempt journaled. That spec may be paid for, so it must not change."""
+    """Prepare the task whose spec an earlier attempt journaled. That spec may be paid for, so it must not change.
+
+    :raises PartFailed: if the chain can no longer tell whether it was paid.
+    """
     client = context.client
     journal = context.journal
     builder = context.builder
 
+    spec = entry.read_spec()
+    if may_be_pruned(client, entry):
+        raise PartFailed(
+            f"{entry.name}, task 0x{entry.task.hex()}, may have been paid, but has no model and is no longer on "
+            f"chain; that cost at most {show_amount(entry.escrow, 'up')}",
+            spec,
+        )
+
     bundle, submission, _ = builder.prepare(job, journal.rounds, journal.seed)
     allowlist = resolve_allowlist(client, builder.request.readers, journal.account)
-    spec = entry.read_spec()
     if allowlist is not None:
         allowlist = allowlist._replace(keys=kept_keys(entry.task))
 

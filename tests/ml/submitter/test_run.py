@@ -11,20 +11,22 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
-from typing import Any, cast
+from typing import Any, NoReturn, cast
+from unittest.mock import Mock
 
 import pytest
 import torch
 
 import solvent
 from solvent import Parts, Rule, Run, Shards, Single, Sweep
-from solvent.bench.market.shard_faults import REQUEST, SOURCE, InTurns
+from solvent.bench.market.shard_faults import REQUEST, SOURCE, TurnTakingClient
 from solvent.client import Outcome
 from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
 from solvent.machine.directories import data_path
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter.engine import collector, retry
+from solvent.ml.submitter.engine.budget import Budget
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.journal import Journal
 from solvent.ml.submitter.engine.retry import Waiting
@@ -47,6 +49,8 @@ from tests.support.chain import account, seed
 
 pytestmark = pytest.mark.extended
 SEEDED = replace(REQUEST, seed=5, audits=1, checkpoint_interval=8)
+SHORT_RETENTION = 5
+"""The blocks for which the chain keeps an ended task in the tests of pruning."""
 PLANS = {
     "single": Single(),
     "parts": Parts(8),
@@ -84,7 +88,7 @@ def open_market(folder: Path, has_holders: bool = False, has_validator: bool = F
         market.validator("//Alice")
     stage = DirectStage(folder, market)
     stage.enter("Solver1", SolverStrategy(), 4)
-    return InTurns(market.chain, stage.turn)
+    return TurnTakingClient(market.chain, stage.turn)
 
 
 def start(client: Any, compiled: Compile, plan: Plan) -> Run:
@@ -353,6 +357,66 @@ def test_a_cancelled_task_is_submitted_again_only_on_request(compiled: Compile, 
     run.retry()
     run.set_budget(50)
     assert sum(isinstance(event, TaskSubmitted) for event in run) == 1
+
+
+def cancel_and_prune(client: Any, task_id: bytes) -> None:
+    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+    for _ in range(SHORT_RETENTION + 2):
+        client.turn()
+    assert client.read(tasks.TASKS, task_id) is None
+
+
+@pytest.mark.parametrize("killed_after", ["submit", "wait"])
+def test_a_paid_task_that_the_chain_has_pruned_is_paid_again_only_on_request_and_within_the_budget(
+    killed_after: str, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
+    client = open_market(tmp_path)
+    run = Run.create(seed(SUBMITTER), client, compiled, Single(), SEEDED, "digits")
+    run.start(run.quote.total + run.quote.fees)  # room for another transaction fee, but not for another escrow
+    method = getattr(Budget, killed_after)
+
+    def act_and_die(*arguments: Any, **options: Any) -> NoReturn:
+        method(*arguments, **options)
+        raise Killed
+
+    with monkeypatch.context() as patches:
+        patches.setattr(Budget, killed_after, act_and_die)
+        with pytest.raises(Killed):
+            run.submit_round()
+    ((task_id, _),) = client.items(tasks.TASKS)
+    cancel_and_prune(client, task_id)
+    gone = count_gone(client)
+
+    run = Run.open("digits", SUBMITTER, client)
+    with pytest.raises(PartFailed, match="may have been paid"):
+        run.submit_round()
+    run.retry()
+    with pytest.raises(BudgetExceeded):
+        run.submit_round()
+    assert count_gone(client) == gone
+
+    run.set_budget(50)
+    assert run.result().name != task_id
+
+
+def test_a_task_that_was_never_sent_is_sent_however_late_the_run_resumes(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    with monkeypatch.context() as patches:
+        patches.setattr(client, "put_blob", Mock(side_effect=Killed))
+        with pytest.raises(Killed):
+            run.submit_round()
+    task_id = run.journal.entries[0].task
+    for _ in range(SHORT_RETENTION + 2):
+        client.turn()
+
+    run = Run.open("digits", SUBMITTER, client)
+    run.retry()
+    assert run.submit_round() == [task_id]
 
 
 def test_the_plan_in_contributing_runs_and_resumes(
