@@ -11,6 +11,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any
 
+from solvent.chain.ledger import StatePruned, UnknownBlock
 from solvent.rpc.answers.tasks import ResultJson
 from solvent.rpc.errors import RecordPruned
 from solvent.rpc.index.rows import Heartbeat, kind_prefix, place_of
@@ -19,6 +20,7 @@ from solvent.rpc.views import blocks
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets.proofs.pools import find_milestone
 from solvent.runtime.pallets.tasks import Payment, PaymentRole, Progress, Task
 from solvent.runtime.registry import decode_event
 from solvent.runtime.state import State
@@ -51,6 +53,17 @@ def result_of(state: State, task_id: bytes, task: Task) -> ResultJson | None:
     if result is None and proof is not None and board is not None:
         result = proofs.Result(proof.manifest, not proofs.is_unaudited(board))
     return None if result is None else {"manifest": hex_of(result.manifest), "audited": result.audited}
+
+
+def pool_of(node: NodeView, state: State, task_id: bytes) -> proofs.DrawnPool | None:
+    """Return the record of a task's pool. A pruned one is in the state of a milestone, if the node still has that."""
+    milestone = find_milestone(state, task_id) if is_pruned(state, task_id) else None
+    if milestone is None:
+        return proofs.POOLS.get(state, task_id)
+    try:
+        return proofs.POOLS.get(State(node.ledger.state_at(milestone)), task_id)
+    except (UnknownBlock, StatePruned):
+        return None
 
 
 def money_of(node: NodeView, state: State, task_id: bytes, task: Task) -> tuple[list[Payment], list[Payment]]:
