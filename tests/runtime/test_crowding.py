@@ -16,7 +16,7 @@ from solvent.runtime.codec import U63, Record, encode
 from solvent.runtime.errors import DispatchError, InvalidExtrinsic
 from solvent.runtime.executive import apply_extrinsic, validate_extrinsic
 from solvent.runtime.pallet import Context, Pallet
-from solvent.runtime.pallets import caps, disputes, proofs, proxy, system, transaction_payment, utility
+from solvent.runtime.pallets import caps, disputes, proofs, proxy, system, tasks, transaction_payment, utility
 from solvent.runtime.parameters import DEV, TOKEN
 from solvent.runtime.state import Map
 from tests.runtime.market.market import SOLVERS, Market
@@ -248,3 +248,20 @@ def test_a_task_settles_while_a_stranger_fills_blocks_with_demands_that_fail() -
             assert all(not sent.ok and sent.fee for sent in market.step(demands))
         assert market.clock - began == 60
         assert market.task(task).status == "settled"
+
+
+@pytest.mark.extended
+def test_a_solver_that_fills_the_blocks_does_not_keep_out_a_small_submitters_demand_for_its_model() -> None:
+    people = {"//Solver": 20_000 * TOKEN, "//Verifier": 20_000 * TOKEN, "//Submitter": 50 * TOKEN}
+    no_holders = {"blobs": {"receipts": 0}}
+    with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", people, faster=50, parameters=no_holders) as market:
+        market.price = 1
+        market.solver("//Solver", bond=1_000 * TOKEN)
+        market.verifier("//Verifier", bond=1_000 * TOKEN)
+        market.play(lambda: False, 5)
+        task = market.submit("//Submitter", TaskPlan(fee=10 * TOKEN))
+        market.run(lambda: (board := proofs.AUDITS.get(market.state, task)) is not None and board.phase == "window")
+        demand = disputes.DemandState(task, tasks.segment_count(market.task(task).spec), b"")
+        filler = [("//Solver", disputes.DemandState(task, 9_999, b""))] * 160
+        *_, last_filler, sent = market.chain.step([*filler, ("//Submitter", demand)])
+        assert (last_filler.code, sent.code) == ("block_full", "")

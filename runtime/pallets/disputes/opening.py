@@ -82,12 +82,13 @@ def commitment_of(task: bytes, segment: int, salt: bytes, challenger: bytes) -> 
 
 
 def is_at_stake(state: State, task: bytes, who: bytes) -> bool:
-    """Return whether a call may use a block's reserved share: the proof must be at stake, and the sender must work on
-    it or be able to afford a bond."""
+    """Return whether a call may use a block's reserved share: the proof must be at stake, and the sender must be the
+    task's submitter, work on it, or be able to afford a bond."""
     board = proofs.AUDITS.get(state, task)
-    at_stake = board is not None and proofs.is_live(board)
-    has_means = workers.locked(state, who, task) > 0 or balances.spendable(state, who) >= parameters(state).bond
-    return at_stake and has_means
+    if board is None or not proofs.is_live(board):
+        return False
+    is_party = who == tasks.require_task(state, task).submitter or workers.locked(state, who, task) > 0
+    return is_party or balances.spendable(state, who) >= parameters(state).bond
 
 
 def may_commit(state: State, origin: bytes, args: Commit) -> bool:
