@@ -4,8 +4,8 @@ While the pool is below the task's ``pool_stake``, nobody is drawn. The wait end
 done its work, and a submitter whose own verifiers leave must not get it for free. Whoever is there is then drawn, since
 any audit is better than none, and the record says so.
 
-A wait discards a beacon that is already public. So whoever can cause one can have a draw repeated until it likes the
-result, and only stake may decide about it: under a least *number* of verifiers, the smallest bond could.
+A wait discards a draw that its block's author knows already. So an author that can cause one can have the draw
+repeated, and only stake may decide about it: under a least *number* of verifiers, the smallest bond could.
 
 The record is pruned with the task's proof, and can still be proved then: the chain keeps the hash of a block whose
 state has it (`MILESTONES`), and archive nodes serve that state. One such block does for all tasks of a week.
