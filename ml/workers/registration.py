@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
-from solvent.errors import InsufficientBalance, SubmissionRefused
+from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefused, WaitTimedOut
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.common.compute import Supply
@@ -288,20 +288,21 @@ def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[byt
 
 
 def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
-    """Ensure the registration. A worker with jobs that cannot pay for that goes on, since its duties need no money."""
+    """Ensure the registration. A worker with jobs goes on if it cannot pay for that, or finds no room for it in the
+    pool or in blocks: its duties need no money, and have their own share of both."""
     try:
         record = ensure_registered(session, role, offer)
-    except SubmissionRefused as error:
+    except (SubmissionRefused, WaitTimedOut, ExtrinsicExpired) as error:
         current: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
-        if error.reason not in ("unaffordable", "cap_exceeded") or current is None or not current.jobs:
+        if current is None or not current.jobs:
             raise
-        if not session.figures.is_offer_unpaid:
+        if not session.figures.is_offer_outdated:
             session.journal.warn("offer_not_updated", reason=str(error))
-        session.figures.is_offer_unpaid = True
+        session.figures.is_offer_outdated = True
         if not current.capacity and session.figures.paused is None:  # or it would take the pause for its owner's wish
             session.figures.paused = current.bond + current.slashed
         return current
-    session.figures.is_offer_unpaid = False
+    session.figures.is_offer_outdated = False
     return record
 
 

@@ -15,6 +15,7 @@ from solvent.bench.market.harness.rules import Rules, build_call
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.pool import Pool, TooLowPriority
 from solvent.client import Client
+from solvent.errors import ExtrinsicExpired, SubmissionRefused, WaitTimedOut
 from solvent.ml.adversaries.verifiers import erring_runner
 from solvent.ml.submitter.engine.budget import price_demand
 from solvent.ml.workers.audit.auditor import Auditor
@@ -277,6 +278,31 @@ def test_a_restarted_worker_that_cannot_pay_for_its_new_offer_does_its_duties() 
         market.demand_all(task, segments=1)
         market.run_until(task, "settled")
         assert len(market.sent(disputes.PlaceState)) == 1
+        assert market.log().count("offer not updated") == 1
+
+
+@pytest.mark.parametrize(
+    "error",
+    [WaitTimedOut("in no block"), SubmissionRefused(1016, "the pool is full", None), ExtrinsicExpired("replaced")],
+    ids=lambda error: type(error).__name__,
+)
+def test_a_worker_whose_new_offer_is_kept_out_of_blocks_does_its_duties(error: Exception) -> None:
+    """All workers declare the new version after an upgrade, so an attacker knows when to outbid them."""
+
+    def keep_offer_out(_: str, call: Record) -> Record:
+        if isinstance(call, workers.SetAsk):
+            raise error
+        return call
+
+    with Market() as market:
+        market.start()
+        task = market.submit(SUBMITTER, PLAN)
+        market.to_window(task)
+        market.solver(SOLVER, price=2, bond=BOND)
+        market.set_conduct(SOLVER, filter=keep_offer_out)
+        market.demand_all(task, segments=1)
+        market.to_end_of_proof(task)
+        assert not market.slashes(task)
         assert market.log().count("offer not updated") == 1
 
 
