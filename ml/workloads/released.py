@@ -77,8 +77,10 @@ def train_together(
 
 def describe_round(journal: Journal, number: int) -> Round:
     """Return a finished round of shards, which count from 0 here."""
-    done, known = journal.rounds[number], {int(key) - 1: one.task for key, one in journal.get_round(number).items()}
-    return Round(number, known, tuple(sorted(int(key) - 1 for key in done.tasks)), done.score, done.seconds)
+    done = journal.rounds[number]
+    task_ids = {int(key) - 1: entry.task for key, entry in journal.get_round(number).items()}
+    arrived = tuple(sorted(int(key) - 1 for key in done.tasks))
+    return Round(number, task_ids, arrived, done.score, done.seconds)
 
 
 def create_shards(
@@ -102,9 +104,9 @@ def resume_shards(
     for name, value, wanted in zip(Division._fields[:4], began, asked, strict=False):
         if wanted not in (None, value):
             raise InvalidRequest(f"this training started with {value} {name}, and cannot resume with {wanted}")
-    given = {name: value for name in ("readers", "price_limit") if (value := getattr(request, name))}
+    overrides = {name: value for name in ("readers", "price_limit") if (value := getattr(request, name))}
     with run.editing() as journal:
-        journal.request |= given
+        journal.request |= overrides
         journal.limit = journal.limit if max_fee is None else max_fee
         journal.plan = describe_plan(shards if rule == NEVER else replace(shards, until=rule))
     run.retry()
@@ -125,8 +127,10 @@ def _migrate(seed: bytes, client: Client, task: bytes, request: Request) -> Path
 
 
 def _read_workload(path: Path, client: Client, account: bytes, request: Request, task: bytes) -> Journal:
-    notes, agreed = json.loads(path.read_bytes()), json.loads(path.with_name("agreed.json").read_bytes())
-    if (found := client.read(tasks.TASKS, task)) is not None and found.submitter != account:
+    notes = json.loads(path.read_bytes())
+    agreed = json.loads(path.with_name("agreed.json").read_bytes())
+    record = client.read(tasks.TASKS, task)
+    if record is not None and record.submitter != account:
         raise InvalidRequest(f"task 0x{task.hex()} was paid by another account: give its secret")
     shards = Shards(agreed["shards"], agreed["rounds"], MOMENTUM if path.with_name(UNDIVIDED).exists() else MEAN)
     request = replace(request, start=FRESH, readers=tuple(agreed["readers"]), price_limit=agreed["price_limit"])
@@ -143,15 +147,20 @@ def _read_workload(path: Path, client: Client, account: bytes, request: Request,
         fees=int(notes.get("fees", {}).get("0", 0)),
     )
     count = sum(part.isdecimal() and bool(notes[part]) for part in notes)
-    listed = [(n, str(int(shard) + 1), one) for n in range(count) for shard, one in notes[str(n)].items()]
-    listed += [(count, MERGED, one) for one in notes.get(MERGED, {}).values()]
+    listed = [(n, str(int(shard) + 1), task_hex) for n in range(count) for shard, task_hex in notes[str(n)].items()]
+    listed += [(count, MERGED, task_hex) for task_hex in notes.get(MERGED, {}).values()]
+    set_aside = [(-1, "", task_hex) for task_hex in notes.get("aside", {})]
     costs = notes.get("ended", {}) | notes.get("settled", {})
-    for number, key, one in [*listed, *((-1, "", one) for one in notes.get("aside", {}))]:
-        found, spec = client.read(tasks.TASKS, bytes.fromhex(one)), bytes.fromhex(notes.get("sent", {}).get(one, ""))
-        label = note.name if (note := read_note(bytes.fromhex(one))) else f"{name}.{number + 1}.{key}"
-        escrow, paid = found.estimate.escrow if found else 0, int(costs[one]) if one in costs else None
-        settled = one in notes.get("settled", {})
-        journal.entries.append(Entry(number, key, label, bytes.fromhex(one), escrow, spec, paid, settled, number < 0))
+    for number, key, task_hex in [*listed, *set_aside]:
+        task_id = bytes.fromhex(task_hex)
+        record = client.read(tasks.TASKS, task_id)
+        spec = bytes.fromhex(notes.get("sent", {}).get(task_hex, ""))
+        note = read_note(task_id)
+        label = note.name if note else f"{name}.{number + 1}.{key}"
+        escrow = record.estimate.escrow if record else 0
+        paid = int(costs[task_hex]) if task_hex in costs else None
+        settled = task_hex in notes.get("settled", {})
+        journal.entries.append(Entry(number, key, label, task_id, escrow, spec, paid, settled, number < 0))
     for number in range(max(number for number, _, _ in listed)):  # the latest round is merged again
         ends = {str(int(shard) + 1): bytes.fromhex(root) for shard, root in notes[f"ends-{number}"].items()}
         jobs, entries = [plan.Job(0, key, is_interim=True) for key in ends], journal.get_round(number)
