@@ -330,8 +330,8 @@ class _Builder:
                 return
         key = b"f" + record.account + record.reason
         data = self._read(key)
-        held = (0 if data is None else decode(data, int)) + change
-        self._rows[key] = encode(held) if held > 0 else None
+        amount = (0 if data is None else decode(data, int)) + change
+        self._rows[key] = encode(amount) if amount > 0 else None
 
     def _take_demand(self, name: str, record: Any, here: bytes) -> None:
         pointer = demand_key(record.task, record.segment)

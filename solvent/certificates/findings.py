@@ -25,7 +25,7 @@ LACKING = {
     "checkpoints": "the checkpoint roots",
     "programs": "the programs",
 }
-MOST_LISTED = 12
+MAX_LISTED = 12
 NO_TOKENIZER = (
     "The task fixed no tokenizer or processor. Use the one that the model was trained with: from this folder, a "
     "library may silently build an empty one."
@@ -71,8 +71,8 @@ def count(number: int, noun: str) -> str:
 
 def show_some(names: Sequence[str]) -> str:
     """List the first few names. They come from untrusted files, so they are quoted."""
-    shown = ", ".join(map(quote, names[:MOST_LISTED]))
-    return f"{shown} and {len(names) - MOST_LISTED:,} more" if len(names) > MOST_LISTED else shown
+    shown = ", ".join(map(quote, names[:MAX_LISTED]))
+    return f"{shown} and {len(names) - MAX_LISTED:,} more" if len(names) > MAX_LISTED else shown
 
 
 def show_runs(segments: Iterable[int]) -> str:
@@ -306,3 +306,7 @@ def is_fully_traced(certified: Certified, settled: SettledTask) -> bool:
     init = certified.programs.get(settled.spec.init_program)
     traced = sum(origin.tensors for origin in settled.origins)
     return init is not None and traced == sum(spec.kind == "state" for spec in decode_program(init).inputs)
+
+
+MOST_LISTED = MAX_LISTED
+"""The name in releases up to 0.4.0."""

@@ -23,7 +23,7 @@ from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.fingerprint import Fingerprint, read_fingerprint, take_fingerprint
 from solvent.ml.submitter.train_call.model_origin import has_optimizer_state
 from solvent.ml.submitter.train_call.open_run import reopen
-from solvent.ml.submitter.train_call.optimizer_state import digest_carried, read_carried, without_state
+from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
@@ -83,8 +83,8 @@ class InterruptedRuns:
     def resume(self) -> Position | None:
         """Reopen the run that wrote the checkpoint, if any. The optimizer must have the checkpoint's state."""
         call = self._call
-        call.carried = read_carried(unwrap(call.model), self._loop.optimizer)
-        optimizer_digest = digest_carried(call.carried)
+        call.carried = read_optimizer_state(unwrap(call.model), self._loop.optimizer)
+        optimizer_digest = digest_optimizer_state(call.carried)
         for candidate in self._candidates:
             is_same_script = not self._scripts[candidate.script_seed].isdisjoint(candidate.read_script())
             if is_same_script and has_optimizer_state(candidate.task_id, optimizer_digest):

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from solvent.bench.market.shard_faults import InTurns
+from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.cli.task.main import command
 from solvent.cli.task.run_steps import explaining_resume
 from solvent.client import Client
@@ -66,8 +66,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Market:
 @pytest.fixture
 def market(shared: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     """The commands talk to a chain in this process, whose workers get their turns while a command waits."""
-    monkeypatch.setattr("solvent.cli.task.train.Client", lambda url: InTurns(shared.chain))
-    monkeypatch.setattr(run, "Client", lambda url: InTurns(shared.chain))
+    monkeypatch.setattr("solvent.cli.task.train.Client", lambda url: TurnTakingClient(shared.chain))
+    monkeypatch.setattr(run, "Client", lambda url: TurnTakingClient(shared.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     wait_by(monkeypatch, shared, lambda name: shared.run_until(name, "settled"))

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from solvent import Run
-from solvent.bench.market.shard_faults import REQUEST, SOURCE, InTurns
+from solvent.bench.market.shard_faults import REQUEST, SOURCE, TurnTakingClient
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.engine import pay_once, retry
@@ -49,7 +49,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ReadyStage:
 
 @pytest.fixture
 def client(stage: ReadyStage) -> Any:
-    return InTurns(stage.market.chain, stage.turn)
+    return TurnTakingClient(stage.market.chain, stage.turn)
 
 
 @pytest.fixture
