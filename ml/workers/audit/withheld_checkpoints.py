@@ -18,7 +18,7 @@ import numpy as np
 
 from solvent.client import BadAnswer, BlobFailed, SubmissionRefused
 from solvent.connection.blobs import limit_downloads
-from solvent.errors import FetchFailed
+from solvent.errors import ExtrinsicExpired, FetchFailed, WaitTimedOut
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.demanded_states import OtherTensor, open_tensor, seal_tensor, show_part
@@ -338,12 +338,16 @@ class Demander:
             if not seat.signed or seat_key in self._challenged:
                 continue
             chunk = secrets.randbelow(chunk_count(items[missing.item].size))
+            key = blobs.ChallengeKey(*seat_key, missing.item, chunk)
             try:
                 self.session.call("blobs", blobs.ChallengeChunk(*seat_key, missing.item, chunk))
+            except (WaitTimedOut, ExtrinsicExpired):  # full blocks keep it out, but not the appeal
+                self._challenged[seat_key] = key
+                continue
             except (CallFailed, SubmissionRefused):  # the holder's accomplices can cause that; the appeal must continue
                 continue
             self.session.journal.warn("holder_challenged", holder=seat.holder.hex(), item=missing.item, chunk=chunk)
-            self._challenged[seat_key] = blobs.ChallengeKey(*seat_key, missing.item, chunk)
+            self._challenged[seat_key] = key
             has_challenged = True
         return has_challenged
 

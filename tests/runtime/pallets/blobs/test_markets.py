@@ -13,10 +13,11 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.rules import rules_of_block
+from solvent.errors import WaitTimedOut
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.workers.common.demand_costs import compute_answer_fee
 from solvent.ml.workers.common.limits import Limits
-from solvent.runtime.codec import replace
+from solvent.runtime.codec import Record, replace
 from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system, tasks
 from solvent.runtime.pallets.disputes.fees import compute_receipt_fees
 from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
@@ -117,6 +118,22 @@ def test_holders_that_sign_for_a_cheat_and_serve_nothing_do_not_save_it() -> Non
             market.set_conduct(name, signs_blindly=True)
         require_slashed(market, task)
         assert sum(gain(market, name) < -9 * TOKEN for name in HOLDERS) >= 3
+
+
+def test_a_verifier_appeals_although_full_blocks_keep_its_chunk_challenges_out() -> None:
+    def keep_challenges_out(_: str, call: Record) -> Record:
+        if isinstance(call, blobs.ChallengeChunk):
+            raise WaitTimedOut("calls with higher tips have filled the blocks")
+        return call
+
+    with playing("mainnet") as market:
+        market.set_conduct(SOLVER, trains=False)
+        market.set_conduct(VERIFIER, filter=keep_challenges_out)
+        task = market.submit(SUBMITTER, TaskPlan())
+        serve_nothing(market, task)
+        for name in HOLDERS:
+            market.set_conduct(name, signs_blindly=True)
+        require_slashed(market, task)
 
 
 def test_a_submitter_that_owns_all_holders_and_a_validator_does_not_get_the_model_for_nothing() -> None:
