@@ -14,6 +14,7 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.nn.utils.parametrize import type_before_parametrizations
 
 from solvent.ml.capture.saving import UNSAVED
 
@@ -68,7 +69,8 @@ def _without_inert(layers: dict[str, nn.Module]) -> dict[str, nn.Module]:
 
 
 def _compare_layer(name: str, layer: nn.Module, loaded: nn.Module) -> Iterator[str]:
-    if type(layer) is not type(loaded):
+    # A parametrized layer has a class of its own. Its parametrizations are compared as its children.
+    if type_before_parametrizations(layer) is not type_before_parametrizations(loaded):
         yield f"{name} is a {type(layer).__name__}, and loads as a {type(loaded).__name__}"
         return
     for key, loaded_value in vars(loaded).items():

@@ -112,6 +112,9 @@ SAME: dict[str, Callable[[], Any]] = {
     "prepared for training": prepare_for_training,
     "a loss of its own": lambda: assign(load_llama(), "loss_function", lambda logits, **_: logits.sum()),
     "without dropout": lambda: assign(tiny.build_bert(), "dropout", nn.Identity()),
+    "weight normalization": lambda: transformers.Wav2Vec2Model(
+        transformers.Wav2Vec2Config(**tiny.SHAPE, conv_dim=[8] * 7)
+    ),
     "half precision": lambda: load_llama().bfloat16(),
     "a new head": lambda: load_classifier(tiny.build_bert("BertForMaskedLM"), num_labels=3),
     "an adapter with a head": lambda: adapt(load_classifier(tiny.build_llama(), num_labels=3), task_type="SEQ_CLS"),
