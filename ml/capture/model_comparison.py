@@ -136,7 +136,7 @@ def have_same_values(tensor: Tensor, loaded: Tensor) -> bool:
 
 
 def compare_tokenizers(tokenizer: Any, loaded: Any) -> Iterator[str]:
-    """Yield the texts that a loaded tokenizer encodes in another way than the original."""
+    """Yield the texts that a loaded tokenizer encodes, pads or decodes in another way than the original."""
     tokenizer = copy.deepcopy(tokenizer)  # a call changes its truncation and padding
     vocabulary = tokenizer.get_vocab()
     if vocabulary != loaded.get_vocab():
@@ -146,10 +146,24 @@ def compare_tokenizers(tokenizer: Any, loaded: Any) -> Iterator[str]:
     for texts in (*zip(PROBE_TEXTS), PROBE_TEXTS[:2], (words,), (words.upper(),), (words.replace(" ", ""),)):
         if _encode(tokenizer, texts) != _encode(loaded, texts):
             yield f"the tokenizer loads as a {type(loaded).__name__} that encodes {texts[0][:40]!r} differently"
+        elif _decode(tokenizer, texts) != _decode(loaded, texts):
+            yield f"the tokenizer loads as a {type(loaded).__name__} that decodes {texts[0][:40]!r} differently"
+    batch = ([words, tokens[0]],)
+    if _encode(tokenizer, batch, padding=True, truncation=True) != _encode(
+        loaded, batch, padding=True, truncation=True
+    ):
+        yield f"the tokenizer loads as a {type(loaded).__name__} that pads or truncates differently"
 
 
-def _encode(tokenizer: Any, texts: tuple[str, ...]) -> object:
+def _encode(tokenizer: Any, texts: tuple[Any, ...], **options: bool) -> object:
     try:
-        return dict(tokenizer(*texts))
+        return dict(tokenizer(*texts, **options))
     except Exception:  # such as for an unknown word, if there is no token for those
+        return None
+
+
+def _decode(tokenizer: Any, texts: tuple[str, ...]) -> object:
+    try:
+        return tokenizer.decode(tokenizer(*texts)["input_ids"])
+    except Exception:  # as in `_encode`
         return None

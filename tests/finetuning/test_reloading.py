@@ -165,6 +165,16 @@ def test_a_tokenizer_whose_class_rebuilds_it_differently_is_marked() -> None:
     assert "encodes" in check(tiny.build_bert(), tokenizer)
 
 
+@pytest.mark.parametrize(
+    ("cause", "attribute", "value"),
+    [("decodes", "backend_tokenizer.decoder", tokenizers.decoders.Fuse()), ("pads", "_pad_token_type_id", 1)],
+)
+def test_a_tokenizer_that_decodes_or_pads_differently_is_marked(cause: str, attribute: str, value: Any) -> None:
+    words = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", "quick"]
+    tokenizer = transformers.BertTokenizer({word: index for index, word in enumerate(words)})
+    assert cause in check(tiny.build_bert(), assign(tokenizer, attribute, value))
+
+
 def test_an_adapter_is_marked_unless_it_names_the_revision_of_its_base(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(constants, "HF_HUB_CACHE", str(Path("hub").absolute()))
     monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
