@@ -116,7 +116,7 @@ class LibraryLoop(ABC):
         """The updates after which the loop reads the weights."""
         self._observed = _Observations()
         self._after_update: Callable[[], None] = lambda: None
-        self._guard = Guard(model, self._list_roots, self._list_loaders)
+        self._guard = Guard(model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
 
     # -- What each library supplies -----------------------------------------------------------------------------------
@@ -172,6 +172,10 @@ class LibraryLoop(ABC):
     @abstractmethod
     def _list_loaders(self) -> Sequence[Any]:
         """Return the running loop's loaders of training data."""
+
+    @abstractmethod
+    def _list_schedulers(self) -> Sequence[Any]:
+        """Return the running loop's learning-rate schedulers."""
 
     def _find_monitored_loss(self) -> str | None:
         """Return the value of ``monitored_loss``, or raise `UnsupportedTrainer` for a metric that is not known."""
@@ -303,7 +307,7 @@ class LibraryLoop(ABC):
             self.seed = seed
         self._observed = _Observations()
         self._reads = set()
-        self._guard = Guard(self.model, self._list_roots, self._list_loaders)
+        self._guard = Guard(self.model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
         self._has_batch_losses = True
         with on_cpu(self.model):

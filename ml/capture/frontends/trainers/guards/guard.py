@@ -4,7 +4,8 @@ It knows of no particular callback or variable. It compares what they could chan
 
 - the batch, with the recorded one (`data_guard`);
 - the computation of the loss, with the traced one (`loss_guard`);
-- the order of batches and updates, each loss's factor, the clipping and the optimizer's options (`transcript`);
+- the order of batches and updates, each loss's factor, the clipping and the optimizer's options (`transcript`),
+  and what the functions of a schedule will return (`schedule_guard`);
 - the weights, the gradients and the optimizer's state, which only the network may change (`weight_guard`).
 
 A front end reports the events of the dry run, and then those of the replay. Any of them may raise `UnsupportedTrainer`.
@@ -27,6 +28,7 @@ from solvent.ml.capture.frontends.trainers.guards.data_guard import (
     validate_batch,
 )
 from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
+from solvent.ml.capture.frontends.trainers.guards.schedule_guard import ScheduleGuard
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, Transcript, read_options
 from solvent.ml.capture.frontends.trainers.guards.weight_guard import DryRunWeightGuard, ReplayWeightGuard, WeightGuard
@@ -40,10 +42,15 @@ class Guard:
 
     :param list_roots: returns the objects from which the variables of the loss can be reached.
     :param list_loaders: returns the running loop's loaders of training data.
+    :param list_schedulers: returns its learning-rate schedulers.
     """
 
     def __init__(
-        self, model: nn.Module, list_roots: Callable[[], list[Any]], list_loaders: Callable[[], Sequence[Any]]
+        self,
+        model: nn.Module,
+        list_roots: Callable[[], list[Any]],
+        list_loaders: Callable[[], Sequence[Any]],
+        list_schedulers: Callable[[], Sequence[Any]],
     ) -> None:
         self.compares_batches = True
         self.has_users_loss = True
@@ -56,6 +63,7 @@ class Guard:
         self._list_roots = list_roots
         self._loss = LossGuard(model, list_roots)
         self._data = DataGuard(list_loaders)
+        self._schedule = ScheduleGuard(list_schedulers)
         self._transcript = Transcript()
         self._weights: WeightGuard | None = None
         self._recording: Recording | None = None
@@ -139,7 +147,10 @@ class Guard:
         assert self._weights is not None
         self._weights.on_batch(optimizer)
         self._transcribe("a batch", {**read_options(optimizer), **settings})
-        if self._recording is not None:
+        if self._recording is None:
+            self._schedule.note_positions()
+        else:
+            self._schedule.validate()
             self._batch = next(self._batches)
             if self.compares_batches:
                 self._data.validate()
@@ -250,6 +261,7 @@ class Guard:
             if self._weights is not None and is_of_step:
                 stack.enter_context(assigning(self._weights, step_hook=hook))
             if self._weights is not None and not self._weights.is_mid_part:
+                stack.enter_context(self._schedule.watching(hook))
                 if self.compares_batches:
                     stack.enter_context(self._data.watching(hook))
                 if self.has_users_loss and not self._have_variables_changed:

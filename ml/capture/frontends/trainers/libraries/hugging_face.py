@@ -300,7 +300,7 @@ class TransformersLoop(LibraryLoop):
     def _read_settings(self) -> Settings:
         trainer = self.trainer
         optimizer = _unwrap_optimizer(trainer.optimizer)
-        return read_schedules([trainer.lr_scheduler]) | {
+        return read_schedules(self._list_schedulers()) | {
             "the optimizer": "the first one" if optimizer is self.optimizer else "another one",
             "max_grad_norm": trainer.args.max_grad_norm,
             "gradient_accumulation_steps": trainer.args.gradient_accumulation_steps,
@@ -315,6 +315,9 @@ class TransformersLoop(LibraryLoop):
     def _list_loaders(self) -> Sequence[Any]:
         loader = self.trainer.callback_handler.train_dataloader
         return [getattr(loader, "base_dataloader", loader)]  # within Accelerate's wrapper
+
+    def _list_schedulers(self) -> Sequence[Any]:
+        return [self.trainer.lr_scheduler]
 
     def _compute_loss_in_loop(self, batch: Any) -> Tensor:
         trainer = self.trainer

@@ -401,7 +401,7 @@ class LightningLoop(LibraryLoop):
     def _read_settings(self) -> Settings:
         trainer = self._running
         configs = trainer.lr_scheduler_configs
-        return read_schedules(config.scheduler for config in configs) | {
+        return read_schedules(self._list_schedulers()) | {
             "the interval of the schedule": [(config.interval, config.frequency) for config in configs],
             "the optimizer": "the first one" if trainer.optimizers == [self.optimizer] else "another one",
             "gradient_clip_val": trainer.gradient_clip_val,
@@ -416,6 +416,9 @@ class LightningLoop(LibraryLoop):
     def _list_loaders(self) -> Sequence[Any]:
         loaders = self._running.train_dataloader
         return tree_leaves(self._keywords.get("train_dataloaders") if loaders is None else loaders)
+
+    def _list_schedulers(self) -> Sequence[Any]:
+        return [config.scheduler for config in self._running.lr_scheduler_configs]
 
     def _find_monitored_loss(self) -> str | None:
         return self._metrics.find_monitored_loss(self._list_callbacks(), self._has_batch_losses)

@@ -1,0 +1,70 @@
+"""Changes of a schedule's function, of the loop's methods and of autograd's hooks, which no batch shows at once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import lightning
+import pytest
+import torch
+from torch.optim.lr_scheduler import ChainedScheduler, LambdaLR, MultiplicativeLR
+from transformers import TrainerCallback
+
+from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from tests.finetuning.test_decisions import make_callback
+from tests.finetuning.test_guard import build_lightning, build_transformers, replay_without_network
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
+
+
+def after_each_epoch(change: Callable[[Any], Any]) -> list[Any]:
+    """Return Lightning's callbacks for a ``change`` of the module."""
+    return [make_callback(lightning.Callback, on_train_epoch_end=lambda _, __, module: change(module))]
+
+
+def assert_is_refused(objects: Any, message: str, paid_until: list[int]) -> None:
+    paid: list[int] = []
+    with pytest.raises(UnsupportedTrainer, match=message):
+        replay_without_network(*objects, paid=paid)
+    assert paid == paid_until
+
+
+# -- The functions of a schedule --------------------------------------------------------------------------------------
+
+
+def build_with_milestone(kind: Callable[..., Any], milestone: int) -> Any:
+    """Twelve updates. After the fourth, a callback sets the position at which the rate falls."""
+
+    def configure_optimizers(self: Any) -> Any:
+        optimizer = torch.optim.SGD(self.parameters(), lr=0.1)
+        scheduler = kind(optimizer, lambda position: 0.5 if position == self.milestone else 1.0)
+        return [optimizer], [{"scheduler": scheduler, "interval": "step"}]
+
+    callbacks = after_each_epoch(lambda module: setattr(module, "milestone", milestone))
+    return build_lightning({"configure_optimizers": configure_optimizers, "milestone": 100}, callbacks=callbacks)
+
+
+def chain_lambda(optimizer: Any, function: Callable[[int], float]) -> Any:
+    return ChainedScheduler([LambdaLR(optimizer, function)])
+
+
+@pytest.mark.parametrize(("kind", "milestone"), [(LambdaLR, 5), (MultiplicativeLR, 11), (chain_lambda, 6)])
+def test_a_variable_of_lightnings_schedule_is_refused_before_the_next_part_is_paid(kind: Any, milestone: int) -> None:
+    objects = build_with_milestone(kind, milestone)
+    assert_is_refused(objects, r"Own\.on_train_epoch_end changes what the function of \w+LR returns", [4])
+
+
+@pytest.mark.parametrize("milestone", [2, 12])
+def test_a_schedule_may_change_for_positions_that_no_later_update_has(milestone: int) -> None:
+    paid: list[int] = []
+    replay_without_network(*build_with_milestone(LambdaLR, milestone), paid=paid)
+    assert paid == [4, 8, 12]
+
+
+def test_a_new_function_of_a_trainers_own_schedule_is_refused_before_the_next_part_is_paid() -> None:
+    def replace_function(*_: Any, lr_scheduler: Any, **__: Any) -> None:
+        lr_scheduler.lr_lambdas[0] = lambda _: 1.0
+
+    trainer = build_transformers(callbacks=[make_callback(TrainerCallback, on_epoch_end=replace_function)])
+    assert_is_refused([trainer], r"Own\.on_epoch_end changes what the function of LambdaLR returns", [3])
