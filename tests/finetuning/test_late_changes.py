@@ -68,3 +68,36 @@ def test_a_new_function_of_a_trainers_own_schedule_is_refused_before_the_next_pa
 
     trainer = build_transformers(callbacks=[make_callback(TrainerCallback, on_epoch_end=replace_function)])
     assert_is_refused([trainer], r"Own\.on_epoch_end changes what the function of LambdaLR returns", [3])
+
+
+# -- The methods of the loop ------------------------------------------------------------------------------------------
+
+
+def double_result(owner: Any, name: str) -> None:
+    method = getattr(owner, name)
+    setattr(owner, name, lambda *args, **kwargs: 2 * method(*args, **kwargs))
+
+
+def skip_loss(trainer: Any, name: str) -> None:
+    setattr(trainer, name, lambda *_, **__: torch.zeros((), requires_grad=True))
+
+
+@pytest.mark.parametrize("name", ["compute_loss", "training_step"])
+@pytest.mark.parametrize("change", [double_result, skip_loss])
+def test_a_replaced_method_of_a_trainer_is_named_before_the_next_part_is_paid(change: Any, name: str) -> None:
+    callback = make_callback(TrainerCallback, on_epoch_end=lambda *_, **__: change(trainer, name))
+    trainer = build_transformers(callbacks=[callback])
+    assert_is_refused([trainer], f"replaces Trainer.{name}", [3])
+
+
+def test_a_replaced_method_of_a_module_is_named_before_its_part_is_paid() -> None:
+    def wrap_step(module: Any) -> None:
+        step = module.training_step
+        module.training_step = lambda batch, batch_idx: 2 * step(batch, batch_idx)
+
+    def skip_updates(module: Any) -> None:
+        module.optimizer_step = lambda _, __, ___, closure: closure()
+
+    assert_is_refused(build_lightning({"on_train_epoch_end": wrap_step}), "replaces Module.training_step", [])
+    objects = build_lightning({}, callbacks=after_each_epoch(skip_updates))
+    assert_is_refused(objects, "replaces Module.optimizer_step", [4])

@@ -118,6 +118,7 @@ class LibraryLoop(ABC):
         self._after_update: Callable[[], None] = lambda: None
         self._guard = Guard(model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
+        self._validate_methods: Callable[[], None] = lambda: None
 
     # -- What each library supplies -----------------------------------------------------------------------------------
 
@@ -192,6 +193,7 @@ class LibraryLoop(ABC):
         validate_optimizer(optimizer)
 
         def count(*_: Any) -> None:
+            self._validate_methods()
             self._updates += 1
             self._after_update()
 
@@ -203,6 +205,23 @@ class LibraryLoop(ABC):
                 stack.enter_context(loading_only_options(optimizer))
             stack.enter_context(optimizer.register_step_post_hook(count))
             yield
+
+    def _pin_methods(self, owner: Any, *names: str) -> None:
+        """Refuse any later batch or update of this run if a hook has assigned one of these methods of ``owner``.
+
+        Such a method bypasses the step that stands in for the loss, or changes its result after a part is paid.
+        """
+        methods = {name: vars(owner).get(name) for name in names}
+
+        def validate() -> None:
+            for name, method in methods.items():
+                if vars(owner).get(name) is not method:
+                    raise UnsupportedTrainer(
+                        f"a hook or callback replaces {type(owner).__name__}.{name}, but all steps run one program: "
+                        "override the method in a subclass, or replace it between two calls"
+                    )
+
+        self._validate_methods = validate
 
     def _note_read(self) -> None:
         """Note that the running loop reads the weights now."""

@@ -124,6 +124,7 @@ class TransformersLoop(LibraryLoop):
                     f"lr_scheduler_type: {type(trainer.lr_scheduler).__name__} follows the evaluation, but learning "
                     'rates must be known in advance; use a schedule such as "cosine"'
                 )
+            self._validate_methods()
             self._state = trainer.state
             self._running_model = model
             batch = {**prepare_batch(trainer, inputs), COUNT: kwargs.get(COUNT)}
@@ -150,6 +151,7 @@ class TransformersLoop(LibraryLoop):
                 trainer.optimizer = self._own_optimizer
             stack.enter_context(self._watching(_unwrap_optimizer(trainer.optimizer), is_quiet))
             stack.enter_context(assigning(trainer, compute_loss=compute_loss))
+            self._pin_methods(trainer, "compute_loss", "training_step")
             keywords = {name: value for name, value in self._keywords.items() if name != RESUME}
             if self.checkpoint is not None:
                 keywords[RESUME] = self.checkpoint

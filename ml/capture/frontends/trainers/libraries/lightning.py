@@ -148,6 +148,7 @@ class LightningLoop(LibraryLoop):
         users_step = module.training_step
 
         def training_step(batch: Any, *index: int) -> Tensor:
+            self._validate_methods()
             self._step_arguments = {"batch_idx": index[0]} if index else {}
             if self._created is None and self._guard.is_watching:
                 self._created = self._copy_created()
@@ -174,6 +175,7 @@ class LightningLoop(LibraryLoop):
                 stack.enter_context(self._surround_batch_end(module, position=0))
             configure = self._configuring(stack, is_quiet)
             stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
+            self._pin_methods(module, "training_step", "optimizer_step", "backward")
             keywords = {name: value for name, value in self._keywords.items() if name != "ckpt_path"}
             if self.checkpoint is not None:
                 keywords["ckpt_path"] = self.checkpoint
