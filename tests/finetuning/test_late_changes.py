@@ -8,6 +8,7 @@ from typing import Any
 import lightning
 import pytest
 import torch
+from torch.autograd.graph import get_gradient_edge
 from torch.optim.lr_scheduler import ChainedScheduler, LambdaLR, MultiplicativeLR
 from transformers import TrainerCallback
 
@@ -101,3 +102,16 @@ def test_a_replaced_method_of_a_module_is_named_before_its_part_is_paid() -> Non
     assert_is_refused(build_lightning({"on_train_epoch_end": wrap_step}), "replaces Module.training_step", [])
     objects = build_lightning({}, callbacks=after_each_epoch(skip_updates))
     assert_is_refused(objects, "replaces Module.optimizer_step", [4])
+
+
+# -- Hooks of autograd and of layers ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("register", ["register_prehook", "register_hook"])
+def test_a_hook_on_the_autograd_node_of_a_parameter_is_refused_before_the_next_part_is_paid(register: str) -> None:
+    def add_hook(module: Any) -> None:
+        nodes.append(get_gradient_edge(module.value).node)  # which lives only while something refers to it
+        getattr(nodes[-1], register)(lambda *_: None)
+
+    nodes: list[Any] = []
+    assert_is_refused(build_lightning({}, callbacks=after_each_epoch(add_hook)), "value has a gradient hook", [4])

@@ -16,6 +16,7 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.autograd.graph import get_gradient_edge
 from torch.optim import Optimizer
 from torch.overrides import TorchFunctionMode, _get_current_function_mode, _pop_mode_temporarily
 
@@ -38,6 +39,7 @@ CHANGED = (
     "a hook or callback changes, freezes or unfreezes {name}, which the network would not do: change it before "
     "training, or between two calls"
 )
+GRADIENT_HOOK = "{name} has a gradient hook, which a trainer's task cannot run; remove it"
 MID_PART = (
     "{caller} uses {name} in update {update}, in the middle of a task, where only the worker has it: use it at the end "
     "of an epoch or of an evaluation"
@@ -126,7 +128,7 @@ class WeightGuard(TorchFunctionMode, ABC):
             if tensors.get(name) is not tensor or tensor.requires_grad != self._requires_grad[name]:
                 raise UnsupportedTrainer(CHANGED.format(name=name))
             if tensor._backward_hooks or tensor._post_accumulate_grad_hooks:
-                raise UnsupportedTrainer(f"{name} has a gradient hook, which a trainer's task cannot run; remove it")
+                raise UnsupportedTrainer(GRADIENT_HOOK.format(name=name))
         if _find_groups(optimizer) != self._trained:
             raise UnsupportedTrainer(CHANGED.format(name="the parameters of the optimizer's groups"))
         if optimizer._optimizer_step_pre_hooks or len(optimizer._optimizer_step_post_hooks) > 1:  # one is Solvent's
@@ -275,7 +277,7 @@ class ReplayWeightGuard(WeightGuard):
         self.validate_values()
 
     def validate_values(self) -> None:
-        """Raise `UnsupportedTrainer` if a weight, a buffer or the optimizer's state has been written to."""
+        """Raise `UnsupportedTrainer` if a weight, a buffer or the optimizer's state has been written to or hooked."""
         with self.paused():
             checksums = self._compute_checksums()
             for name in (*self._checksums, *checksums):
@@ -285,6 +287,8 @@ class ReplayWeightGuard(WeightGuard):
                 # Before the first update, the loop is yet to discard what the script has left.
                 if self._updates and id(tensor) in self._trained and tensor.grad is not None:
                     raise UnsupportedTrainer(CHANGED.format(name=GRADIENT + name))
+                if id(tensor) in self._trained and _has_accumulator_hook(tensor):
+                    raise UnsupportedTrainer(GRADIENT_HOOK.format(name=name))
 
     def _list_with_state(self) -> dict[str, Tensor]:
         tensors = dict(self._tensors)
@@ -305,6 +309,19 @@ def _list_tensors(model: nn.Module) -> dict[str, Tensor]:
 def _find_groups(optimizer: Optimizer) -> dict[int, int]:
     groups = enumerate(optimizer.param_groups)
     return {id(tensor): number for number, group in groups for tensor in group["params"] if tensor.requires_grad}
+
+
+def _has_accumulator_hook(parameter: Tensor) -> bool:
+    """Return whether the autograd node that adds up a parameter's gradient has a hook, which the tensor does not list.
+
+    PyTorch shows a node's hooks only through the handle of another one.
+    """
+    node = get_gradient_edge(parameter).node
+    for register in (node.register_prehook, node.register_hook):
+        with register(lambda *_: None) as handle:
+            if len(handle.hooks_dict_ref() or ()) > 1:
+                return True
+    return False
 
 
 def _find_tensors(values: Any) -> Iterator[Tensor]:
