@@ -115,3 +115,19 @@ def test_a_hook_on_the_autograd_node_of_a_parameter_is_refused_before_the_next_p
 
     nodes: list[Any] = []
     assert_is_refused(build_lightning({}, callbacks=after_each_epoch(add_hook)), "value has a gradient hook", [4])
+
+
+@pytest.mark.parametrize("batches", [1, 2])
+def test_a_hook_on_the_loss_may_log_its_gradient_but_not_change_it(batches: int) -> None:
+    def build(hook: Callable[[Any], Any]) -> Any:
+        def add_hook(_: Any, __: Any, ___: Any, loss: Any) -> None:
+            if loss.requires_grad:
+                loss.register_hook(hook)
+
+        callback = make_callback(lightning.Callback, on_before_backward=add_hook)
+        return build_lightning({}, callbacks=[callback], accumulate_grad_batches=batches, max_epochs=1)
+
+    gradients: list[Any] = []
+    replay_without_network(*build(gradients.append), paid=[])
+    assert gradients == [1.0] * 4
+    assert_is_refused(build(torch.neg), "changes the factor of the loss", [4 // batches])

@@ -22,6 +22,8 @@ from solvent.ml.capture.trace.side_effects import UNREAD_NAN, UnreadItem
 DECISIONS = ("__bool__", "__int__", "__index__")
 SCALINGS = ("mul", "div")
 FINITENESS = ("isnan", "isinf", "isfinite")
+OF_AUTOGRAD = (Tensor.register_hook, Tensor.requires_grad.__get__)  # type: ignore[attr-defined]
+"""These reach the loop's own loss, so that the guard sees what a hook does to its gradient."""
 DEPENDS = (
     "{caller} depends on a value or metric of the training step, but steps run on the network, and only their loss "
     "comes back, one for each update: compute the value in the evaluation"
@@ -73,6 +75,8 @@ class BatchLoss(UnknownMetric):
         estimate = args[0].estimate
         if name in ("__format__", "__repr__"):
             return getattr(estimate, name)(*args[1:])
+        if func in OF_AUTOGRAD:
+            return func(estimate, *args[1:], **(kwargs or {}))
         if name in FINITENESS and estimate.isfinite().all():  # a sum is finite only if all its terms are
             return func(estimate)
         if name in SCALINGS and args[1:] and type(args[1]) in (int, float):

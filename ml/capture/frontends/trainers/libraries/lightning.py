@@ -239,7 +239,7 @@ class LightningLoop(LibraryLoop):
         hook = callback.on_before_backward
 
         def begin_backward(trainer: Any, module: Any, loss: Tensor) -> None:
-            hook(trainer, module, BatchLoss.hide(loss.detach()) if self._is_loss_estimated else loss)
+            hook(trainer, module, BatchLoss.hide(loss) if self._is_loss_estimated else loss)
 
         return assigning(callback, on_before_backward=begin_backward)
 
