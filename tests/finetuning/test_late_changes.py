@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import ExitStack, nullcontext
 from typing import Any
 
 import lightning
 import pytest
 import torch
+from torch import nn
 from torch.autograd.graph import get_gradient_edge
 from torch.optim.lr_scheduler import ChainedScheduler, LambdaLR, MultiplicativeLR
 from transformers import TrainerCallback
@@ -131,3 +133,32 @@ def test_a_hook_on_the_loss_may_log_its_gradient_but_not_change_it(batches: int)
     replay_without_network(*build(gradients.append), paid=[])
     assert gradients == [1.0] * 4
     assert_is_refused(build(torch.neg), "changes the factor of the loss", [4 // batches])
+
+
+def replace_layer(module: Any) -> Any:
+    module.activation = nn.Tanh()
+    return nullcontext()
+
+
+def double_output(_: nn.Module, __: Any, output: Any) -> Any:
+    return 2 * output
+
+
+@pytest.mark.parametrize(
+    ("change", "named"),
+    [
+        (lambda module: module.activation.register_forward_hook(double_output), "the forward hooks of ReLU"),
+        (lambda module: module.activation.register_full_backward_pre_hook(print), "the backward pre hooks of ReLU"),
+        (lambda _: nn.modules.module.register_module_forward_hook(double_output), "PyTorch's global forward hooks"),
+        (replace_layer, "activation of Module"),
+    ],
+)
+def test_a_refusal_names_a_new_hook_or_layer(change: Callable[[Any], Any], named: str) -> None:
+    def training_step(self: Any, batch: Any, _: int) -> Any:
+        return self.activation(self.value - batch).square().mean()
+
+    with ExitStack() as hooks:
+        callbacks = after_each_epoch(lambda module: hooks.enter_context(change(module)))
+        trainer, module, loader = build_lightning({"training_step": training_step}, callbacks=callbacks)
+        module.activation = nn.ReLU()
+        assert_is_refused((trainer, module, loader), named, [4])

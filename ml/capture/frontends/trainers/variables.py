@@ -22,6 +22,7 @@ PLAIN = (bool, int, float, str, type(None))
 MAX_COPIED_BYTES = 64 * 2**20
 """The most that a `Snapshot` copies of tensors and arrays, the smallest first."""
 MAX_NAMED_ELEMENTS = 100
+HOOK_TABLES = ("_forward_pre_hooks", "_forward_hooks", "_backward_pre_hooks", "_backward_hooks")
 
 
 class Snapshot:
@@ -165,6 +166,10 @@ def read_variables(model: nn.Module, roots: Iterable[Any], counters: Mapping[str
     layers = {id(vars(layer)): layer for layer in model.modules()}
     for identity, layer in layers.items():
         variables[identity] = Variable("training", f"the train() mode of {type(layer).__name__}", layer.training, True)
+        variables |= _describe_structure(layer)
+    for table in HOOK_TABLES:
+        global_hooks = _identify_hooks(getattr(nn.modules.module, f"_global{table}"))
+        variables[table] = Variable(table, f"PyTorch's global {_name_table(table)}", global_hooks, True)
     for place, by_name in PythonState([model, *roots]).read().items():
         for key, value in by_name.items():
             is_small = _is_writable(value) and np.prod(value.shape) <= MAX_NAMED_ELEMENTS
@@ -175,3 +180,24 @@ def read_variables(model: nn.Module, roots: Iterable[Any], counters: Mapping[str
                 plain = value.tolist() if is_small else value
                 variables[id(place.holder), key] = Variable(word, name, plain, id(place.holder) in layers)
     return variables
+
+
+def _describe_structure(layer: nn.Module) -> dict[Any, Variable]:
+    """Return a layer's hooks and sublayers as variables."""
+    owner = type(layer).__name__
+    variables: dict[Any, Variable] = {}
+    for table in HOOK_TABLES:
+        hooks = _identify_hooks(getattr(layer, table))
+        variables[id(layer), table] = Variable(table, f"the {_name_table(table)} of {owner}", hooks, True)
+    for name, sublayer in layer._modules.items():
+        variables[id(layer), name] = Variable(name, f"the layer {name} of {owner}", id(sublayer), True)
+    return variables
+
+
+def _name_table(table: str) -> str:
+    return table.replace("_", " ").strip()
+
+
+def _identify_hooks(hooks: Mapping[int, Any]) -> list[int]:
+    """Return the handles of some hooks, without those that Solvent adds for the dry run."""
+    return [handle for handle, hook in hooks.items() if not str(getattr(hook, "__module__", "")).startswith("solvent.")]
