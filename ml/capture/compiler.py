@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import cast
 
 import numpy as np
+import torch
 
 from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.batches.fixed_shape import describe_batches
@@ -108,6 +109,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             stack.enter_context(on_cpu(trainer.model, trainer.loss))
         seen = stack.enter_context(disabling_wrappers())
         stack.enter_context(using_idle_cores())
+        stack.enter_context(torch.enable_grad())  # as Lightning's `fit` does, whatever the script has set
         objects = trainer.parts if isinstance(trainer, CustomStep) else (trainer.model, trainer.optimizer)
         has_weights = stack.enter_context(as_float32(objects, seen))
         capture = _Capture(config, batch_size, evaluation_batch if has_weights else NO_EVALUATION, has_weights)

@@ -330,3 +330,13 @@ def test_lightning_trains_with_a_gradient_scaler() -> None:
     objects = build_lightning({}, gradient_clip_val=0.5, plugins=[precision])
     tiny.train_locally(*objects)
     torch.testing.assert_close(objects[1].value, expected[1].value)
+
+
+def test_a_script_that_has_turned_gradients_off_trains_as_it_does_in_lightning() -> None:
+    def train_value(train: Any) -> float:
+        trainer, module, loader = build_lightning({}, enable_checkpointing=False)
+        with torch.no_grad():
+            train(trainer, module, loader)
+        return float(module.value.item())
+
+    assert train_value(tiny.train_locally) == pytest.approx(train_value(train_in_library))

@@ -329,7 +329,7 @@ class LibraryLoop(ABC):
         self._guard = Guard(self.model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
         self._has_batch_losses = True
-        with on_cpu(self.model):
+        with on_cpu(self.model), torch.enable_grad():
             recording = self._record()
             if self.checkpoint is None:  # a checkpoint sets the options itself
                 validate_restored_options(self.optimizer, self._observed.options, recording)
@@ -381,7 +381,7 @@ class LibraryLoop(ABC):
             observed.clip_norms.add(observed.clip_norm)
             observed.clip_norm = None
 
-        with Recorder() as recorder, self._observing(), torch.enable_grad(), self._noting_clipping():
+        with Recorder() as recorder, self._observing(), self._noting_clipping():
             with guard.watching_dry_run(lambda: self._list_stops(self._updates)):
                 self._run(step, end_update)
             return recorder.finish(self.run_own)
@@ -398,8 +398,7 @@ class LibraryLoop(ABC):
                 self._stop()
             return self._as_loss(1.0)
 
-        with torch.enable_grad():
-            self._run(step, lambda: None)
+        self._run(step, lambda: None)
         return not differences
 
     def _as_loss(self, value: float) -> Tensor:
