@@ -65,7 +65,9 @@ def keeping_whole_stacks() -> Iterator[None]:
 
 def locate_error(error: BaseException, model: nn.Module) -> str:
     """Locate an error in the model: the user's innermost line, or else the innermost layer that was running."""
-    lines, layer, names = [], "", {id(module): name for name, module in model.named_modules() if name}
+    lines = []
+    layer = ""
+    names = {id(module): name for name, module in model.named_modules() if name or not module._modules}
     traceback = error.__traceback__
     while traceback is not None:
         path, runner = traceback.tb_frame.f_code.co_filename, traceback.tb_frame.f_locals.get("self")
@@ -98,6 +100,8 @@ def _defined_in(layer: nn.Module, path: str) -> bool:
 
 
 def _describe(name: str, layer: nn.Module) -> str:
+    if not name:
+        return f"the model ({type(layer).__name__})"
     what = f"layer {name} ({type(layer).__name__})"
     return f"{BIRTHPLACES[layer]}, {what}" if layer in BIRTHPLACES else what
 

@@ -236,6 +236,14 @@ def test_a_layer_that_runs_without_a_line_of_the_users_is_told_with_the_line_tha
     assert refusal.value.source.endswith(f"test_task.py:{line}, layer 1 (RReLU)")
 
 
+def test_an_error_in_a_model_that_is_one_layer_names_that_layer() -> None:
+    model = nn.Linear(11, 3)  # the samples have 12 features
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+    with pytest.raises(UnsupportedOperator) as refusal:
+        capture_task(model, nn.CrossEntropyLoss(), optimizer, FIELDS, batch_size=4, steps=1)
+    assert refusal.value.source == "the model (Linear)"
+
+
 def test_optimizers_without_a_definition_are_refused() -> None:
     model = perceptron()
     for optimizer, word in (
