@@ -162,3 +162,14 @@ def test_a_refusal_names_a_new_hook_or_layer(change: Callable[[Any], Any], named
         trainer, module, loader = build_lightning({"training_step": training_step}, callbacks=callbacks)
         module.activation = nn.ReLU()
         assert_is_refused((trainer, module, loader), named, [4])
+
+
+# -- The end of an epoch ----------------------------------------------------------------------------------------------
+
+
+def test_the_refusal_of_another_batch_mentions_an_epoch_that_ends_early() -> None:
+    def end_epoch(_: Any, __: Any, state: Any, control: Any, **___: Any) -> None:
+        control.should_epoch_stop = state.global_step == 2
+
+    trainer = build_transformers(callbacks=[make_callback(TrainerCallback, on_step_end=end_epoch)])
+    assert_is_refused([trainer], "in update 3 .* ends an epoch early", [6])

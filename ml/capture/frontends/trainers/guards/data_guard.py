@@ -55,7 +55,8 @@ def validate_batch(
     if name:
         raise UnsupportedTrainer(
             f"the field {name} in update {update} is not the recorded one: a callback or the evaluation changes the "
-            f"dataset, the collator or the sampler, or they draw random numbers without a seed. {IN_ADVANCE}"
+            "batch, the dataset, the collator or the sampler, or ends an epoch early; or the data draw random numbers "
+            f"without a seed. {IN_ADVANCE}"
         )
 
 
