@@ -24,6 +24,8 @@ TRAINING_FUNCTIONS = ("_loss_function", "_gradient_checkpointing_func")
 """The functions that a user may give a Transformers model, and that its outputs do not depend on."""
 TRAINING_ONLY = re.compile(r"_.*|training|gradient_checkpointing|.*drop(out|_?path|_prob|_rate).*|layerdrop")
 """The attributes that are private, or that evaluation does not read."""
+ADAPTER_SWITCH = "_disable_adapters"
+"""A private attribute that PEFT's public ``enable_adapters`` sets, and that is not saved."""
 STALE_COPIES = ("name_or_path", "padding_idx", "vocab_size", "num_labels", "loss_type", "is_gradient_checkpointing")
 """What a Transformers model copies from its configuration when it is built, and does not use for its outputs."""
 OPTIONS_OF_USE = re.compile(r"trust_remote_code|backend|module_kwargs|unpad_inputs|track_media_counts|.*name_or_path")
@@ -53,6 +55,19 @@ def compare_layers(model: nn.Module, loaded: nn.Module) -> Iterator[str]:
     for name, layer in layers.items():
         if name in loaded_layers:
             yield from _compare_layer(name or type(model).__name__, layer, loaded_layers[name])
+    yield from _compare_shared_configurations(layers, loaded_layers)
+
+
+def _compare_shared_configurations(layers: dict[str, nn.Module], loaded_layers: dict[str, nn.Module]) -> Iterator[str]:
+    """Yield the layers that have a configuration of their own, and load with an outer layer's. Only that is saved."""
+    outermost: dict[int, Any] = {}  # by the id of the loaded configuration
+    for name, loaded in loaded_layers.items():
+        configuration = vars(layers[name]).get("config") if name in layers else None
+        if configuration is None or "config" not in vars(loaded):
+            continue
+        outer = outermost.setdefault(id(loaded.config), configuration)
+        if configuration is not outer and configuration != outer:
+            yield f"{name} has another configuration than the one that is saved"
 
 
 def _list_layers(module: nn.Module, name: str = "") -> Iterator[tuple[str, nn.Module]]:
@@ -112,6 +127,8 @@ def _is_setting(value: Any) -> bool:
 
 def _is_read(layer: nn.Module, key: str) -> bool:
     """Return whether an attribute may change a layer's outputs in evaluation mode."""
+    if key == ADAPTER_SWITCH:
+        return True
     if TRAINING_ONLY.fullmatch(key) or OPTIONS_OF_USE.fullmatch(key):
         return False
     is_container = isinstance(layer, nn.Embedding) or hasattr(type(layer), "config_class")

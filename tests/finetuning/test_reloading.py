@@ -99,6 +99,12 @@ def name_other_base() -> Any:
     return model
 
 
+def disable_one_adapter() -> Any:
+    model = adapt(load_llama())
+    model.base_model.model.model.layers[0].self_attn.q_proj.enable_adapters(False)
+    return model
+
+
 def check(model: Any, tokenizer: Any = None) -> str:
     generator_state = torch.get_rng_state()
     model_format, warning = check_reloading(model, tokenizer, fix(model, tokenizer, "files"), Path("files"))
@@ -143,6 +149,8 @@ DIFFERENT: dict[str, Callable[[], Any]] = {
     "pad_token_id=2": lambda: adapt(load_classifier(tiny.build_llama(), pad_token_id=2), task_type="SEQ_CLS"),
     "q_proj.base_layer.weight": lambda: adapt(adapt(load_llama(), init_lora_weights=False).merge_and_unload()),
     "has no base_model.model.model.norm.weight": name_other_base,
+    "_disable_adapters is True": disable_one_adapter,
+    "model has another configuration": lambda: assign(load_llama(), "model.config", transformers.LlamaConfig()),
     "negative_slope": lambda: load_encoder(nn.LeakyReLU(0.5)),
 }
 
