@@ -93,6 +93,7 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
         else "signed by its one author"
     )
     yield f"Block {chain.number:,} of the chain {quote(chain.id)} shows that settlement, and was {signed}."
+    yield f"Account {to_ss58(last.task.submitter)} submitted that task."
     if len(lineage) == 1:
         yield from _describe_task(last)
     else:
@@ -258,6 +259,12 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
         yield "This is a development chain. One party controls it, so it proves nothing about independence."
     if weights.model_format.has_configuration and not weights.model_format.preprocessing_files:
         yield NO_TOKENIZER
+    # Anybody can continue a public task, leave its weights as they are, and fix another configuration for them.
+    if foreign := [settled for settled in lineage if settled.task.submitter != certified.last.task.submitter]:
+        yield (
+            f"Other accounts than the last task's submitter submitted {which(foreign)}. They do not vouch for this "
+            "folder's weights, configuration or tokenizer."
+        )
     if unaudited := [settled for settled in lineage if not settled.is_audited]:
         yield f"No verifier audited {which(unaudited)}."
     if unknown := [task for task in lineage if task.is_audited and task.drawn is None]:

@@ -24,6 +24,7 @@ from solvent.formats.model_format import ADAPTER_FILE, ModelFormat, digest_names
 from solvent.ml.certificates import formats
 from solvent.ml.training.bundle import COMPANIONS, FEATURES_FIELD, FORMAT_FILE
 from solvent.runtime import codec
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.proofs import Origin
 from tests.solvent.certificates.chains import PLAN, SOLVER, VERIFIER, forge_certificate, read_evidence, rewrite_digests
 from tests.solvent.certificates.conftest import Settled
@@ -266,6 +267,20 @@ def test_files_that_another_programs_task_fixed_are_an_assumption(complete: Sett
 
     assert KEPT_FORMAT not in list_assumed(base.spec.program)
     assert KEPT_FORMAT in list_assumed(bytes(32))
+
+
+def test_the_submitter_is_named_and_a_strangers_continuation_is_warned_of(complete: Settled) -> None:
+    verified = verify_folder(complete.original, complete.site.genesis)
+    base = verified.certified.last
+    assert f"Account {to_ss58(base.task.submitter)} submitted that task." in verified.findings.established
+
+    def list_warnings(submitter: bytes) -> str:
+        task = codec.replace(base.task, submitter=submitter, spec=codec.replace(base.spec, base=base.id))
+        lineage = {bytes(32): replace(base, id=bytes(32), task=task), base.id: base}
+        return " ".join(describe_training(replace(verified.certified, lineage=lineage), verified.weights).warnings)
+
+    assert "Other accounts" not in list_warnings(base.task.submitter)
+    assert "Other accounts than the last task's submitter submitted 1 of the 2 tasks" in list_warnings(bytes(32))
 
 
 def test_doubtful_settings_stay_unconfirmed_whichever_files_are_there(dev: Settled, tmp_path: Path) -> None:
