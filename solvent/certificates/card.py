@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 from solvent.certificates.evidence import show_hash
-from solvent.certificates.findings import Findings
+from solvent.certificates.findings import Findings, show_some
 from solvent.certificates.records import Certified
-from solvent.formats.model_format import ADAPTER_FILE, MODEL_FILE
+from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
 
 INTRODUCTION = """\
 # Model of Solvent task {short}
@@ -49,6 +49,7 @@ class CardDetails:
 
     :ivar files: The paths of the folder's files, which show the library that loads it.
     :ivar missing: The paths of the files that the task fixed, and that the folder lacks.
+    :ivar unfixed: The paths of the files that the model needs, and that its task could not fix.
     :ivar base_model: The hub repository of the base model; empty if it is unknown.
     :ivar hyperparameters: The submitter's statement, by title.
     :ivar final_loss: The last training loss that the solver reported.
@@ -59,6 +60,7 @@ class CardDetails:
     base_model: str = ""
     hyperparameters: Mapping[str, str] = field(default_factory=dict)
     final_loss: float | None = None
+    unfixed: Collection[str] = ()
 
 
 def render_card(
@@ -69,8 +71,9 @@ def render_card(
     base_model = details.base_model if REPOSITORY.fullmatch(details.base_model) else ""
     stated = {"Base model": base_model, **details.hyperparameters} if base_model else details.hyperparameters
     missing = [describe_missing(details.missing)] if details.missing else []
+    unfixed = [describe_unfixed(details.unfixed)] if details.unfixed else []
     sections: dict[str, Iterable[str]] = {
-        "Not confirmed": [*map(escape_markdown, missing), *map(_show_finding, findings.unconfirmed)],
+        "Not confirmed": [*map(escape_markdown, missing), *map(_show_finding, [*unfixed, *findings.unconfirmed])],
         "Warnings": map(_show_finding, findings.warnings),
         "Training, as the chain records it": _describe_steps(certified),
         "Training, as the submitter states it": (escape_markdown(f"{title}: {stated[title]}") for title in stated),
@@ -95,6 +98,16 @@ def describe_missing(paths: Iterable[str]) -> str:
     return (
         f"The folder lacks {', '.join(sorted(paths))}, which the task fixed and no node serves. The model is unusable "
         "without these files: ask the submitter for them."
+    )
+
+
+def describe_unfixed(paths: Collection[str]) -> str:
+    """Say that a model needs files which its task could not fix."""
+    if ALTERED_MODEL in paths:
+        return "The library loads this folder as another model: ask the submitter for the code that changed the model."
+    return (
+        f"The model needs {show_some(sorted(paths))}, which the task could not fix. It is unusable without these "
+        "files, and only the submitter has them."
     )
 
 

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import math
+import os
 import struct
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 
-from solvent.certificates.card import CardDetails, describe_missing, find_base_model, render_card
+from solvent.certificates.card import CardDetails, describe_missing, describe_unfixed, find_base_model, render_card
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.evidence import Evidence
 from solvent.certificates.findings import describe_training
@@ -25,7 +27,7 @@ from solvent.certificates.weights import (
     verify_weights,
 )
 from solvent.client import Client
-from solvent.formats.model_format import CONFIG_FILES, MODEL_CONFIG, ModelFormat, read_format
+from solvent.formats.model_format import CONFIG_FILES, MODEL_CONFIG, PLAIN, ModelFormat, read_format
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import COMPANIONS, Bundle, hash_weights
@@ -92,6 +94,7 @@ def write_model_folder(
         details = CardDetails(
             files=files.keys(),
             missing=model_format.companions.keys() - covered.keys(),
+            unfixed={*model_format.unfixed} - files.keys(),
             base_model=_name_base_model(certified, model_format, bundle),
             hyperparameters=bundle.hyperparameters if bundle and _is_bundle_of(certified, bundle, state) else {},
             final_loss=_read_final_loss(client, certified),
@@ -124,16 +127,19 @@ def explain_unfixed_files(folder: Path) -> str:
     result = EarlierResult.read(folder)
     if result is None or result.evidence is None:
         return ""
+    certified = verify_evidence(result.evidence)
+    roots = (task.spec.init_program for task in certified.lineage.values())
+    inits = [certified.programs.get(root, b"") for root in roots if root]
+    nearest_format = next(filter(None, map(read_format, takewhile(bool, inits))), PLAIN)  # a merge has none
+    if lacking := [path for path in nearest_format.unfixed if not os.path.lexists(folder / path)]:
+        return describe_unfixed(lacking)
     if any(path in result.digests or (folder / path).exists() for path in PREPROCESSING_FILES):
         return ""
     if any((folder / path).exists() for path in CONFIG_FILES):
         return NO_TOKENIZER
-    certified = verify_evidence(result.evidence)
-    roots = (task.spec.init_program for task in certified.lineage.values())
-    init = certified.programs.get(next(filter(None, roots), b""))
-    if init is None:
+    if not inits[0]:
         return f"The chain has pruned the task's programs. {ONLY_AT_SUBMITTER}"
-    if certified.last.is_private and read_format(init) is not None:
+    if certified.last.is_private and read_format(inits[0]) is not None:
         return f"The task is private. {ONLY_AT_SUBMITTER}"
     return ""
 

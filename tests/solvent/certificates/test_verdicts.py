@@ -20,9 +20,10 @@ from solvent.certificates.records import Certified
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
 from solvent.certificates.weights import Leaf
 from solvent.cli.verify import command
-from solvent.formats.model_format import ADAPTER_FILE, ModelFormat, digest_names
+from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, ModelFormat, digest_names
 from solvent.ml.certificates import formats
 from solvent.ml.training.bundle import COMPANIONS, FEATURES_FIELD, FORMAT_FILE
+from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.runtime import codec
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.proofs import Origin
@@ -281,6 +282,18 @@ def test_the_submitter_is_named_and_a_strangers_continuation_is_warned_of(comple
 
     assert "Other accounts" not in list_warnings(base.task.submitter)
     assert "Other accounts than the last task's submitter submitted 1 of the 2 tasks" in list_warnings(bytes(32))
+
+
+@pytest.mark.parametrize(
+    ("salt", "unfixed", "words"), [(61, "Mine.py", "needs `Mine.py`"), (62, ALTERED_MODEL, "as another model")]
+)
+def test_whoever_fetches_a_folder_is_told_what_the_task_could_not_fix(
+    dev: Settled, tmp_path: Path, salt: int, unfixed: str, words: str
+) -> None:
+    stated = ModelFormat(FORMAT.model, files=configure(), unfixed=[unfixed])
+    folder = dev.site.certify(dev.site.settle_with(stated, PLAN._replace(salt=salt)), tmp_path / "model", False)
+    assert words in explain_unfixed_files(folder)
+    assert words in (folder / CARD_FILE).read_text().partition("## Not confirmed")[2]
 
 
 def test_doubtful_settings_stay_unconfirmed_whichever_files_are_there(dev: Settled, tmp_path: Path) -> None:
