@@ -20,7 +20,7 @@ def play(plan: Plan, loss: Callable[[Job], float]) -> list[dict[str, int]]:
     while jobs := plan.next(dict.fromkeys(plan.variants, range(100)), done):
         tasks = {job.key: Finished(job, b"", job.until, score=Score(None, loss(job))) for job in jobs}
         done.append(Round(tasks, Round(tasks).ranking[0].score))
-    return [{key: one.step for key, one in past.tasks.items()} for past in done]
+    return [{key: finished.step for key, finished in past.tasks.items()} for past in done]
 
 
 @pytest.mark.parametrize(

@@ -66,7 +66,8 @@ def compiled(tmp_path_factory: pytest.TempPathFactory) -> Compile:
     (cache / "model.py").write_text(SOURCE)
 
     def compile_for(folder: Path, count: int, overrides: Sequence[str]) -> Bundle:
-        if not (kept := cache / f"{count}{overrides}").exists():
+        kept = cache / f"{count}{overrides}"
+        if not kept.exists():
             capture(cache / "model.py", kept, shards=count, figures=overrides)
         return Bundle.open(shutil.copytree(kept, folder))
 
@@ -106,8 +107,10 @@ def count_gone(client: Any) -> int:
 def describe_outcome(client: Any, run: Run) -> tuple[Any, ...]:
     """The bits of the final state, the number of calls paid for, and the tasks with the size of their lineage."""
     state = {name: array.tobytes() for name, array in run.result().state.items()}
-    found = [(task.status, len(client.read(proofs.ORIGINS, name) or ())) for name, task in client.items(tasks.TASKS)]
-    return state, client.read(system.NONCES, account(SUBMITTER)), sorted(found)
+    endings = [
+        (task.status, len(client.read(proofs.ORIGINS, task_id) or ())) for task_id, task in client.items(tasks.TASKS)
+    ]
+    return state, client.read(system.NONCES, account(SUBMITTER)), sorted(endings)
 
 
 class Killed(BaseException):
@@ -118,14 +121,16 @@ class Killed(BaseException):
 def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_model(
     name: str, has_holders: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    calm = open_market(tmp_path / "calm", has_holders)
-    expected = describe_outcome(calm, start(calm, compiled, PLANS[name]))
+    undisturbed = open_market(tmp_path / "undisturbed", has_holders)
+    expected = describe_outcome(undisturbed, start(undisturbed, compiled, PLANS[name]))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "other home"))
-    client, deaths = open_market(tmp_path / "killed", has_holders), set[tuple[str, bytes]]()
+    client = open_market(tmp_path / "killed", has_holders)
+    deaths: set[tuple[str, bytes]] = set()
 
     def dying(kind: str, act: Callable[..., Any], describe: Callable[..., bytes]) -> Callable[..., Any]:
         def act_and_die(*arguments: Any, **options: Any) -> Any:
-            result, point = act(*arguments, **options), (kind, describe(*arguments))
+            result = act(*arguments, **options)
+            point = (kind, describe(*arguments))
             if point not in deaths:
                 deaths.add(point)
                 raise Killed
@@ -149,7 +154,8 @@ def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_
 
 
 def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile, tmp_path: Path) -> None:
-    client, queued = open_market(tmp_path), list[Any]()
+    client = open_market(tmp_path)
+    queued: list[Any] = []
 
     def queue(*call: Any, anchor: None) -> None:
         queued.append(call)
@@ -180,14 +186,16 @@ def test_a_run_waits_out_what_is_in_the_way_and_says_so(
     method: str, trouble: Any, line: str, compiled: Compile, tmp_path: Path
 ) -> None:
     client = open_market(tmp_path)
-    run, usual, troubles = start(client, compiled, Parts(8)), getattr(client, method), [trouble] * 2
+    run = start(client, compiled, Parts(8))
+    original = getattr(client, method)
+    troubles = [trouble] * 2
 
     def troubled(*arguments: Any, **options: Any) -> Any:
         if troubles and isinstance(trouble, Failure):
             return troubles.pop()
         if troubles:
             raise troubles.pop()
-        return usual(*arguments, **options)
+        return original(*arguments, **options)
 
     setattr(client, method, troubled)
     events = list(run)
@@ -200,7 +208,8 @@ def test_a_run_demands_a_withheld_model_if_its_budget_allows(
     spare: int, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = open_market(tmp_path, has_validator=True)
-    run, get_blob = start(client, compiled, Single()), client.get_blob
+    run = start(client, compiled, Single())
+    get_blob = client.get_blob
     (task,) = run.submit_round()
     with run.editing() as journal:
         journal.limit = journal.entries[0].escrow + journal.fees + spare
@@ -212,28 +221,28 @@ def test_a_run_demands_a_withheld_model_if_its_budget_allows(
 
     client.get_blob = hide_manifest
     monkeypatch.setattr(collector, "DOWNLOAD_POLLS", 2)
-    said = list[str]()
+    notices = list[str]()
     with nullcontext() if spare else pytest.raises(PartFailed, match="cannot be fetched"):
-        said.extend(str(event) for event in run if isinstance(event, Waiting))
+        notices.extend(str(event) for event in run if isinstance(event, Waiting))
     if spare:
-        assert said[1].startswith("Demanded the model of digits on chain.")
+        assert notices[1].startswith("Demanded the model of digits on chain.")
         assert compute_state_root(run.result().state) == client.read(tasks.TASKS, task).final_root
     else:
-        assert said[1].startswith("Cannot demand the model of digits: the next call to the chain may cost")
+        assert notices[1].startswith("Cannot demand the model of digits: the next call to the chain may cost")
     assert count_gone(client) <= run.journal.limit
 
 
 def test_a_window_for_a_replay_outlasts_a_slow_training_and_is_in_the_quote(compiled: Compile, tmp_path: Path) -> None:
     client = open_market(tmp_path)
-    usual, patient, brief = (
+    default, patient, brief = (
         Run.create(seed(SUBMITTER), client, compiled, Single(), replace(SEEDED, challenge_blocks=blocks), "digits")
         for blocks in (None, "replay", 1)
     )
-    assert brief.quote.total == usual.quote.total < patient.quote.total
+    assert brief.quote.total == default.quote.total < patient.quote.total
     patient.start(patient.quote.total)
     priced = client.read(tasks.TASKS, patient.submit_round()[0]).estimate
     assert priced == patient.quote.rounds[0][0].offer.estimate
-    assert priced.challenge_blocks > priced.training_blocks + usual.quote.rounds[0][0].offer.estimate.challenge_blocks
+    assert priced.challenge_blocks > priced.training_blocks + default.quote.rounds[0][0].offer.estimate.challenge_blocks
     with pytest.raises(InvalidRequest, match="1 or more, or 'replay'"):
         replace(SEEDED, challenge_blocks="soon")
 
@@ -241,7 +250,8 @@ def test_a_window_for_a_replay_outlasts_a_slow_training_and_is_in_the_quote(comp
 def test_a_shard_that_cannot_be_fetched_is_replaced(
     compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client, fetch = open_market(tmp_path, has_validator=True), shards.fetch_end
+    client = open_market(tmp_path, has_validator=True)
+    fetch = shards.fetch_end
     run = start(client, compiled, Shards(2, 1, "mean"))
     run.set_budget(100)
     withheld = run.submit_round()[0]
@@ -256,7 +266,7 @@ def test_a_shard_that_cannot_be_fetched_is_replaced(
     (replaced,) = [str(event) for event in run if isinstance(event, TaskReplaced)]
     assert replaced == "digits.1.1 has a state that cannot be fetched; replacing it."
     origins = client.read(proofs.ORIGINS, run.result().name)
-    assert (len(origins), withheld in [one.base for one in origins]) == (2, False)
+    assert (len(origins), withheld in [origin.base for origin in origins]) == (2, False)
 
 
 @pytest.mark.parametrize(("name", "has_holders"), [("shards", False), ("shards", True), ("sweep", False)])
@@ -265,7 +275,8 @@ def test_no_more_leaves_the_submitter_than_the_budget(
 ) -> None:
     client = open_market(tmp_path, has_holders)
     run = Run.create(seed(SUBMITTER), client, compiled, PLANS[name], SEEDED)
-    run.start(escrows := sum(one.offer.estimate.escrow for one in run.quote.rounds[0]))
+    escrows = sum(price.offer.estimate.escrow for price in run.quote.rounds[0])
+    run.start(escrows)
     with pytest.raises(BudgetExceeded, match="the next task may cost"):
         run.result()
     assert len(run.journal.entries) < len(run.quote.rounds[0]), "the escrows alone would have fitted"
@@ -279,7 +290,8 @@ def test_no_more_leaves_the_submitter_than_the_budget(
 
 
 def test_submit_returns_a_run_that_opens_by_its_name(compiled: Compile, tmp_path: Path) -> None:
-    client, bundle = open_market(tmp_path), compiled(tmp_path / "digits", 1, ())
+    client = open_market(tmp_path)
+    bundle = compiled(tmp_path / "digits", 1, ())
     where: dict[str, Any] = {"account": SUBMITTER, "node": client}
     with pytest.raises(BudgetExceeded, match=r"more than `budget` 0\.001 SOLV"):
         solvent.submit(bundle.folder, budget="0.001 SOLV", **where)
@@ -295,15 +307,16 @@ def test_submit_returns_a_run_that_opens_by_its_name(compiled: Compile, tmp_path
     with pytest.raises(RunBusy):
         first.result()
     events = list(events)
-    assert [type(one) for one in events if not isinstance(one, TaskProgress)] == [RoundFinished, RunFinished]
-    assert any(re.search(r"challenge window .*, up to \d+:\d\d left", str(one)) for one in events)
+    assert [type(event) for event in events if not isinstance(event, TaskProgress)] == [RoundFinished, RunFinished]
+    assert any(re.search(r"challenge window .*, up to \d+:\d\d left", str(event)) for event in events)
     first.result().save(tmp_path / "model.safetensors")
     assert (find_task("digits", client), len(client.items(tasks.TASKS))) == (first.result().name, 1)
     assert solvent.submit(bundle.folder, budget=50, **where).name == "digits-2"
 
 
 def test_live_objects_are_trained_in_shards(tmp_path: Path) -> None:
-    x, model = torch.arange(96.0).reshape(32, 3) / 96, torch.nn.Linear(3, 2)
+    x = torch.arange(96.0).reshape(32, 3) / 96
+    model = torch.nn.Linear(3, 2)
     parts = model, torch.nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1)
     config = from_objects(*parts, (x, (x[:, 0] > 0.5).long()), steps=4, batch_size=8)
     where: dict[str, Any] = {"budget": 50, "request": SEEDED, "account": SUBMITTER, "node": open_market(tmp_path)}
@@ -314,7 +327,8 @@ def test_live_objects_are_trained_in_shards(tmp_path: Path) -> None:
 
 
 def test_wrong_arguments_are_named_before_anything_is_compiled(tmp_path: Path) -> None:
-    client, accuracy = open_market(tmp_path), cast(Any, 0.9)
+    client = open_market(tmp_path)
+    accuracy = cast(Any, 0.9)
     for plan in (cast(Any, Single), Parts(8, until=accuracy)):
         with pytest.raises(InvalidRequest, match="`plan` is"):
             solvent.submit("missing.py", budget=1, plan=plan, account=SUBMITTER, node=client)
@@ -425,7 +439,8 @@ def test_the_plan_in_contributing_runs_and_resumes(
     guide = (Path(__file__).parents[3] / "CONTRIBUTING.md").read_text("utf-8")
     source = guide.split("## Adding a plan")[1].split("```python\n")[1].split("```")[0]
     assert len(source.splitlines()) < 100
-    monkeypatch.setitem(sys.modules, "plateau", module := ModuleType("plateau"))
+    module = ModuleType("plateau")
+    monkeypatch.setitem(sys.modules, "plateau", module)
     exec(source, vars(module))
     client = open_market(tmp_path)
     run = start(client, compiled, module.Plateau(steps=4, gain=2.0))

@@ -36,7 +36,7 @@ from tests.support.web import serve_files, serving
 ROOT = Path(__file__).resolve().parents[4]
 GUIDE = ROOT / "docs" / "first-task.md"
 SECTIONS = GUIDE.read_text("utf-8").split("## From Python")[1] + GUIDE.with_name("continuing.md").read_text("utf-8")
-PROGRAMS = [one for one in re.findall(r"```python\n(.*?)```", SECTIONS, flags=re.DOTALL) if "Submitter(" in one]
+PROGRAMS = [code for code in re.findall(r"```python\n(.*?)```", SECTIONS, flags=re.DOTALL) if "Submitter(" in code]
 SOURCE = """
 import numpy as np
 from torch import nn, optim
@@ -78,7 +78,7 @@ def test_a_model_comes_back_into_the_module_that_it_was_made_of(
         me.submit(bundle, max_fee=1)
     assert me.tasks() == []
     task = me.submit(bundle, Request(audits=2), max_fee=fee)
-    assert [one.name for one in me.tasks()] == [task.name]
+    assert [own.name for own in me.tasks()] == [task.name]
     stages = [str(snapshot) for snapshot in task.follow()]
     assert stages[-1].startswith("settled")
     trained = task.result()
@@ -101,8 +101,8 @@ def test_a_task_goes_on_from_another_one(me: Submitter, bundle: Bundle) -> None:
     assert rest.model()["1.num_batches_tracked"] == 60
     tuned = me.submit(bundle, Request(start=Start(fine_tunes=first.name, until=1)))
     assert tuned.look().task.spec.base == first.name
-    found = tuned.result().state
-    assert np.abs(found["model.0.weight"] - begun["model.0.weight"]).max() < 0.06, "one step of Adam away"
+    tuned_state = tuned.result().state
+    assert np.abs(tuned_state["model.0.weight"] - begun["model.0.weight"]).max() < 0.06, "one step of Adam away"
 
 
 @pytest.mark.story
@@ -114,7 +114,9 @@ def test_a_training_in_parts_lasts_as_long_as_its_submitter_wants_more(me: Submi
     parts = list(me.train(bundle, Rule(accuracy=0.8), Request(start=Start(continues=part.task.name)), part=25))
     assert parts[0].task == part.task, "it is taken up where it was left, and not paid for again"
     assert parts[-1].score.accuracy is not None
-    assert [one.score.accuracy >= 0.8 for one in parts if one.score.accuracy is not None].index(True) == len(parts) - 1
+    assert [part.score.accuracy >= 0.8 for part in parts if part.score.accuracy is not None].index(True) == len(
+        parts
+    ) - 1
     assert len(me.tasks()) == known + len(parts)
     assert parts[-1].paid >= parts[0].paid == part.paid > 0
 
@@ -125,9 +127,9 @@ def test_a_program_of_the_guide_runs_as_it_is_written(
     url: str, program: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(ROOT)
-    usual = 'Submitter("//Submitter")'
-    assert usual in program
-    exec(compile(program.replace(usual, f'Submitter("//Submitter", "{url}")'), str(GUIDE), "exec"), {})
+    default_call = 'Submitter("//Submitter")'
+    assert default_call in program
+    exec(compile(program.replace(default_call, f'Submitter("//Submitter", "{url}")'), str(GUIDE), "exec"), {})
     assert float(re.findall(r"test accuracy ([\d.]+)%", capsys.readouterr().out)[-1]) > 80
 
 
@@ -199,12 +201,14 @@ def test_a_compiled_folder_behind_a_url_is_submitted_and_nothing_uploaded(
             hosting = Hosting(reach=Reach(allowed=(site.url,)))
             task = me.submit(f"{site.url}task/", Request(hosting=hosting))
         located = client.read(tasks.LOCATIONS, task.name)
-        assert [one.url for one in located] == [f"{site.url}task/{name}" for name in (DATA_FILE, SCALARS_FILE)]
-        assert [node.blobs.size(one.root) for one in located] == [None, None]
+        assert [location.url for location in located] == [
+            f"{site.url}task/{name}" for name in (DATA_FILE, SCALARS_FILE)
+        ]
+        assert [node.blobs.size(location.root) for location in located] == [None, None]
 
 
 @pytest.mark.parametrize(
-    ("kind", "said", "words"),
+    ("kind", "arguments", "words"),
     [
         (Request, {"mode": "tolerent"}, "`mode` is 'tolerent'; it must be exact or tolerant"),
         (Request, {"precision": "bf16"}, "need `mode=tolerant`"),
@@ -214,6 +218,6 @@ def test_a_compiled_folder_behind_a_url_is_submitted_and_nothing_uploaded(
         (Start, {"first_step": 3}, "`first_step` needs `continues`"),
     ],
 )
-def test_a_request_that_makes_no_sense_is_refused_where_it_is_made(kind: Any, said: dict[str, Any], words: str) -> None:
+def test_an_invalid_request_is_refused_when_it_is_created(kind: Any, arguments: dict[str, Any], words: str) -> None:
     with pytest.raises(InvalidRequest, match=re.escape(words)):
-        kind(**said)
+        kind(**arguments)
