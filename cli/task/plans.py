@@ -18,7 +18,7 @@ from solvent.ml.submitter.events import RunFinished, TaskProgress
 from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
 from solvent.ml.submitter.plan import Parts, Rule, Single
 from solvent.ml.submitter.pricing.costs import maximum_cost
-from solvent.ml.submitter.pricing.detection_guarantee import describe_promises
+from solvent.ml.submitter.pricing.detection_guarantee import describe_guarantees
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
@@ -56,7 +56,7 @@ def show_quote(run: Run) -> None:
     quote = run.quote
     _print_stages(run)
     say(describe_price(quote.rounds[0][0].offer))
-    for line in describe_promises(quote.promises):
+    for line in describe_guarantees(quote.guarantees):
         say(line)
     allowlist = show_readers(run)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:

@@ -12,7 +12,7 @@ from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, stays_at_home
 from solvent.ml.submitter.inputs.start_state import drawn_anew
 from solvent.ml.submitter.pricing.costs import paid_for
-from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS, Request
 from solvent.ml.training.precision.int8_programs import uses_int8
@@ -180,7 +180,7 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str, request: Re
         if line:
             say(line)
     _print_fees(offer, is_private=bool(chosen))
-    for line in describe_promises([offer.promise]):
+    for line in describe_guarantees([offer.guarantee]):
         say(line)
     say(describe_readers(chosen, stays_at_home(offer.bundle)))
     if not offer.bundle.is_whole:
@@ -250,22 +250,22 @@ def show_maximum(most: int) -> None:
     say(f"In all it costs at most {show_amount(most, 'up')}, transaction fees included.")
 
 
-def _assurance_document(promise: Promise) -> dict[str, Any]:
-    assurance = promise.assurance
+def _assurance_document(guarantee: Guarantee) -> dict[str, Any]:
+    assurance = guarantee.assurance
     pool = None
-    if promise.pool is not None:
-        pool = render_pool(promise.pool) | {"share": promise.pool.share / PARTS}
+    if guarantee.pool is not None:
+        pool = render_pool(guarantee.pool) | {"share": guarantee.pool.share / PARTS}
     return {
         "level": assurance.level,
         "detection": assurance.detection / PARTS,
         "loss": str(assurance.loss),
         "deterred": str(assurance.deterred),
         "text": assurance.text,
-        "honest_detection": promise.honest_detection / PARTS,
+        "honest_detection": guarantee.honest_detection / PARTS,
         "pool": pool,
-        "required_stake": str(promise.requirements.pool_stake),
-        "slashable": promise.requirements.slashable,
-        "warnings": promise.warnings,
+        "required_stake": str(guarantee.requirements.pool_stake),
+        "slashable": guarantee.requirements.slashable,
+        "warnings": guarantee.warnings,
     }
 
 
@@ -306,7 +306,7 @@ def estimate_document(
         "able_verifiers": needs.verifiers,
         "audits": spec.audits,
         "verifiers": spec.verifiers,
-        "assurance": _assurance_document(offer.promise),
+        "assurance": _assurance_document(offer.guarantee),
         **_get_noted_options(offer, request),
         "int8_saving": needs.int8_saving,
         "obstacle": needs.obstacle,

@@ -60,9 +60,9 @@ from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskR
 from solvent.ml.submitter.inputs.task_files import is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.submitter.outputs.results import PROVEN, Trained
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
-from solvent.ml.submitter.pricing.detection_guarantee import Promise, log_warnings
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, log_warnings
 from solvent.ml.submitter.pricing.task_terms import with_price_limit
-from solvent.ml.submitter.pricing.worker_snapshot import take_census, write_census
+from solvent.ml.submitter.pricing.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
@@ -111,7 +111,7 @@ def submit(
     if run.quote.total > limit:
         maximum = show_amount(run.quote.total, "up")
         raise BudgetExceeded(f"it may cost {maximum}, more than `budget` {format_amount(limit)}")
-    log_warnings(run.quote.promises)
+    log_warnings(run.quote.guarantees)
 
     run.start(limit)
     run.submit_round()
@@ -409,23 +409,25 @@ class Run:
                 if task.status == tasks.TaskStatus.EXPIRED:
                     has_expired = True
             if has_expired:
-                self._price_for_current_workers(self.builder.census.may_split)
+                self._price_for_current_workers(self.builder.worker_snapshot.may_split)
         if has_expired:
-            log_new_estimate("A task has expired", patiently(self.client, self._list_promises))
+            log_new_estimate("A task has expired", patiently(self.client, self._list_guarantees))
 
     def _price_for_current_workers(self, may_split: bool = True) -> None:
         """Store today's workers with the run, so that every later round and process sizes its audits for the same."""
-        census = patiently(self.client, partial(take_census, self.client, self.journal.account, may_split))
-        write_census(census, self.folder)
-        self.builder.reprice(census)
+        worker_snapshot = patiently(
+            self.client, partial(take_worker_snapshot, self.client, self.journal.account, may_split)
+        )
+        write_worker_snapshot(worker_snapshot, self.folder)
+        self.builder.reprice(worker_snapshot)
 
-    def _list_promises(self) -> list[Promise]:
+    def _list_guarantees(self) -> list[Guarantee]:
         """Return what the tasks of the current round guarantee."""
-        promises = []
+        guarantees = []
         for job in self.plan.next(self.builder.schedules, self.journal.rounds):
             offer, _ = self.builder.price(job, self.journal.rounds)
-            promises.append(offer.promise)
-        return promises
+            guarantees.append(offer.guarantee)
+        return guarantees
 
 
 def connect(account: str | bytes | None, node: Client | str | None) -> tuple[bytes, Client]:

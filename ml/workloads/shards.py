@@ -22,7 +22,7 @@ from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end
 from solvent.ml.submitter.plan import NEVER, Finished, Job, Plan, Round, Rule, Schedules
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
-from solvent.ml.submitter.pricing.worker_snapshot import Census
+from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
@@ -118,8 +118,8 @@ class ShardBuilder(Builder):
     def _prices(self) -> dict[tuple[object, ...], tuple[Offer, int]]:
         return {}
 
-    def reprice(self, census: Census) -> None:
-        super().reprice(census)
+    def reprice(self, worker_snapshot: WorkerSnapshot) -> None:
+        super().reprice(worker_snapshot)
         self._prices.clear()
 
     def name(self, job: Job, number: int) -> str:
@@ -149,7 +149,7 @@ class ShardBuilder(Builder):
 
     def prepare(self, job: Job, done: Sequence[Round], seed: int) -> tuple[Bundle, Submission, int]:
         bundle, request = self._build(job, len(done), self._merged(job, done))
-        offer, locations, state = prepare(self.client, bundle, request, census=self.census)
+        offer, locations, state = prepare(self.client, bundle, request, worker_snapshot=self.worker_snapshot)
         if job.is_interim:
             offer = offer._replace(spec=codec.replace(offer.spec, salt=INTERIM + offer.spec.salt[len(INTERIM) :]))
         return bundle, Submission(offer, locations, state), self.course.scheme.seed(seed, len(done), _shard_of(job))
@@ -177,7 +177,7 @@ class ShardBuilder(Builder):
                     weight = CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(call.tensors)
                     traces.append((len(codec.encode(call)), weight))
             shards = 1 if self.course.scheme.is_start(len(done)) else self.course.scheme.shards
-            offer = make_offer(self.client, bundle, request, self.census)
+            offer = make_offer(self.client, bundle, request, self.worker_snapshot)
             fees = estimate_fees(self.client, request, self.bundle, init, shards, traces, offer.options)
             self._prices[kind] = offer, fees
         return self._prices[kind]

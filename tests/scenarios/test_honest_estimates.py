@@ -16,7 +16,7 @@ from solvent.bench.market.harness.tasks import Order, TaskPlan
 from solvent.client import Client
 from solvent.ml.submitter.engine.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe_guarantees
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers
@@ -55,7 +55,7 @@ def open_market(
         market.check()
 
 
-def estimate(market: PalletMarket, plan: TaskPlan, states_interval: bool = True) -> tuple[Order, Promise]:
+def estimate(market: PalletMarket, plan: TaskPlan, states_interval: bool = True) -> tuple[Order, Guarantee]:
     market.play(lambda: False, 5)  # workers register and declare their versions
     return order_as_client(market, SUBMITTER, plan, states_interval)
 
@@ -94,11 +94,11 @@ def test_an_accomplice_with_the_only_large_bond_audits_about_its_share(version: 
         before = market.wealth(CHEAT)
         paid = 0
         for salt in range(6):
-            order, promise = estimate(market, FULL._replace(salt=salt))
+            order, guarantee = estimate(market, FULL._replace(salt=salt))
             assert order.spec.verifiers == 2
-            assert promise.pool is not None
-            assert (promise.pool.verifiers, promise.pool.share, promise.warnings) == (21, PARTS, [])
-            assert 0.79 * PARTS < promise.assurance.detection < 0.8 * PARTS
+            assert guarantee.pool is not None
+            assert (guarantee.pool.verifiers, guarantee.pool.share, guarantee.warnings) == (21, PARTS, [])
+            assert 0.79 * PARTS < guarantee.assurance.detection < 0.8 * PARTS
             paid += play_attempt(market, send(market, order)).status == "settled"
         assert paid <= 1
         assert market.wealth(CHEAT) < before - 1_000 * TOKEN
@@ -111,12 +111,12 @@ def test_a_task_that_only_one_bond_can_audit_is_possible_and_promises_nothing(ve
         market.solver(SOLVER, bond=50_000 * TOKEN)
         market.verifier(ACCOMPLICE, bond=4_000 * TOKEN)
         market.verifier(CHEAT, bond=DEFAULT_BOND)
-        order, promise = estimate(market, plan)
-        text = " ".join(describe_promises([promise]))
+        order, guarantee = estimate(market, plan)
+        text = " ".join(describe_guarantees([guarantee]))
         assert "1 of 22 verifiers, with 16% of all verifier stake, could be drawn. Left out: 21 with 84% (too s" in text
         assert "Warning: Under half of all verifier stake can audit this task." in text
         assert "100%" not in text
-        assert (promise.assurance.detection, promise.assurance.deterred) == (0, 0)
+        assert (guarantee.assurance.detection, guarantee.assurance.deterred) == (0, 0)
         with pytest.raises(InvalidRequest, match=r"no stake can deter `value` 5 SOLV: verifiers with 16% of all"):
             order_as_client(market, SUBMITTER, plan._replace(deterred=5 * TOKEN))
         assert play_attempt(market, send(market, order)).status == "settled"
@@ -147,9 +147,9 @@ def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repea
     with open_market(DRAFT, VERIFIERS[:3], price=SMALL.limit) as market:
         market.solver(SOLVER)
         market.verifier(CHEAT, price=2 * SMALL.limit, bond=outside * TOKEN)
-        order, promise = estimate(market, SMALL)
-        assert promise.risk.detection == pytest.approx(detection, abs=1)
-        assert f"Below {promise.safe_stake // TOKEN:,} SOLV no figure holds." in promise.sentences[-1]
+        order, guarantee = estimate(market, SMALL)
+        assert guarantee.risk.detection == pytest.approx(detection, abs=1)
+        assert f"Below {guarantee.safe_stake // TOKEN:,} SOLV no figure holds." in guarantee.sentences[-1]
 
         # A fifth of all stake leaves the pool after the proof.
         colluding = VERIFIERS[: -(-(3_000 + outside) // 5_000)]
@@ -164,10 +164,12 @@ def test_a_value_is_deterred_for_a_solver_that_trains_nothing_and_hopes_for_its_
     plan = SMALL._replace(full_audit=True, audits=1, deterred=50 * TOKEN)
     with open_market(version, price=SMALL.limit) as market:
         market.solver(SOLVER)
-        order, promise = estimate(market, plan)
+        order, guarantee = estimate(market, plan)
         priced = market.task(send(market, order)).estimate
-        assert promise.assurance.deterred >= 50 * TOKEN
-        assert promise.assurance.deterred + priced.solver_fee <= (priced.solver_fee + priced.solver_lock // 2) * 4 // 5
+        assert guarantee.assurance.deterred >= 50 * TOKEN
+        assert (
+            guarantee.assurance.deterred + priced.solver_fee <= (priced.solver_fee + priced.solver_lock // 2) * 4 // 5
+        )
 
 
 def test_small_bonds_that_could_join_the_pool_lower_the_chance_of_its_last_share() -> None:
@@ -194,25 +196,25 @@ def test_segments_are_not_shortened_if_a_solver_has_no_room_for_more_checkpoints
 
 def test_a_sampled_audit_is_split_without_replaying_less() -> None:
     with open_market(DRAFT) as market:
-        order, promise = estimate(market, TaskPlan(fee=500 * TOKEN, audits=3))
+        order, guarantee = estimate(market, TaskPlan(fee=500 * TOKEN, audits=3))
         assert (order.spec.audits, order.spec.verifiers) == (1, 3)
-        assert promise.pool is not None
-        assert promise.pool.share == PARTS
+        assert guarantee.pool is not None
+        assert guarantee.pool.share == PARTS
 
 
 def test_an_audit_is_not_split_for_small_bonds_that_would_get_most_shares() -> None:
     with open_market(DRAFT, VERIFIERS[:4]) as market:
         market.verifier(ACCOMPLICE, bond=16_000 * TOKEN)
-        order, promise = estimate(market, FULL)
-        assert (order.spec.verifiers, promise.assurance.detection) == (1, 0.75 * PARTS)
+        order, guarantee = estimate(market, FULL)
+        assert (order.spec.verifiers, guarantee.assurance.detection) == (1, 0.75 * PARTS)
 
 
 @pytest.mark.parametrize("has_proof", [False, True], ids=["before its solver is drawn", "after its proof"])
 def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) -> None:
     with open_market(DRAFT, price=SMALL.limit) as market:
         market.solver(SOLVER)
-        order, promise = estimate(market, SMALL)
-        assert "The task waits if this pool falls below 2,500 SOLV of stake" in promise.sentences[-1]
+        order, guarantee = estimate(market, SMALL)
+        assert "The task waits if this pool falls below 2,500 SOLV of stake" in guarantee.sentences[-1]
         if has_proof:
             market.run_to_status(send(market, order), "proved")
         market.leave(*VERIFIERS[1:5])
@@ -249,12 +251,12 @@ def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(version: int, is
         market.set_conduct(CHEAT, shares=False, filter=withhold, declares=None if is_declared else 0)
         market.solver(SOLVER, bond=DEFAULT_BOND)
         for salt in range(2):
-            order, promise = estimate(market, plan._replace(salt=salt))
+            order, guarantee = estimate(market, plan._replace(salt=salt))
             record = play_attempt(market, send(market, order))
             slashed = sum(slash.amount for slash in record.slashes if slash.account == account(CHEAT))
-            assert promise.assurance.loss > 0
+            assert guarantee.assurance.loss > 0
             if is_declared:
-                assert slashed >= promise.assurance.loss
+                assert slashed >= guarantee.assurance.loss
             else:
                 assert (record.status, record.solver, record.attempt) == ("settled", account(SOLVER), 1)
 
@@ -270,10 +272,10 @@ def test_no_chance_is_promised_for_a_state_that_is_too_large_to_be_demanded(vers
         system.PARAMETERS.put(state, replace(network, blobs=replace(network.blobs, maximum_bytes=1_000)))
         market.chain.commit(state)
 
-        order, promise = estimate(market, SMALL)
+        order, guarantee = estimate(market, SMALL)
         assert play_attempt(market, send(market, order)).status == "settled"
-        assert (promise.assurance.detection, promise.assurance.deterred) == (0, 0)
-        [warning] = promise.warnings
+        assert (guarantee.assurance.detection, guarantee.assurance.deterred) == (0, 0)
+        [warning] = guarantee.warnings
         assert "too large to be demanded" in warning
         with pytest.raises(InvalidRequest, match="no stake can deter"):
             order_as_client(market, SUBMITTER, SMALL._replace(deterred=TOKEN))
@@ -283,10 +285,10 @@ def test_no_chance_is_promised_for_a_state_that_is_too_large_to_be_demanded(vers
 def test_a_network_of_undeclared_solvers_trains_with_no_stake_promised(version: int) -> None:
     with open_market(version, VERIFIERS[:1], price=SMALL.limit) as market:
         add_undeclared(market, SOLVER)
-        order, promise = estimate(market, SMALL)
-        assert (promise.assurance.loss, promise.assurance.deterred) == (0, 0)
-        assert "a stake of" not in promise.assurance.text
-        [warning] = promise.warnings
+        order, guarantee = estimate(market, SMALL)
+        assert (guarantee.assurance.loss, guarantee.assurance.deterred) == (0, 0)
+        assert "a stake of" not in guarantee.assurance.text
+        [warning] = guarantee.warnings
         assert "keep its stake" in warning
         assert play_attempt(market, send(market, order)).status == "settled"
 

@@ -9,9 +9,9 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import Order, TaskPlan
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import build_call
-from solvent.ml.submitter.pricing.detection_guarantee import Promise
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
 from solvent.ml.submitter.pricing.offer import offer_with_options
-from solvent.ml.submitter.pricing.worker_snapshot import take_census
+from solvent.ml.submitter.pricing.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.runtime.codec import replace
@@ -21,7 +21,7 @@ from solvent.runtime.pallets import tasks
 
 def order_as_client(
     market: PalletMarket, name: str, plan: TaskPlan, states_interval: bool = True
-) -> tuple[Order, Promise]:
+) -> tuple[Order, Guarantee]:
     """Return the order that the shipped client makes of a plan, and what its estimate promises.
 
     The order may have more verifiers and a higher price limit than the plan. Unless the user ``states_interval``,
@@ -39,7 +39,9 @@ def order_as_client(
         readers=tuple(to_ss58(account(reader)) for reader in plan.readers),
     )
     bundle = _build_bundle(market, asked.spec, plain)
-    offer = offer_with_options(client, bundle, asked.spec, plan.options, request, take_census(client, account(name)))
+    offer = offer_with_options(
+        client, bundle, asked.spec, plan.options, request, take_worker_snapshot(client, account(name))
+    )
 
     spec = offer.spec
     sized = plan._replace(audits=spec.audits, verifiers=spec.verifiers, price_limit=spec.price_limit, fee=0)
@@ -53,8 +55,8 @@ def order_as_client(
         distinct = tasks.count_distinct(submission, market.rules.workers.parameters(market.state))
         submission = tasks.SubmitCounted(submission, distinct)
     options = replace(offer.options, value=plan.value)
-    call = build_call(client, spec, submission, options, offer.promise.requirements)
-    return order._replace(calls=(call, *order.calls[1:])), offer.promise
+    call = build_call(client, spec, submission, options, offer.guarantee.requirements)
+    return order._replace(calls=(call, *order.calls[1:])), offer.guarantee
 
 
 def _find_programs(order: Order) -> tasks.Submit:

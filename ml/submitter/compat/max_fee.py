@@ -36,5 +36,5 @@ def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
 def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
     """Start a run within ``max_fee`` nano-SOLV, or else within its quote. Raises `BudgetExceeded`."""
     limit, covers_fees = limit_of(run, max_fee)
-    log_warnings(run.quote.promises)
+    log_warnings(run.quote.guarantees)
     run.start(limit, covers_fees, **extras)

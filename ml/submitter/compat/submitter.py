@@ -31,7 +31,7 @@ from solvent.ml.submitter.inputs.task_files import as_compiled, kept_bundle, ope
 from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.plan import Parts, Rule, Score
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
-from solvent.ml.submitter.pricing.worker_snapshot import take_census
+from solvent.ml.submitter.pricing.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import DEFAULT_URL, SINGLE, Run
 from solvent.runtime.pallets.tasks.storage import SETTLED
@@ -166,8 +166,8 @@ class Submitter:
     def price(self, source: Source, request: Request = DEFAULT_REQUEST) -> Offer:
         """Price a task without paying; ``estimate.escrow`` is the maximum, in nano-SOLV. Raises as `submit`."""
         bundle = self.compile(source, reach=request.hosting.reach)
-        census = take_census(self.client, account_of(self.seed))
-        return make_offer(self.client, self._match_base(bundle, request), request, census)
+        worker_snapshot = take_worker_snapshot(self.client, account_of(self.seed))
+        return make_offer(self.client, self._match_base(bundle, request), request, worker_snapshot)
 
     def submit(
         self, source: Source, request: Request = DEFAULT_REQUEST, max_fee: int | None = None, name: str = ""

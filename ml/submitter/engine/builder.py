@@ -20,7 +20,7 @@ from solvent.ml.submitter.outputs.results import Base, End, fetch_end, find_end
 from solvent.ml.submitter.plan import ONLY_JOB, UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
 from solvent.ml.submitter.pricing.offer import Offer, make_offer, offer_for
 from solvent.ml.submitter.pricing.task_terms import spec_of
-from solvent.ml.submitter.pricing.worker_snapshot import Census, read_census, take_census
+from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, read_worker_snapshot, take_worker_snapshot
 from solvent.ml.submitter.request import Request
 from solvent.runtime.codec import Record
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
@@ -86,13 +86,13 @@ class Builder:
     # --- Pricing
 
     @cached_property
-    def census(self) -> Census:
+    def worker_snapshot(self) -> WorkerSnapshot:
         """The workers for whom the run was priced."""
-        return read_census(self.folder) or take_census(self.client, may_split=False)
+        return read_worker_snapshot(self.folder) or take_worker_snapshot(self.client, may_split=False)
 
-    def reprice(self, census: Census) -> None:
+    def reprice(self, worker_snapshot: WorkerSnapshot) -> None:
         """Price the tasks that are still to come for other workers."""
-        self.census = census
+        self.worker_snapshot = worker_snapshot
         self._first_offers.clear()
         self._later_offers.clear()
 
@@ -120,7 +120,7 @@ class Builder:
     def _price_first_task(self, job: Job) -> Offer:
         if job not in self._first_offers:
             request = self._build_request(job, predecessor=None)
-            self._first_offers[job] = make_offer(self.client, self.bundles[job.variant], request, self.census)
+            self._first_offers[job] = make_offer(self.client, self.bundles[job.variant], request, self.worker_snapshot)
         return self._first_offers[job]
 
     def _price_later_task(self, job: Job, first_step: int) -> Offer:
@@ -131,7 +131,7 @@ class Builder:
             part = Part(bytes(32), EMPTY_STATE_ROOT, first_step, steps, None)
             bundle = with_init(self.bundles[job.variant], b"")
             spec = spec_of(self.client, bundle, self.request, part)
-            self._later_offers[key] = offer_for(self.client, bundle, spec, self.request, self.census)
+            self._later_offers[key] = offer_for(self.client, bundle, spec, self.request, self.worker_snapshot)
         return self._later_offers[key]
 
     # --- Submitting
@@ -148,7 +148,7 @@ class Builder:
         else:
             start_state = self.read_end(predecessor).end
         request = self._build_request(job, predecessor)
-        submission = prepare(self.client, bundle, request, start_state, quoted_offer, self.census)
+        submission = prepare(self.client, bundle, request, start_state, quoted_offer, self.worker_snapshot)
         return bundle, submission, seed
 
     def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[Record]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from solvent.amounts import show_amount
 from solvent.client import Client
-from solvent.ml.submitter.pricing.worker_snapshot import build_state, take_census
+from solvent.ml.submitter.pricing.worker_snapshot import build_state, take_worker_snapshot
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallets import groups, tasks, workers
@@ -23,7 +23,7 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     requirements: tasks.Requirements | None = client.read(tasks.REQUIREMENTS, task_id)
     if requirements is None and client.read(tasks.OPTIONS, task_id) is None:
         return ""
-    state = build_state(client, take_census(client))
+    state = build_state(client, take_worker_snapshot(client))
 
     if requirements is not None and requirements.pool_stake:
         stake = _compute_pool_stake(state, task_id, task)

@@ -49,7 +49,7 @@ from solvent.ml.submitter.events import TaskSubmitted
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, kept_keys, resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import keep_bundle
 from solvent.ml.submitter.plan import Job
-from solvent.ml.submitter.pricing.detection_guarantee import Promise, describe_promises
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe_guarantees
 from solvent.ml.submitter.pricing.market import find_value
 from solvent.ml.submitter.pricing.offer import offer_as_is
 from solvent.ml.training.updates import choose_order
@@ -121,7 +121,7 @@ def _submit_task(
         context.budget,
         journal_spec,
         options,
-        offer.promise.requirements,
+        offer.guarantee.requirements,
     )
 
     # 3. Send the task's other calls. Each reads the chain first, and is skipped if an earlier attempt sent it.
@@ -182,8 +182,8 @@ def _prepare_interrupted_task(context: RunContext, job: Job, entry: Entry) -> _P
     offer = submission.offer
     if _get_audit_terms(spec) != _get_audit_terms(offer.spec):
         # The journaled spec may have another pool of verifiers than today's offer, and so another guarantee.
-        offer = offer_as_is(client, offer.bundle, spec, offer.options, builder.request, builder.census)
-        log_new_estimate("An interrupted task keeps its terms", [offer.promise])
+        offer = offer_as_is(client, offer.bundle, spec, offer.options, builder.request, builder.worker_snapshot)
+        log_new_estimate("An interrupted task keeps its terms", [offer.guarantee])
     return _PreparedTask(spec, bundle, submission._replace(offer=offer), allowlist)
 
 
@@ -244,6 +244,6 @@ def _get_audit_terms(spec: TaskSpec) -> tuple[int, int, int, int]:
     return spec.audits, spec.verifiers, spec.price_limit, spec.checkpoint_interval
 
 
-def log_new_estimate(cause: str, promises: Sequence[Promise]) -> None:
+def log_new_estimate(cause: str, guarantees: Sequence[Guarantee]) -> None:
     """Tell the user that tasks guarantee something else than the estimate said."""
-    log(" ".join([f"{cause}, so this replaces the estimate.", *describe_promises(promises)]))
+    log(" ".join([f"{cause}, so this replaces the estimate.", *describe_guarantees(guarantees)]))

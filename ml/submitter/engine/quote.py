@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from solvent.ml.submitter.plan import Job
 from solvent.ml.submitter.pricing.costs import maximum_cost
-from solvent.ml.submitter.pricing.detection_guarantee import Promise
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
 from solvent.ml.submitter.pricing.offer import Offer
 
 
@@ -65,9 +65,9 @@ class Quote:
         return self.tasks + self.deposits + self.fees
 
     @property
-    def promises(self) -> list[Promise]:
+    def guarantees(self) -> list[Guarantee]:
         """What each task guarantees."""
-        return [price.offer.promise for price in self.prices]
+        return [price.offer.guarantee for price in self.prices]
 
     def sum_escrows_and_fees(self, first_round: int) -> int:
         """Return all that leaves the account for the rounds from ``first_round`` on."""

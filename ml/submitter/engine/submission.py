@@ -22,7 +22,7 @@ from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import locate
 from solvent.ml.submitter.pricing.costs import market_of, price
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
-from solvent.ml.submitter.pricing.worker_snapshot import Census
+from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
@@ -54,13 +54,13 @@ def prepare(
     request: Request = DEFAULT_REQUEST,
     state: Tensors | None = None,
     offer: Offer | None = None,
-    census: Census | None = None,
+    worker_snapshot: WorkerSnapshot | None = None,
 ) -> Submission:
     """Prepare a bundle's submission under a request, reusing the start ``state`` and the ``offer`` if given.
 
     :raises SolventError: if the bundle does not match the task to continue, or a URL serves the wrong content.
     """
-    offer = offer or make_offer(client, bundle, request, census)
+    offer = offer or make_offer(client, bundle, request, worker_snapshot)
     with stage("preparing the task"):
         locations = locate(request.hosting, offer.bundle, offer.spec)
         state = state or fetch_start(client, offer.bundle, offer.spec, request.hosting)

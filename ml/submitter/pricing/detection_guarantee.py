@@ -1,4 +1,4 @@
-"""`Promise`: what an estimate says about a false segment, and what the task requires of the chain to make that true."""
+"""`Guarantee`: what an estimate says about a false segment, and what the task requires of the chain for that."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Risk(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Promise:
+class Guarantee:
     """What a task's verifiers and its solver's stake guarantee."""
 
     spec: TaskSpec
@@ -167,9 +167,9 @@ def _show_duration(seconds: int) -> str:
     return f"about {round(seconds / 3600):,} hours" if seconds >= 2 * 3600 else f"{seconds:,} seconds"
 
 
-def make_promise(
+def compute_guarantee(
     pools: Pools, spec: TaskSpec, estimate: Estimate, options: Options, is_slashable: bool, slot_milliseconds: int
-) -> Promise:
+) -> Guarantee:
     """Return what a priced task guarantees. ``is_slashable`` says whether it excludes undeclared solvers."""
     drawn = pools.estimate(spec, options)
     loss = estimate.solver_lock if is_slashable else 0
@@ -194,7 +194,7 @@ def make_promise(
     allowlist_risk = None
     if pools.allowlist is not None:
         allowlist_risk = compute_risk(pools.catch_chance(spec, options, chosen=True), verifiers)
-    return Promise(
+    return Guarantee(
         spec=spec,
         estimate=estimate,
         level=tasks.FULL if options.full_audit else tasks.SAMPLED,
@@ -221,23 +221,23 @@ def _count_fewest(bonds: Sequence[int], stake: int) -> int:
     return len(bonds)
 
 
-def find_weakest(promises: Sequence[Promise]) -> Promise:
+def find_weakest(guarantees: Sequence[Guarantee]) -> Guarantee:
     """Return the narrowest pool of several tasks with their lowest guarantees: one false task spoils the model."""
-    narrowest = min(promises, key=lambda promise: promise.pool.share if promise.pool else 0)
-    allowlist_risks = [promise.allowlist_risk for promise in promises if promise.allowlist_risk]
+    narrowest = min(guarantees, key=lambda guarantee: guarantee.pool.share if guarantee.pool else 0)
+    allowlist_risks = [guarantee.allowlist_risk for guarantee in guarantees if guarantee.allowlist_risk]
     requirements = tasks.Requirements(
-        pool_stake=min(promise.requirements.pool_stake for promise in promises),
-        slashable=all(promise.requirements.slashable for promise in promises),
+        pool_stake=min(guarantee.requirements.pool_stake for guarantee in guarantees),
+        slashable=all(guarantee.requirements.slashable for guarantee in guarantees),
     )
     return replace(
         narrowest,
-        can_demand_states=all(promise.can_demand_states for promise in promises),
+        can_demand_states=all(guarantee.can_demand_states for guarantee in guarantees),
         requirements=requirements,
-        honest_detection=min(promise.honest_detection for promise in promises),
-        loss=min(promise.loss for promise in promises),
-        risk=_find_lowest([promise.risk for promise in promises]),
-        safe_stake=max(promise.safe_stake for promise in promises),
-        shrunk_risk=_find_lowest([promise.shrunk_risk for promise in promises]),
+        honest_detection=min(guarantee.honest_detection for guarantee in guarantees),
+        loss=min(guarantee.loss for guarantee in guarantees),
+        risk=_find_lowest([guarantee.risk for guarantee in guarantees]),
+        safe_stake=max(guarantee.safe_stake for guarantee in guarantees),
+        shrunk_risk=_find_lowest([guarantee.shrunk_risk for guarantee in guarantees]),
         allowlist_risk=_find_lowest(allowlist_risks) if allowlist_risks else None,
     )
 
@@ -246,16 +246,16 @@ def _find_lowest(risks: Sequence[Risk]) -> Risk:
     return Risk(min(risk.detection for risk in risks), min(risk.deterred for risk in risks))
 
 
-def describe_promises(promises: Sequence[Promise]) -> list[str]:
+def describe_guarantees(guarantees: Sequence[Guarantee]) -> list[str]:
     """Return the lines in which an estimate states what its tasks guarantee, and warns of what they do not."""
-    weakest = find_weakest(promises)
+    weakest = find_weakest(guarantees)
     lines = weakest.sentences
-    if len({(promise.risk, promise.loss) for promise in promises}) > 1:
+    if len({(guarantee.risk, guarantee.loss) for guarantee in guarantees}) > 1:
         lines.append("These are the lowest figures of the run's tasks.")
     return lines + [f"Warning: {warning}" for warning in weakest.warnings]
 
 
-def log_warnings(promises: Sequence[Promise]) -> None:
+def log_warnings(guarantees: Sequence[Guarantee]) -> None:
     """Log what tasks do not guarantee, for a caller that shows no estimate."""
-    for warning in find_weakest(promises).warnings:
+    for warning in find_weakest(guarantees).warnings:
         log(warning)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.pricing.detection_guarantee import Promise, make_promise
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, compute_guarantee
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.ml.training.precision.int8_programs import estimate_saving
 from solvent.moved import forward
@@ -83,7 +83,7 @@ class Needs(NamedTuple):
     """A sentence on whether workers fetch the base model from its hub, or why it is uploaded."""
     int8_saving: float = 0.0
     """The share of the gas that int8 would save, if the task could use it and that is worth mentioning."""
-    promise: Promise | None = None
+    guarantee: Guarantee | None = None
 
     @property
     def int8_advice(self) -> str:
@@ -113,7 +113,7 @@ def needs_of(
     block = client.read(system.PARAMETERS).block
     solver_lock = compute_reservation(estimate, reserves, workers.SOLVER)
     is_slashable = pools.can_require_slashable(spec, options, solver_lock, footprint.of(workers.SOLVER))
-    promise = make_promise(pools, spec, estimate, options, is_slashable, block.slot_milliseconds)
+    guarantee = compute_guarantee(pools, spec, estimate, options, is_slashable, block.slot_milliseconds)
     return Needs(
         rules=solver_version,
         solvers=len(solvers),
@@ -121,9 +121,9 @@ def needs_of(
         obstacle=obstacle,
         going=market_price(client),
         options=options,
-        assurance=promise.assurance,
+        assurance=guarantee.assurance,
         min_speed=_in_gflops(options.minimum_speed, block),
-        promise=promise,
+        guarantee=guarantee,
     )
 
 

@@ -12,12 +12,12 @@ from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest, list_alternatives, split_audit
 from solvent.ml.submitter.pricing.block_space import require_block_space
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
-from solvent.ml.submitter.pricing.detection_guarantee import Promise
+from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
 from solvent.ml.submitter.pricing.market import Needs, find_int8_saving, needs_of, wants_recomputation
 from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
 from solvent.ml.submitter.pricing.task_terms import options_for, spec_of
 from solvent.ml.submitter.pricing.verifier_pools import Pools
-from solvent.ml.submitter.pricing.worker_snapshot import Census, take_census
+from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, take_worker_snapshot
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, tasks
@@ -44,18 +44,18 @@ class Offer(NamedTuple):
     @property
     def assurance(self) -> tasks.Assurance:
         """The chance that a single false segment is caught, the solver's loss, and the value that this deters."""
-        return self.promise.assurance
+        return self.guarantee.assurance
 
     @property
-    def promise(self) -> Promise:
+    def guarantee(self) -> Guarantee:
         """The verifiers that could be drawn, for whom `assurance` holds, and what the task requires of the draws."""
-        return cast(Promise, self.needs.promise)
+        return cast(Guarantee, self.needs.guarantee)
 
 
 def make_offer(
-    client: Client, compiled: Bundle, request: Request = DEFAULT_REQUEST, census: Census | None = None
+    client: Client, compiled: Bundle, request: Request = DEFAULT_REQUEST, worker_snapshot: WorkerSnapshot | None = None
 ) -> Offer:
-    """Price a request for the ``compiled`` bundle, and for the workers of a ``census``, by default today's.
+    """Price a request for the ``compiled`` bundle, and for the workers of a ``worker_snapshot``, by default today's.
 
     :raises SolventError: The bundle does not match the task that it starts from, or does not fit in a block.
     """
@@ -64,7 +64,7 @@ def make_offer(
     spec = spec_of(client, bundle, request)
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ())
     require_block_space(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))
-    return offer_for(client, bundle, spec, request, census)
+    return offer_for(client, bundle, spec, request, worker_snapshot)
 
 
 def widen_if_needed(client: Client, bundle: Bundle, request: Request) -> Bundle:
@@ -74,18 +74,20 @@ def widen_if_needed(client: Client, bundle: Bundle, request: Request) -> Bundle:
     return bundle.with_halves({})
 
 
-def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request, census: Census | None = None) -> Offer:
+def offer_for(
+    client: Client, bundle: Bundle, spec: TaskSpec, request: Request, worker_snapshot: WorkerSnapshot | None = None
+) -> Offer:
     """Price a spec with the options that a request asks for."""
     warn_of_outdated_runtime(client)
     options = options_for(client, bundle, spec, request)
-    return offer_with_options(client, bundle, spec, options, request, census or take_census(client))
+    return offer_with_options(client, bundle, spec, options, request, worker_snapshot or take_worker_snapshot(client))
 
 
 def offer_with_options(
-    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, census: Census
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, worker_snapshot: WorkerSnapshot
 ) -> Offer:
-    """Size a task's audits and its solver's stake for the workers of a ``census``, and price it."""
-    pools = _build_pools(client, bundle, request, census)
+    """Size a task's audits and its solver's stake for the workers of a ``worker_snapshot``, and price it."""
+    pools = _build_pools(client, bundle, request, worker_snapshot)
 
     def split(unsplit: TaskSpec, audit_options: Options) -> TaskSpec:
         divided = split_audit(pools, unsplit, audit_options)
@@ -116,18 +118,18 @@ def offer_with_options(
 
 
 def offer_as_is(
-    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, census: Census
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, worker_snapshot: WorkerSnapshot
 ) -> Offer:
-    """Price a spec that must not change, for the workers of a ``census``."""
+    """Price a spec that must not change, for the workers of a ``worker_snapshot``."""
     estimate = price(client, bundle, spec, options)
-    pools = _build_pools(client, bundle, request, census)
+    pools = _build_pools(client, bundle, request, worker_snapshot)
     needs = needs_of(client, bundle, spec, estimate, options, pools)
     return Offer(bundle, spec, estimate, needs)
 
 
-def _build_pools(client: Client, bundle: Bundle, request: Request, census: Census) -> Pools:
+def _build_pools(client: Client, bundle: Bundle, request: Request, worker_snapshot: WorkerSnapshot) -> Pools:
     allowlist = resolve_allowlist(client, request.readers)
-    return Pools(client, bundle, census, allowlist.accounts if allowlist else None)
+    return Pools(client, bundle, worker_snapshot, allowlist.accounts if allowlist else None)
 
 
 choose_halves = widen_if_needed

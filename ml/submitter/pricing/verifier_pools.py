@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter.pricing.worker_snapshot import Census, build_state
+from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, build_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import blobs, system, tasks, workers
@@ -52,14 +52,16 @@ def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws
 class Pools:
     """The pools of one bundle under different terms. Mutable: it computes each pool once."""
 
-    def __init__(self, client: Client, bundle: Bundle, census: Census, allowlist: Collection[bytes] | None) -> None:
+    def __init__(
+        self, client: Client, bundle: Bundle, worker_snapshot: WorkerSnapshot, allowlist: Collection[bytes] | None
+    ) -> None:
         self.rules: int = client.read(system.RUNTIME_VERSION)
         self.market: MarketParameters = client.read(system.PARAMETERS).market
         self.allowlist = allowlist
-        self.may_split = census.may_split
+        self.may_split = worker_snapshot.may_split
         self._programs = bundle.record.train, bundle.record.init
-        self._submitter = census.submitter or None
-        self._state = build_state(client, census)
+        self._submitter = worker_snapshot.submitter or None
+        self._state = build_state(client, worker_snapshot)
         self._estimates: dict[tuple[int, int, int, Options], tasks.PoolEstimate | None] = {}
 
     def estimate(self, spec: TaskSpec, options: Options) -> tasks.PoolEstimate | None:

@@ -1,7 +1,7 @@
-"""`Census`: the workers as an estimate saw them.
+"""`WorkerSnapshot`: the workers as an estimate saw them.
 
-A run keeps its census. So all its tasks are sized for the pool that the user agreed to, and require that pool, even if
-they are submitted days later, by another process, or while the run's own tasks keep the verifiers busy.
+A run keeps its snapshot. So all its tasks are sized for the pool that the user agreed to, and require that pool, even
+if they are submitted days later, by another process, or while the run's own tasks keep the verifiers busy.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from solvent.runtime.pallets import balances, caps, workers
 from solvent.runtime.pallets.workers.consent import PAUSED
 from solvent.runtime.state import PREFIX_BYTES, Map, State, Value
 
-CENSUS_FILE = "census.bin"
+SNAPSHOT_FILE = "workers.bin"
 MAXIMUM_BYTES = 64 * 2**20
 MAPS: Sequence[Map[Any, Any]] = (
     workers.WORKERS,
@@ -36,7 +36,7 @@ MAPS: Sequence[Map[Any, Any]] = (
 PREFIXES = frozenset(storage_map.prefix for storage_map in MAPS)
 
 
-class Census(Record):
+class WorkerSnapshot(Record):
     """The storage ``entries`` of `MAPS`, and the ``submitter``, who cannot audit its own tasks; empty if unknown."""
 
     entries: tuple[tuple[bytes, bytes], ...]
@@ -45,7 +45,7 @@ class Census(Record):
     """False for a run of release 0.4.0 or earlier, whose budget does not cover more verifiers than it asked for."""
 
 
-def take_census(client: Client, submitter: bytes = b"", may_split: bool = True) -> Census:
+def take_worker_snapshot(client: Client, submitter: bytes = b"", may_split: bool = True) -> WorkerSnapshot:
     """Read the workers from a node of any release."""
     entries = {}
     rosters: dict[str, list[bytes]] = {role: [] for role in workers.ROLES}
@@ -59,29 +59,29 @@ def take_census(client: Client, submitter: bytes = b"", may_split: bool = True) 
                 rosters[value.role].append(value.account)
     for role, accounts in rosters.items():
         entries[workers.ROSTER.key(role)] = encode(tuple(accounts))
-    return Census(tuple(entries.items()), submitter, may_split)
+    return WorkerSnapshot(tuple(entries.items()), submitter, may_split)
 
 
-def write_census(census: Census, folder: Path) -> None:
-    """Store a census in a run's folder."""
-    write_atomically(folder / CENSUS_FILE, encode(census))
+def write_worker_snapshot(worker_snapshot: WorkerSnapshot, folder: Path) -> None:
+    """Store a snapshot in a run's folder."""
+    write_atomically(folder / SNAPSHOT_FILE, encode(worker_snapshot))
 
 
-def read_census(folder: Path) -> Census | None:
-    """Return the census of a run, or None if its release took none. Raises `JournalUnreadable`."""
-    path = folder / CENSUS_FILE
+def read_worker_snapshot(folder: Path) -> WorkerSnapshot | None:
+    """Return the snapshot of a run, or None if its release took none. Raises `JournalUnreadable`."""
+    path = folder / SNAPSHOT_FILE
     try:
-        census: Census = decode(path.read_bytes(), Census, MAXIMUM_BYTES)
+        worker_snapshot: WorkerSnapshot = decode(path.read_bytes(), WorkerSnapshot, MAXIMUM_BYTES)
     except FileNotFoundError:
         return None
     except (OSError, CodecError) as error:
         raise JournalUnreadable(f"{path} cannot be read ({error}): restore it, or delete it") from None
-    return census
+    return worker_snapshot
 
 
-def build_state(client: Client, census: Census) -> State:
-    """Return a state for the runtime's functions: the workers of a census, and everything else from the node."""
-    return State(_Backend(client, census))
+def build_state(client: Client, worker_snapshot: WorkerSnapshot) -> State:
+    """Return a state for the runtime's functions: the workers of a snapshot, and everything else from the node."""
+    return State(_Backend(client, worker_snapshot))
 
 
 class _RawValue(Value[bytes | None]):
@@ -98,9 +98,9 @@ class _RawValue(Value[bytes | None]):
 class _Backend:
     """The storage behind `build_state`. Mutable: it asks the node for each key once."""
 
-    def __init__(self, client: Client, census: Census) -> None:
+    def __init__(self, client: Client, worker_snapshot: WorkerSnapshot) -> None:
         self._client = client
-        self._values: dict[bytes, bytes | None] = dict(census.entries)
+        self._values: dict[bytes, bytes | None] = dict(worker_snapshot.entries)
 
     def get(self, key: bytes, /) -> bytes | None:
         if key not in self._values and key[:PREFIX_BYTES] not in PREFIXES:
@@ -109,5 +109,5 @@ class _Backend:
 
     def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
         if prefix[:PREFIX_BYTES] not in PREFIXES:
-            raise LookupError(f"a census cannot list the storage prefix {prefix.hex()}")
+            raise LookupError(f"a snapshot cannot list the storage prefix {prefix.hex()}")
         return iter(sorted(key for key in self._values if key.startswith(prefix) and key > after))

@@ -9,7 +9,7 @@ from solvent.ml.submitter.compat.max_fee import limit_of
 from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, describe_readers, keeps_samples_local
-from solvent.ml.submitter.pricing.detection_guarantee import describe_promises
+from solvent.ml.submitter.pricing.detection_guarantee import describe_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.updates import RECORDED
@@ -45,7 +45,7 @@ def confirm_price(run: Run, cap: Cap, public_name: str, allowlist: Allowlist | N
         describe_excess(maximum, limit, covers_fees, "`budget`"),
         offer.needs.base_model,
         offer.needs.int8_advice,
-        *describe_promises(run.quote.promises),
+        *describe_guarantees(run.quote.guarantees),
         describe_readers(allowlist, keeps_samples_local(offer.bundle)),
         _describe_obstacle(offer),
     )

@@ -74,7 +74,7 @@ def test_a_higher_value_buys_more_stake_then_more_audits_then_a_full_audit(me: S
     encoded = (encode(full.spec), bundle.record.train, bundle.record.init, encode(full.options))
     answer = me.client.call("tasks_estimate", *("0x" + one.hex() for one in encoded))
     assert answer["escrow"] == str(full.estimate.escrow)
-    assert int(answer["assurance"]["detection"]) == full.promise.honest_detection
+    assert int(answer["assurance"]["detection"]) == full.guarantee.honest_detection
     assert int(answer["assurance"]["deterred"]) == full.assurance.deterred
 
 

@@ -18,7 +18,7 @@ from solvent.ml.submitter.errors import JournalUnreadable, PartFailed
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing import detection_guarantee
 from solvent.ml.submitter.pricing.offer import make_offer
-from solvent.ml.submitter.pricing.worker_snapshot import CENSUS_FILE
+from solvent.ml.submitter.pricing.worker_snapshot import SNAPSHOT_FILE
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
@@ -86,7 +86,7 @@ def test_a_task_expires_without_the_pool_of_its_run_and_a_retry_states_the_new_o
     for name in OTHERS:
         stage.market.verifier(name).turn()
     run = start(client, bundle)
-    required = run.quote.promises[0].requirements.pool_stake
+    required = run.quote.guarantees[0].requirements.pool_stake
     stage.market.leave(*OTHERS)
 
     run = reopen(run)
@@ -104,7 +104,7 @@ def test_a_task_expires_without_the_pool_of_its_run_and_a_retry_states_the_new_o
 def test_a_run_of_a_release_is_not_split_beyond_its_budget(stage: ReadyStage, client: Any, bundle: Bundle) -> None:
     run = start(client, bundle, add_small_verifiers(stage, client, bundle))
     assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 2
-    (run.folder / CENSUS_FILE).unlink()
+    (run.folder / SNAPSHOT_FILE).unlink()
     assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 1
 
 
@@ -112,11 +112,11 @@ def test_an_interrupted_task_of_a_release_keeps_its_id_and_gets_the_estimate_of_
     stage: ReadyStage, client: Any, bundle: Bundle, logged: list[str]
 ) -> None:
     run = start(client, bundle, add_small_verifiers(stage, client, bundle))
-    census = (run.folder / CENSUS_FILE).rename(run.folder / "aside")
+    worker_snapshot = (run.folder / SNAPSHOT_FILE).rename(run.folder / "aside")
     run = reopen(run)
     with mock.patch.object(pay_once, "submit_bundle", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
         run.submit_round()
-    census.rename(run.folder / CENSUS_FILE)  # as if `solvent.train` had adopted that task into a new run
+    worker_snapshot.rename(run.folder / SNAPSHOT_FILE)  # as if `solvent.train` had adopted that task into a new run
 
     (task,) = reopen(run).submit_round()
     assert task == run.journal.entries[0].task
@@ -124,10 +124,10 @@ def test_an_interrupted_task_of_a_release_keeps_its_id_and_gets_the_estimate_of_
     assert logged[-1].startswith("An interrupted task keeps its terms, so this replaces the estimate. 0 of 5 verifiers")
 
 
-def test_a_damaged_census_is_named(client: Any, bundle: Bundle) -> None:
+def test_a_damaged_worker_snapshot_is_named(client: Any, bundle: Bundle) -> None:
     run = start(client, bundle)
-    (run.folder / CENSUS_FILE).write_bytes(b"\xff")
-    with pytest.raises(JournalUnreadable, match=r"census\.bin cannot be read"):
+    (run.folder / SNAPSHOT_FILE).write_bytes(b"\xff")
+    with pytest.raises(JournalUnreadable, match=r"workers\.bin cannot be read"):
         reopen(run).submit_round()
 
 
