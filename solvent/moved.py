@@ -377,6 +377,7 @@ SINCE_0_2 = {
     ),
     "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
     "solvent.cli.task.parallel": "solvent.cli.task.train",
+    "solvent.bench.market.profit.strategies": "solvent.bench.market.profit.sampling",
     "solvent.cli.task.restart": "solvent.cli.task.train",
     "solvent.cli.task.train": "solvent.cli.task.run_steps solvent.cli.task.resume solvent.cli.task.sweep",
     "solvent.cli.task.watch": "solvent.ml.submitter.events",
