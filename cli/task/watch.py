@@ -15,7 +15,7 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.engine.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.inputs.private_tasks import KeyWatch
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch
 from solvent.moved import forward
 from solvent.runtime.market_parameters import PARTS
 
