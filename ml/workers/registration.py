@@ -238,12 +238,13 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
 
 
 def _can_raise(session: Session, record: Worker, offer: Offer) -> bool:
-    """Return whether the bond can be raised to the offer's. If not, that is logged once, and the worker continues with
-    its current bond, since its tasks have deadlines."""
+    """Return whether the bond can be raised to the offer's. If not, that is logged at the start and whenever the
+    bond changes. The worker continues with its current bond, since its tasks have deadlines."""
     try:
         _require_bond(session, offer.bond, offer.bond - record.bond)
     except (InsufficientBalance, BondNotPossible) as error:
-        if session.figures.record is None:
+        last_seen = session.figures.record
+        if last_seen is None or last_seen.bond != record.bond:
             session.journal.warn("bond_not_raised", bond=record.bond, reason=str(error))
         return False
     return True

@@ -479,6 +479,11 @@ def test_a_tab_is_limited_and_is_paid_from_the_bond_by_a_worker_that_earns_nothi
         assert not can_owe(market.state, account(SOLVER), task, stake // 10 + 1)
         assert count_unpaid(market, lambda: market.as_owner(SOLVER, tasks.Decline(task))) == 0
         assert BOND - TOKEN // 100 < market.bond(SOLVER, "solver") < BOND
+        market.set_conduct(SOLVER, away=False)
+        for _ in range(3):
+            market.wake(SOLVER)
+            market.step()
+        assert market.log().count("bond not raised") == 1, "below the minimum it gets no jobs, and must say so"
         market.check()
 
 
