@@ -19,7 +19,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import FrameType, TracebackType
 
+from solvent.moved import forward
 from solvent.runtime.errors import SolventError
+
+__getattr__ = forward(__name__)
 
 ROOT = Path(__file__).parents[2]
 """What holds `solvent`: the checkout, or site-packages."""

@@ -73,7 +73,7 @@ HOMES: dict[str, set[str]] = {
     "wsproto": {"solvent"},
     "mnemonic": {"solvent/keys.py"},
     "click": {"cli"},
-    "rich": {"cli/output.py"},
+    "rich": {"cli/output.py", "cli/released.py"},
 }
 """Third-party library -> the only files or folders that may import it."""
 
@@ -337,10 +337,18 @@ def test_nothing_probes_for_an_unused_port() -> None:
     for package in (*ARROWS, "bench", "tests"):
         for path in sorted((ROOT / package).rglob("*.py")):
             text = path.read_text(encoding="utf-8")
+            if path == ROOT / "cli" / "released.py":  # the probes that programs of release 0.4.0 may import
+                continue
             if "getsockname" in text:  # parsing every file would take seconds
                 probes = filter(is_port_probe, ast.walk(ast.parse(text)))
                 wrong += [f"{path.relative_to(ROOT)}:{probe.lineno}" for probe in probes]
     assert not wrong, "give the server port 0, or use solvent.cli.ports.reserve_port:\n" + "\n".join(wrong)
+
+
+def test_no_command_uses_the_released_console_or_port_probes() -> None:
+    files = (file for package in (*ARROWS, "bench") for file in sources(package))
+    users = [path for path, tree in files for _, name in imported_names(tree) if name.startswith("cli.released")]
+    assert not users
 
 
 def test_a_node_never_loads_torch_or_numpy() -> None:

@@ -12,16 +12,13 @@ from pathlib import Path
 import pytest
 
 from solvent.moved import SINCE_0_2, SINCE_0_4
+from tests.compat.released_names import DELETED, NEED_DASK, NEED_TRANSFORMERS, list_lost_names
 
 ROOT = Path(__file__).resolve().parent.parent
 FOLDERS = {link.name for link in (ROOT / "solvent").iterdir() if link.is_symlink()}
 START = (ROOT / "deploy" / "solvent.pth").read_text(encoding="utf-8")
 RELEASED = ROOT / "tests" / "compat" / "data" / "0.1.0" / "modules.txt"
 """Every module of that release, but its examples: py-libp2p installs a package of that name."""
-NAMES_OF_0_2_0 = RELEASED.parents[1] / "0.2.0" / "names.txt"
-"""In each line a module of that release, and the public names that it defined."""
-DELETED = ("chain.grandpa.verify", "p2p.memory_host")
-"""Modules of that release that only tests used, and that no document offered."""
 EVERY_NAME = f"""
 import warnings
 from importlib import import_module
@@ -61,16 +58,23 @@ def test_every_old_name_leads_to_its_module(elsewhere: Path) -> None:
 
 
 @pytest.mark.extended
-def test_modules_of_0_2_0_have_all_their_names() -> None:
-    rows = [line.split() for line in NAMES_OF_0_2_0.read_text(encoding="utf-8").splitlines()]
-    assert not [f"{old}.{name}" for old, *names in rows for name in names if not hasattr(import_module(old), name)]
-    assert all(import_module(old) for old in SINCE_0_2)
+@pytest.mark.parametrize("version", ["0.2.0", "0.4.0"])
+def test_modules_of_a_release_have_all_their_names(version: str) -> None:
+    assert not list_lost_names(version, without=NEED_TRANSFORMERS + NEED_DASK)
+
+
+@pytest.mark.extended
+def test_every_forwarded_module_imports() -> None:
+    needs_transformers = (*NEED_TRANSFORMERS, "solvent.ml.capture.frontends.trainers.libraries.hugging_face")
+    assert all(import_module(old) for old in SINCE_0_2 if old not in needs_transformers)
     assert import_module("solvent.ml.capture.tracing") is import_module("solvent.ml.capture.trace.tracer")
 
 
 @pytest.mark.extended
 def test_a_module_of_0_4_0_is_the_same_module_under_its_old_name() -> None:
     for old, new in SINCE_0_4.items():
+        if old in NEED_TRANSFORMERS:  # tests/finetuning imports it
+            continue
         old_module = import_module(old)
         new_module = import_module(new)
         if hasattr(old_module, "__path__"):  # it has become a package

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from solvent.cli.client.tx import Sending
 from solvent.cli.output import fail, format_amount, say, show_amount
 from solvent.client import Client, Outcome
+from solvent.moved import forward
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.council import Move, Speak
 from solvent.runtime.pallets.council.storage import MotionEnded, Moved
@@ -15,6 +16,8 @@ from solvent.runtime.pallets.democracy.storage import ReferendumBegan
 from solvent.runtime.pallets.democracy.threshold import PERIODS
 from solvent.runtime.pallets.governance import FIGURES
 from solvent.runtime.pallets.governance.locks import CANDIDACY
+
+__getattr__ = forward(__name__)
 
 E = TypeVar("E")
 SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))

@@ -112,7 +112,7 @@ def _is_processor(candidate: Any) -> bool:
 
 def _save(model: nn.Module, processor: Any, model_format: ModelFormat | None, folder: Path) -> None:
     if list_modules(model) and model_format is not None and model_format.files:
-        _save_wrapper(model, folder)
+        save_wrapper(model, folder)
         for file in model_format.module_files:  # these are the weights before training
             (folder / file).unlink()
     elif processor is not None:
@@ -125,7 +125,7 @@ def _save(model: nn.Module, processor: Any, model_format: ModelFormat | None, fo
             _write_json(path, _without_origin(json.loads(path.read_bytes())))
 
 
-def _save_wrapper(model: Any, folder: Path) -> None:
+def save_wrapper(model: Any, folder: Path) -> None:
     """Write what a Sentence Transformer saves besides its inner model."""
     modules = list_modules(model)
     with (

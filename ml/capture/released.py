@@ -1,17 +1,24 @@
-"""Names of 0.2.0's capture that Solvent no longer uses. `solvent.moved` serves them under their old names."""
+"""Names of capture up to 0.4.0 that Solvent no longer uses. `solvent.moved` serves them under their old names."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
 
+from torch import nn
+
+from solvent.formats.model_format import ModelFormat
+from solvent.ml.capture.companions import save_wrapper
 from solvent.ml.capture.compiler import on_cpu
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE
 from solvent.ml.progress import TERMINAL, stage
 
 USUAL_BATCH, on_processor = DEFAULT_BATCH_SIZE, on_cpu
+WRAPPER = "SentenceTransformer"
 
 
 def telling(what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
@@ -30,3 +37,10 @@ def lending_terminal() -> Iterator[tuple[tuple[int, ...], dict[str, str]]]:
         yield (terminal,), {TERMINAL: str(terminal)}
     finally:
         os.close(terminal)
+
+
+def save_companions(model: nn.Module, found: ModelFormat | None, folder: Path) -> None:
+    """Replace a folder with what a Sentence Transformer saves besides its inner model, whose format is ``found``."""
+    shutil.rmtree(folder, ignore_errors=True)
+    if found and found.files and any(kind.__name__ == WRAPPER for kind in type(model).__mro__):
+        save_wrapper(model, folder)

@@ -16,6 +16,9 @@ from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings, show_some
 from solvent.certificates.records import Certified
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
+from solvent.moved import forward
+
+__getattr__ = forward(__name__)
 
 INTRODUCTION = """\
 # Model of Solvent task {short}

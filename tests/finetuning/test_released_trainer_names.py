@@ -1,0 +1,10 @@
+"""The released names that need Transformers still import. tests/test_moved.py checks the others."""
+
+import pytest
+
+from tests.compat.released_names import NEED_TRANSFORMERS, list_lost_names
+
+
+@pytest.mark.extended
+def test_modules_of_0_4_0_that_need_transformers_have_all_their_names() -> None:
+    assert not list_lost_names("0.4.0", only=NEED_TRANSFORMERS)
