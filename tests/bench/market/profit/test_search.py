@@ -28,6 +28,7 @@ from solvent.bench.market.profit.findings import (
     POORER,
     RICHER,
     SEATED,
+    UNPAID,
     Fault,
     Outcome,
 )
@@ -120,6 +121,24 @@ FAULTS_OF_VERSION_4 = {
             (Tactic("cheat", how="no states"),),
         ),
     ),
+    "the unpaid verifier of an undeclared solver": (
+        (UNPAID, "verifier"),
+        Strategy(
+            1,
+            ONE_TASK._replace(preset="testnet", roles=("solver",), most_solvers=True, undercuts=True, declares=0),
+            (Tactic("cheat", how="no model"),),
+        ),
+    ),
+    "a verifier's fees run dry": (
+        (POORER, "verifier"),
+        Strategy(
+            1,
+            ONE_TASK._replace(
+                preset="testnet", roles=("whistleblower",), challengers=8, segments=2, bond=1_000, fee=10, balance=0.1
+            ),
+            (Tactic("cheat", how="false challenges"),),
+        ),
+    ),
 }
 
 
@@ -147,7 +166,7 @@ def test_a_fault_of_version_4_is_confirmed_there_and_does_not_show_on_the_draft(
 
 @pytest.mark.slow
 def test_the_search_finds_the_first_three_faults_of_version_4_by_itself() -> None:
-    faults = {(finding.fault.kind, finding.fault.who) for finding in search(4, 3, 210, inf).findings.values()}
+    faults = {(finding.fault.kind, finding.fault.who) for finding in search(4, 3, 300, inf).findings.values()}
     assert {(POORER, "solver"), (NARROW, "estimate"), (KEEPS_STAKE, "solver")} <= faults
 
 
