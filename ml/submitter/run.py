@@ -50,9 +50,10 @@ from solvent.ml.submitter.engine.journal import (
     read_request,
 )
 from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
+from solvent.ml.submitter.engine.payment_record import may_be_pruned
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.retry import Waiting, log, patiently, repeat
-from solvent.ml.submitter.engine.settlement import check_interim_proofs, may_be_pruned, record_costs, roll_back
+from solvent.ml.submitter.engine.settlement import check_interim_proofs, record_costs, roll_back
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import claim_name, suggest_name
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
@@ -402,7 +403,7 @@ class Run:
             for entry in journal.current_entries.values():
                 task = self.client.read(tasks.TASKS, entry.task)
                 if task is None:
-                    entry.is_dropped = may_be_pruned(self.client, entry)
+                    entry.is_dropped = may_be_pruned(self.client, journal, entry)
                     continue
                 if task.status in tasks.OVER and task.status not in PROVEN:
                     entry.is_dropped = True

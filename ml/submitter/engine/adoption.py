@@ -7,7 +7,9 @@ from dataclasses import replace
 from solvent.ml.submitter.engine.builder import Builder
 from solvent.ml.submitter.engine.journal import Entry, EntryState, Journal, describe_request
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT
+from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Job
+from solvent.ml.submitter.pricing.costs import price
+from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import TaskSpec
 
 
@@ -17,9 +19,12 @@ def adopt_task(journal: Journal, builder: Builder, task_id: bytes, spec: TaskSpe
     :param state: with `EntryState.SUBMITTED`, the run only follows the task, which is outside its budget. With
         `EntryState.SENDING`, the run counts it, and sends whichever of its calls the chain lacks by then.
     """
-    entry = Entry(round=0, key=ONLY_JOB, name=journal.name, task=task_id, escrow=0)
+    # The task is on chain, or its call may arrive at any time. Either way it can be pruned a week from now.
+    clock = builder.client.read(system.CLOCK)
+    entry = Entry(round=0, key=ONLY_JOB, name=journal.name, task=task_id, escrow=0, sent_at=clock)
     if state is EntryState.SENDING:
         entry.mark_sending(spec)
+        entry.escrow = _price_escrow(builder, spec)
     else:
         entry.is_adopted = True
     journal.entries.append(entry)
@@ -37,3 +42,9 @@ def adopt_task(journal: Journal, builder: Builder, task_id: bytes, spec: TaskSpe
     else:
         start = Start(continues=base, first_step=spec.first_step, until=until)
     journal.request = describe_request(replace(builder.request, start=start))
+
+
+def _price_escrow(builder: Builder, spec: TaskSpec) -> int:
+    """Return the escrow of a spec with the run's options."""
+    offer, _ = builder.price(Job(until=spec.first_step + spec.steps), done=())
+    return price(builder.client, offer.bundle, spec, offer.options).escrow

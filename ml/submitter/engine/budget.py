@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.ml import training
-from solvent.ml.submitter.engine.journal import EntryState, Journal, PendingCall
+from solvent.ml.submitter.engine.journal import Journal, PendingCall
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import Hosting
@@ -64,11 +64,14 @@ class Budget:
         self._save = save
         self._signer = signer or journal.account
 
-    def require(self, escrow: int, fees: int, what: str) -> None:
-        """Raise `BudgetExceeded` if these further costs could exceed the budget."""
+    def require(self, escrow: int, fees: int, what: str, refund: int = 0) -> None:
+        """Raise `BudgetExceeded` if these further costs could exceed the budget.
+
+        :param refund: a part of an escrow that is counted, but certain to come back.
+        """
         journal = self._journal
         committed = sum(entry.max_cost for entry in journal.entries if not entry.is_adopted)
-        cost = escrow
+        cost = escrow - refund
         if journal.covers_fees:
             committed += journal.fees
             cost += fees
@@ -84,13 +87,11 @@ class Budget:
         journal = self._journal
         if not journal.pending:
             return True
-        # The mempool is read first. In the other order, a call that enters a block in between would seem dropped.
-        nonce_after_mempool = self._client.call("system_accountNextIndex", to_ss58(self._signer))
-        chain_nonce = self._read_nonce()
-        if nonce_after_mempool > chain_nonce:
+        if has_calls_in_mempool(self._client, self._signer):
             return False
 
         # A call whose nonce is unused reached no block, and cost nothing. The others stay counted at their maximum.
+        chain_nonce = read_nonce(self._client, self._signer)
         journal.fees -= sum(call.max_cost for call in journal.pending if call.nonce >= chain_nonce)
         journal.pending.clear()
         self._save()
@@ -105,15 +106,12 @@ class Budget:
         journal = self._journal
         max_fee = _allow_for_rise(self._client.estimate_fee(seed, pallet, args))
         max_cost = max_fee + self._price_charges(args)
-        self.require(escrow=-self._read_refund(args), fees=max_cost, what="the next call to the chain")
+        self.require(escrow=0, fees=max_cost, what="the next call to the chain", refund=self._read_refund(args))
 
         # The write comes before the call, so that after a crash `recover` knows which nonce to ask about.
         pending = PendingCall(self._predict_nonce(), max_cost)
         journal.pending.append(pending)
         journal.fees += max_cost
-        for entry in journal.current_entries.values():
-            if entry.state is EntryState.SENDING and entry.sent_at is None:  # a task's first call is the one that pays
-                entry.sent_at = self._client.read(system.CLOCK)
         self._save()
         handle = self._client.submit(seed, pallet, args, anchor=anchor)
         return _SentCall(handle, pending, max_fee)
@@ -132,12 +130,9 @@ class Budget:
         self._save()
         return outcome
 
-    def _read_nonce(self) -> int:
-        return self._client.read(system.NONCES, self._signer) or 0
-
     def _predict_nonce(self) -> int:
         """Return the nonce of the next call, which follows those on chain and those that are pending."""
-        nonce = self._read_nonce()
+        nonce = read_nonce(self._client, self._signer)
         for call in self._journal.pending:
             nonce = max(nonce, call.nonce + 1)
         return nonce
@@ -158,6 +153,17 @@ class Budget:
         if isinstance(call, tasks.PlaceData):
             return _price_placement(self._client, call)
         return 0
+
+
+def read_nonce(client: Client, signer: bytes) -> int:
+    """Return a key's first nonce that no block has used."""
+    return client.read(system.NONCES, signer) or 0
+
+
+def has_calls_in_mempool(client: Client, signer: bytes) -> bool:
+    """Return whether a call of a key waits for a block. If none does, the chain shows all that the key has paid."""
+    nonce_after_mempool: int = client.call("system_accountNextIndex", to_ss58(signer))
+    return nonce_after_mempool > read_nonce(client, signer)
 
 
 # --- What calls cost besides their transaction fee

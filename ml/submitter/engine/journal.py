@@ -31,6 +31,8 @@ from solvent.runtime.pallets.tasks import TaskSpec
 JOURNAL_FILE = "run.json"
 BEFORE_THE_RUN = -1
 """The `Entry.round` of a task that belongs to no round, and is listed only for its cost."""
+UNDATED = -1
+"""The `Entry.sent_at` in the journals of releases up to 0.4.0, which did not record whether or when a task was sent."""
 
 
 class EntryState(Enum):
@@ -40,6 +42,13 @@ class EntryState(Enum):
     """The spec is journaled. The task may or may not be paid for: only the chain knows."""
     SUBMITTED = auto()
     """The task is on chain, and so are all the calls that belong to it."""
+
+
+class PayingCall(NamedTuple):
+    """The key and nonce of the call that pays for a task. While that nonce is unused, the call is in no block."""
+
+    signer: bytes
+    nonce: int
 
 
 @dataclass
@@ -63,8 +72,10 @@ class Entry:
     """Whether the run has given it up. Its cost still counts."""
     is_adopted: bool = False
     """Whether it was paid for before this run, and so outside its budget."""
-    sent_at: int | None = None
-    """The chain's clock when the call that pays for it was first sent. None before that, and up to release 0.4.0."""
+    sent_at: int | None = UNDATED
+    """The chain's clock when its paying call was last sent, or it was adopted. None if no call can have paid."""
+    paying_call: PayingCall | None = None
+    """That call, if this run sent it."""
 
     @property
     def state(self) -> EntryState:

@@ -17,8 +17,9 @@ Where the process crashes, and what the next one does:
 5. After the last write. The entry is `EntryState.SUBMITTED`, and the job is skipped.
 
 The chain's answer expires: a week after a task has ended without settling, its id is pruned and could be paid again.
-From then on, case 4 looks like case 2. So if the paying call was sent that long ago, the run stops instead. The whole
-escrow stays counted against the budget, and only `Run.retry` submits the job again.
+From then on, case 4 looks like case 2. So if a call that may have paid was sent that long ago, the run stops instead.
+The whole escrow stays counted against the budget, and only `Run.retry` submits the job again. The module
+`payment_record` keeps the evidence for this.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ from solvent.amounts import show_amount
 from solvent.extrinsics.sending import send_all, send_and_wait
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.journal import Entry, EntryState
+from solvent.ml.submitter.engine.payment_record import TaskSender, forget_failed_payment, may_be_pruned
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.retry import log
-from solvent.ml.submitter.engine.settlement import may_be_pruned
 from solvent.ml.submitter.engine.submission import (
     Submission,
     require_accepted,
@@ -99,15 +100,7 @@ def _submit_task(
     offer, locations, start_state = task.submission
 
     # 1. Journal the spec. From here on, every attempt at this job sends this task, and the budget counts its escrow.
-    journal_spec = partial(_journal_spec, context, entry, task)
-    journal_spec(task.spec)
-
-    # A stated value raises the solver's stake. A longer window is priced by that stake, so it goes without one.
-    at_risk = 0
-    if job.is_interim and not offer.options.challenge_blocks:
-        # The later rounds may start before this task settles, and are wasted if its proof is refuted.
-        at_risk = get_quote().sum_escrows_and_fees(first_round=context.journal.current_round + 1)
-    options = codec.replace(offer.options, value=find_value(context.client, task.spec, offer.estimate, at_risk))
+    _journal_spec(context, entry, task, task.spec)
 
     # 2. Pay, unless the chain has the task from an attempt that crashed before step 4.
     submit_bundle(
@@ -115,13 +108,13 @@ def _submit_task(
         context.seed,
         offer.bundle,
         task.spec,
-        locations,
-        start_state,
-        task.allowlist,
-        context.budget,
-        journal_spec,
-        options,
-        offer.guarantee.requirements,
+        locations=locations,
+        state=start_state,
+        allowlist=task.allowlist,
+        sender=TaskSender(context.client, context.budget, entry, context.save),
+        record=partial(_journal_spec, context, entry, task),  # again, if another account takes the task's id
+        options=_choose_options(context, job, task, get_quote),
+        requirements=offer.guarantee.requirements,
     )
 
     # 3. Send the task's other calls. Each reads the chain first, and is skipped if an earlier attempt sent it.
@@ -131,6 +124,20 @@ def _submit_task(
     # 4. Journal that nothing is left to send. A crash before this write repeats the steps above, which pay nothing.
     entry.mark_submitted()
     context.save()
+
+
+def _choose_options(
+    context: RunContext, job: Job, task: _PreparedTask, get_quote: Callable[[], Quote]
+) -> tasks.Options:
+    """Return the offer's options, with a value that raises the solver's stake if later rounds rest on its proof."""
+    offer = task.submission.offer
+    at_risk = 0
+    # A longer challenge window is priced by the solver's stake. With one, a value would cost more than was quoted.
+    if job.is_interim and not offer.options.challenge_blocks:
+        # The later rounds may start before this task settles, and are wasted if its proof is refuted.
+        at_risk = get_quote().sum_escrows_and_fees(first_round=context.journal.current_round + 1)
+    value = find_value(context.client, task.spec, offer.estimate, at_risk)
+    return codec.replace(offer.options, value=value)
 
 
 def _prepare_new_task(context: RunContext, job: Job) -> _PreparedTask:
@@ -167,12 +174,13 @@ def _prepare_interrupted_task(context: RunContext, job: Job, entry: Entry) -> _P
     builder = context.builder
 
     spec = entry.read_spec()
-    if may_be_pruned(client, entry):
+    if may_be_pruned(client, journal, entry):
         raise PartFailed(
             f"{entry.name}, task 0x{entry.task.hex()}, may have been paid, but has no model and is no longer on "
             f"chain; that cost at most {show_amount(entry.escrow, 'up')}",
             spec,
         )
+    forget_failed_payment(client, entry)  # the process that sent the call may not have seen its outcome
 
     bundle, submission, _ = builder.prepare(job, journal.rounds, journal.seed)
     allowlist = resolve_allowlist(client, builder.request.readers, journal.account)
@@ -196,6 +204,7 @@ def _add_entry(context: RunContext, job: Job, task: _PreparedTask) -> Entry:
         name=journal.name + context.builder.name(job, journal.current_round),
         task=tasks.task_id(task.spec),
         escrow=task.submission.offer.estimate.escrow,
+        sent_at=None,
     )
     entry.mark_sending(task.spec)
     journal.entries.append(entry)

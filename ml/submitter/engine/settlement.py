@@ -9,15 +9,15 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import NamedTuple
 
-from solvent.client import Client
 from solvent.extrinsics.sending import send_and_wait
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.journal import Entry, EntryState
+from solvent.ml.submitter.engine.payment_record import may_be_pruned
 from solvent.ml.submitter.engine.snapshots import look, take_snapshot
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.submitter.pricing.costs import paid_for
-from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets import tasks
 
 
 class RefutedProof(NamedTuple):
@@ -32,14 +32,6 @@ class InterimProofs(NamedTuple):
 
     unsettled: list[Entry]
     refuted: RefutedProof | None
-
-
-def may_be_pruned(client: Client, entry: Entry) -> bool:
-    """Return whether the chain lacks a task, but may have had it: it prunes those that end unsettled after a week."""
-    if entry.sent_at is None or client.read(tasks.TASKS, entry.task) is not None:
-        return False
-    clock: int = client.read(system.CLOCK)
-    return clock >= tasks.kept_until(entry.sent_at)
 
 
 def record_costs(context: RunContext) -> None:
@@ -70,8 +62,9 @@ def check_interim_proofs(context: RunContext) -> InterimProofs:
                 continue
             end = find_end(context.client, finished.task)
             if end is None or end.root != finished.root:
-                # This raises if the node does not know the task. Such a node refutes nothing.
-                take_snapshot(context.client, finished.task)
+                if not may_be_pruned(context.client, journal, entry):
+                    # This raises if the node does not know the task. Such a node refutes nothing.
+                    take_snapshot(context.client, finished.task)
                 return InterimProofs(unsettled, RefutedProof(round_number, entry))
             if entry.paid is None:
                 unsettled.append(entry)
@@ -91,7 +84,7 @@ def roll_back(context: RunContext, round_number: int) -> None:
     for entry in later_entries:
         task = context.client.read(tasks.TASKS, entry.task)
         if task is None:
-            if entry.state is EntryState.SENDING and not may_be_pruned(context.client, entry):
+            if entry.state is EntryState.SENDING and not may_be_pruned(context.client, journal, entry):
                 entry.paid = 0  # it never reached the chain
         elif task.status == tasks.TaskStatus.POOLED:
             # If the budget lacks the fee, the task is trained instead, for the escrow that is counted already.

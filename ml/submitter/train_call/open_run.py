@@ -7,18 +7,23 @@ What happens depends on what became of the task that an earlier call sent for th
 * It is on chain without a journal: a new run adopts it, and only further parts are priced.
 * It is not on chain, because the call was interrupted while sending it: a new run is priced, and sends the same spec
   again. That has the same task id, which the chain accepts only once.
+* The same, but this call starts from other weights, so it cannot send that spec: it waits until the account has no call
+  in the mempool, and looks for the task once more.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from dataclasses import replace
 from operator import attrgetter
+from typing import NamedTuple
 
 from solvent.ml.submitter.compat.interrupted_calls import keep_first_format
 from solvent.ml.submitter.engine.adoption import adopt_task
+from solvent.ml.submitter.engine.budget import has_calls_in_mempool
 from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.engine.journal import EntryState, Journal, find_run, read_plan
+from solvent.ml.submitter.engine.retry import Waiting, log, repeat
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import is_public
 from solvent.ml.submitter.errors import InvalidRequest
@@ -28,7 +33,7 @@ from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.confirmation import confirm_price
-from solvent.ml.submitter.train_call.deduplication import LOST, EarlierTask, RequestedTraining
+from solvent.ml.submitter.train_call.deduplication import LOST, EarlierTask, RequestedTraining, read_live_task
 from solvent.ml.submitter.train_call.fingerprint import (
     SINGLE_TASK,
     UNKNOWN_WEIGHTS,
@@ -36,11 +41,20 @@ from solvent.ml.submitter.train_call.fingerprint import (
     write_fingerprint,
 )
 from solvent.ml.submitter.train_call.identity import decode_spec
+from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
 
 WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
 """The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""
+
+
+class _Consent(NamedTuple):
+    """The budget that the user has accepted for a new run, and the public name that its price includes."""
+
+    limit: int
+    covers_fees: bool
+    public_name: str
 
 
 def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) -> Run:
@@ -50,32 +64,31 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     :raises InvalidRequest: if it is unclear whether an earlier task is this training.
     """
     payer = call.payer
-    plan = requested.identity.plan
     if requested.objects.config.arrangement:  # a repeated call records its batches under the same seed
         extras |= call.seed.extras
     earlier = requested.earlier_task
     call.certified.validate_owner([earlier.task_id] if earlier else [], call.origin, call.advances)
 
-    # This one read decides. Pricing takes long, and an interrupted call's task may arrive meanwhile.
     task: tasks.Task | None = payer.client.read(tasks.TASKS, earlier.task_id) if earlier else None
-    if earlier is None or task is None or task.status in LOST:
-        interrupted = earlier if task is None else None
-        run = _create_run(payer, requested)
-        _price_and_start(run, payer, requested, extras, interrupted)
-        return run
+    if earlier is not None and task is not None and task.status not in LOST:
+        return _open_paid_run(payer, requested, earlier, task.status, extras)
 
-    _reuse_task(requested, earlier, task.status)
-    folder = find_run(earlier.task_id)
-    if folder and read_plan(Journal.read(folder)) == plan:
-        return reopen(Run.open(folder, payer.seed, payer.client), payer.cap)
-
-    # A release without runs submitted the task, or its journal was deleted.
     run = _create_run(payer, requested)
-    run.adopt(earlier.task_id, take_snapshot(payer.client, earlier.task_id).task.spec)
-    if plan == SINGLE:  # its only task is paid
-        run.start(payer.cap.budget or 0, covers_fees=payer.cap.budget is not None, **extras)
-    else:
-        _price_and_start(run, payer, requested, extras)
+    first_spec = run.quote.rounds[0][0].offer.spec
+    consent = _confirm(run, payer, requested)
+
+    if earlier is not None and task is None:
+        # Pricing takes long. The interrupted call's task may have arrived by now, or still may. A new spec would have
+        # another id, and both would be paid.
+        sent_spec = decode_spec(earlier.note)
+        if WORK(sent_spec) == WORK(first_spec):
+            adopt_task(run.journal, run.builder, earlier.task_id, sent_spec, EntryState.SENDING)
+        else:
+            _wait_for_mempool(payer)
+            task = read_live_task(payer.client, earlier.task_id)
+            if task is not None:
+                return _open_paid_run(payer, requested, earlier, task.status, extras)
+    _start(run, requested, consent, extras)
     return run
 
 
@@ -89,6 +102,38 @@ def reopen(run: Run, cap: Cap) -> Run:
         with run.editing() as journal:
             cap.apply_to(journal)
     return run
+
+
+def _open_paid_run(
+    payer: Payer, requested: RequestedTraining, earlier: EarlierTask, status: str, extras: Mapping[str, str]
+) -> Run:
+    """Return the run of an earlier call's task, which has a result or may still get one."""
+    plan = requested.identity.plan
+    _reuse_task(requested, earlier, status)
+    folder = find_run(earlier.task_id)
+    if folder and read_plan(Journal.read(folder)) == plan:
+        return reopen(Run.open(folder, payer.seed, payer.client), payer.cap)
+
+    # A release without runs submitted the task, or its journal was deleted.
+    run = _create_run(payer, requested)
+    run.adopt(earlier.task_id, take_snapshot(payer.client, earlier.task_id).task.spec)
+    if plan == SINGLE:  # its only task is paid
+        run.start(payer.cap.budget or 0, covers_fees=payer.cap.budget is not None, **extras)
+    else:
+        consent = _confirm(run, payer, requested)
+        _start(run, requested, consent, extras)
+    return run
+
+
+def _wait_for_mempool(payer: Payer) -> None:
+    """Wait until each call that the paying key has sent is in a block, or was dropped."""
+
+    def is_empty() -> Generator[Waiting, None, bool]:
+        yield from ()  # `repeat` takes a generator, but this step has no events
+        return not has_calls_in_mempool(payer.client, public_key(payer.seed))
+
+    for waiting in repeat(payer.client, is_empty):
+        log(waiting)
 
 
 def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) -> None:
@@ -131,28 +176,18 @@ def _create_run(payer: Payer, requested: RequestedTraining) -> Run:
     return run
 
 
-def _price_and_start(
-    run: Run,
-    payer: Payer,
-    requested: RequestedTraining,
-    extras: Mapping[str, str],
-    interrupted: EarlierTask | None = None,
-) -> None:
-    """Show the price and, once it is accepted, write the run's journal. Nothing is paid yet.
-
-    :param interrupted: an earlier call's task that was not on chain when this call looked for it.
-    """
-    first_spec = run.quote.rounds[0][0].offer.spec
+def _confirm(run: Run, payer: Payer, requested: RequestedTraining) -> _Consent:
+    """Show a run's price, and return what the user has agreed to. Raises as `confirm_price`."""
     public_name = _choose_public_name(run, requested)
     allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
     limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist)
+    return _Consent(limit, covers_fees, public_name)
 
-    if interrupted is not None:
-        # That task may have arrived by now, or still may. A new spec would have another id, and both would be paid.
-        sent_spec = decode_spec(interrupted.note)
-        if WORK(sent_spec) == WORK(first_spec):
-            adopt_task(run.journal, run.builder, interrupted.task_id, sent_spec, EntryState.SENDING)
-    run.start(limit, covers_fees, training=requested.identity.fingerprint.compiled, public=public_name, **extras)
+
+def _start(run: Run, requested: RequestedTraining, consent: _Consent, extras: Mapping[str, str]) -> None:
+    """Write a run's journal. Nothing is paid yet."""
+    training_digest = requested.identity.fingerprint.compiled
+    run.start(consent.limit, consent.covers_fees, training=training_digest, public=consent.public_name, **extras)
 
 
 def _choose_public_name(run: Run, requested: RequestedTraining) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
@@ -21,17 +22,17 @@ import solvent
 from solvent import Parts, Rule, Run, Shards, Single, Sweep
 from solvent.bench.market.shard_faults import REQUEST, SOURCE, TurnTakingClient
 from solvent.client import Outcome
-from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
+from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed, UnknownTask
 from solvent.machine.directories import data_path
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter.engine import collector, retry
 from solvent.ml.submitter.engine.budget import Budget
 from solvent.ml.submitter.engine.builder import Compile
-from solvent.ml.submitter.engine.journal import Journal
+from solvent.ml.submitter.engine.journal import JOURNAL_FILE, Journal
 from solvent.ml.submitter.engine.retry import Waiting
-from solvent.ml.submitter.engine.task_names import find_task
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed, RunBusy
+from solvent.ml.submitter.engine.task_names import find_task, read_note, write_note
+from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, PartFailed, RunBusy
 from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.plan import Plan
@@ -40,7 +41,7 @@ from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.workloads import shards
 from solvent.runtime.codec import encode
 from solvent.runtime.executive import Failure
-from solvent.runtime.pallets import balances, proofs, system, tasks
+from solvent.runtime.pallets import balances, proofs, system, tasks, timestamp
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import BALANCE, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_withholding import BLOBS
@@ -373,10 +374,14 @@ def test_a_cancelled_task_is_submitted_again_only_on_request(compiled: Compile, 
     assert sum(isinstance(event, TaskSubmitted) for event in run) == 1
 
 
-def cancel_and_prune(client: Any, task_id: bytes) -> None:
-    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+def pass_retention(client: Any) -> None:
     for _ in range(SHORT_RETENTION + 2):
         client.turn()
+
+
+def cancel_and_prune(client: Any, task_id: bytes) -> None:
+    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+    pass_retention(client)
     assert client.read(tasks.TASKS, task_id) is None
 
 
@@ -414,23 +419,186 @@ def test_a_paid_task_that_the_chain_has_pruned_is_paid_again_only_on_request_and
     assert run.result().name != task_id
 
 
-def test_a_task_that_was_never_sent_is_sent_however_late_the_run_resumes(
+def kill_during(method: str, run: Run) -> None:
+    """Submit a run's round, and end its program when it calls a method of the client."""
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(run.client, method, Mock(side_effect=Killed))
+        with pytest.raises(Killed):
+            run.submit_round()
+
+
+@pytest.mark.parametrize("killed_in", ["put_blob", "submit"], ids=["never sent", "dropped"])
+def test_a_task_that_reached_no_block_is_sent_however_late_the_run_resumes(
+    killed_in: str, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    kill_during(killed_in, run)
+    task_id = run.journal.entries[0].task
+    pass_retention(client)
+
+    run = Run.open("digits", SUBMITTER, client)
+    run.retry()
+    assert run.submit_round() == [task_id]
+
+
+@pytest.mark.parametrize("sees_failure", [True, False], ids=["seen", "found by the next process"])
+def test_a_task_whose_paying_call_failed_is_sent_however_late_the_run_resumes(
+    sees_failure: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    run.set_budget(run.quote.total * 1.5 / TOKEN)  # room for the fee of the failed call, but not for another escrow
+    submit = client.submit
+
+    def submit_failing_call(signer: bytes, *_: Any, anchor: None) -> Outcome:
+        outcome: Outcome = submit(signer, "tasks", tasks.Cancel(bytes(32)))
+        return outcome
+
+    with monkeypatch.context() as patches:
+        patches.setattr(client, "submit", submit_failing_call)
+        if sees_failure:
+            with pytest.raises(ChainRefused):
+                run.submit_round()
+        else:
+            kill_during("wait", run)
+            kill_during("put_blob", run)
+    assert client.read(system.NONCES, account(SUBMITTER)) == 1
+    task_id = run.journal.entries[0].task
+    pass_retention(client)
+
+    run = Run.open("digits", SUBMITTER, client)
+    run.retry()
+    assert run.submit_round() == [task_id]
+
+
+def test_a_call_that_seemed_dropped_but_arrived_is_not_paid_again_after_its_task_is_pruned(
     compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
     client = open_market(tmp_path)
     run = start(client, compiled, Single())
     with monkeypatch.context() as patches:
-        patches.setattr(client, "put_blob", Mock(side_effect=Killed))
+        other_node = Mock(side_effect=Killed)
+        patches.setattr(client, "submit", other_node)
         with pytest.raises(Killed):
             run.submit_round()
+    kill_during("put_blob", run)
+    assert not run.journal.pending, "the second process took the call for dropped"
+    assert client.submit(*other_node.call_args.args).ok
+    cancel_and_prune(client, run.journal.entries[0].task)
+
+    with pytest.raises(PartFailed, match="may have been paid"):
+        Run.open("digits", SUBMITTER, client).submit_round()
+
+
+def store_as_release_4(run: Run) -> None:
+    """Remove from a run's journal what 0.4.0 did not record, and date its notes by the test chain's own time."""
+    path = run.folder / JOURNAL_FILE
+    stored = json.loads(path.read_text())
+    for entry in stored["entries"]:
+        del entry["sent_at"], entry["paying_call"]
+    path.write_text(json.dumps(stored))
+    for entry in run.journal.entries:
+        write_note(entry.task, replace(read_note(entry.task), written=run.client.read(timestamp.NOW) / 1000))
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True], ids=["submitted", "interrupted while paying"])
+def test_a_run_of_release_4_replaces_its_pruned_task_only_on_request_and_within_the_budget(
+    is_interrupted: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    if is_interrupted:
+        kill_during("wait", run)
+    else:
+        run.submit_round()
+    store_as_release_4(run)
     task_id = run.journal.entries[0].task
-    for _ in range(SHORT_RETENTION + 2):
-        client.turn()
+    cancel_and_prune(client, task_id)
 
     run = Run.open("digits", SUBMITTER, client)
+    with pytest.raises(PartFailed if is_interrupted else UnknownTask):
+        run.result()
     run.retry()
-    assert run.submit_round() == [task_id]
+    with pytest.raises(BudgetExceeded):
+        run.submit_round()
+    run.set_budget(50)
+    assert run.submit_round() != [task_id]
+
+
+def test_a_run_of_release_4_keeps_a_task_that_the_node_cannot_have_pruned(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
+    client = open_market(tmp_path / "ahead")
+    lagging_node = open_market(tmp_path / "behind")
+    for node in (client, client, lagging_node):
+        pass_retention(node)
+    run = start(client, compiled, Single())
+    task_ids = run.submit_round()
+    store_as_release_4(run)
+
+    run = Run.open("digits", SUBMITTER, lagging_node)
+    run.retry()
+    assert run.submit_round() == task_ids
+
+
+@pytest.mark.parametrize("has_arrived", [True, False], ids=["on chain", "arriving later"])
+def test_an_adopted_task_that_the_chain_has_pruned_is_replaced_only_on_request(
+    has_arrived: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
+    client = open_market(tmp_path)
+    earlier = start(client, compiled, Single())
+    with monkeypatch.context() as patches:
+        mempool = Mock(side_effect=Killed)
+        patches.setattr(client, "submit", mempool)
+        with pytest.raises(Killed):
+            earlier.submit_round()
+    (sent,) = earlier.journal.entries
+
+    run = Run.create(seed(SUBMITTER), client, compiled, Single(), SEEDED, "adopter")
+    if has_arrived:
+        assert client.submit(*mempool.call_args.args).ok
+    run.adopt(sent.task, sent.read_spec())
+    run.start(50 * TOKEN)
+    if not has_arrived:
+        assert client.submit(*mempool.call_args.args).ok
+    cancel_and_prune(client, sent.task)
+
+    with pytest.raises(UnknownTask if has_arrived else PartFailed):
+        run.result()
+    assert run.journal.entries[0].escrow == (0 if has_arrived else sent.escrow), "what the budget counts"
+    run.retry()
+    assert run.submit_round() != [sent.task]
+
+
+def test_a_run_goes_back_to_the_round_of_an_interim_task_that_the_chain_has_pruned(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = open_market(tmp_path)
+    run = start(client, compiled, Shards(2, 1, "mean"))
+    run.set_budget(100)
+    next(run.rounds())
+    pruned = run.journal.entries[0]
+    assert not pruned.is_settled
+    monkeypatch.setattr(tasks.storage, "RETENTION", 0)
+    read = client.read
+
+    def read_without_task(item: Any, *key: Any, **options: Any) -> Any:
+        return None if key[:1] == (pruned.task,) else read(item, *key, **options)
+
+    client.read = read_without_task
+    with pytest.raises(UnknownTask):
+        run.result()
+    run.retry()
+    origins = client.read(proofs.ORIGINS, run.result().name)
+    assert len(origins) == 2
+    assert pruned.task not in [origin.base for origin in origins]
 
 
 def test_the_plan_in_contributing_runs_and_resumes(

@@ -11,6 +11,7 @@ import torch
 from torch import nn, optim
 
 import solvent
+from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.train_call import open_run
 from solvent.runtime.pallets import tasks
 from tests.support.notebook import Notebook
@@ -55,3 +56,59 @@ def test_a_task_that_arrives_while_the_repeated_call_is_priced_is_not_paid_again
         assert len(notebook.tasks) == 1
         (task_id,) = notebook.tasks
         assert notebook.client.read(tasks.NAMES, task_id) == "late", "the calls after the payment are still sent"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("fate", ["arrives while pricing", "waits in the mempool", "is dropped"])
+def test_a_restart_with_other_start_weights_pays_for_one_task(
+    fate: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mempool: list[tuple[Any, ...]] = []
+    confirm_price = open_run.confirm_price
+
+    def train(weight_seed: int) -> None:
+        torch.manual_seed(weight_seed)
+        model = nn.Linear(3, 2)
+        nn.init.orthogonal_(model.weight)  # no task can draw these, so they are uploaded and change the spec
+        optimizer = optim.SGD(model.parameters(), lr=0.1)
+        solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=2, name="late", **notebook.terms)
+
+    def queue_and_interrupt(*call: Any, anchor: None) -> NoReturn:
+        mempool.append(call)
+        raise KeyboardInterrupt
+
+    def include_mempool() -> None:
+        while mempool:
+            assert notebook.client.wait(notebook.client.submit(*mempool.pop())).ok
+
+    def include_and_confirm(*arguments: Any) -> Any:
+        include_mempool()
+        return confirm_price(*arguments)
+
+    def count_mempool(method: str, *params: Any) -> Any:
+        answer = call_node(method, *params)
+        return answer + len(mempool) if method == "system_accountNextIndex" else answer
+
+    def include_and_turn() -> None:
+        include_mempool()
+        turn()
+
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        with monkeypatch.context() as patches:
+            patches.setattr(notebook.client, "submit", queue_and_interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                train(weight_seed=0)
+        ((interrupted_id, _),) = read_notes()
+
+        call_node = notebook.client.call
+        turn = notebook.client.turn
+        monkeypatch.setattr(notebook.client, "call", count_mempool)
+        monkeypatch.setattr(notebook.client, "turn", include_and_turn)
+        if fate == "arrives while pricing":
+            monkeypatch.setattr(open_run, "confirm_price", include_and_confirm)
+        elif fate == "is dropped":
+            mempool.clear()
+        train(weight_seed=1)
+
+        (task_id,) = notebook.tasks
+        assert (task_id == interrupted_id) == (fate != "is dropped")
