@@ -18,11 +18,30 @@ import numpy as np
 
 from solvent.ml.exact.spilling import SPILL_FOLDER
 from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operator_base import Application
 from solvent.runtime.vm.schedule import aligned
 from solvent.runtime.vm.types import TensorType
 
 Array = np.ndarray
+
+FLOAT_OPCODES = {
+    "add": Opcode.ADD_F32,
+    "sub": Opcode.SUB_F32,
+    "mul": Opcode.MUL_F32,
+    "div": Opcode.DIV_F32,
+    "maximum": Opcode.MAX_F32,
+    "minimum": Opcode.MIN_F32,
+    "equal": Opcode.EQUAL_F32,
+    "less": Opcode.LESS_F32,
+    "less_equal": Opcode.LESS_EQUAL_F32,
+    "neg": Opcode.NEG_F32,
+    "abs": Opcode.ABS_F32,
+    "sqrt": Opcode.SQRT_F32,
+    "exp": Opcode.EXP_F32,
+    "log": Opcode.LOG_F32,
+}
+"""The operators that apply one opcode to each element of float32 tensors, by name."""
 
 DTYPES: dict[str, np.dtype[Any]] = {
     "f32": np.dtype("<f4"),

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from solvent.ml.exact.backend import FLOAT_OPCODES
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operator_base import broadcast_shape
 from solvent.runtime.vm.operators_map import CODES, MAX_CELLS, MAX_INPUTS, decode_line
@@ -16,22 +17,6 @@ from solvent.runtime.vm.program import Node
 from solvent.runtime.vm.types import TensorType
 
 Shape = tuple[int, ...]
-_ON_FLOATS = {
-    "add": Opcode.ADD_F32,
-    "sub": Opcode.SUB_F32,
-    "mul": Opcode.MUL_F32,
-    "div": Opcode.DIV_F32,
-    "maximum": Opcode.MAX_F32,
-    "minimum": Opcode.MIN_F32,
-    "equal": Opcode.EQUAL_F32,
-    "less": Opcode.LESS_F32,
-    "less_equal": Opcode.LESS_EQUAL_F32,
-    "neg": Opcode.NEG_F32,
-    "abs": Opcode.ABS_F32,
-    "sqrt": Opcode.SQRT_F32,
-    "exp": Opcode.EXP_F32,
-    "log": Opcode.LOG_F32,
-}
 _ON_INTEGERS = {
     "add": Opcode.ADD_I32,
     "sub": Opcode.SUB_I32,
@@ -39,7 +24,7 @@ _ON_INTEGERS = {
     "equal": Opcode.EQUAL_I32,
     "less": Opcode.LESS_I32,
 }
-BROADCASTING = frozenset(_ON_FLOATS) | {"select", "map"}
+BROADCASTING = frozenset(FLOAT_OPCODES) | {"select", "map"}
 """Operators whose operands broadcast against each other."""
 
 
@@ -199,8 +184,8 @@ def _line_of(node: Node, types: Sequence[TensorType]) -> FusedKernel | None:
             [(opcode, tuple(_operand(node, line.constants, s) for s in slots)) for opcode, slots in line.steps]
         )
     inputs = node.inputs
-    if node.op in _ON_FLOATS and set(kinds) == {"f32"}:
-        return FusedKernel([(_ON_FLOATS[node.op], inputs)])
+    if node.op in FLOAT_OPCODES and set(kinds) == {"f32"}:
+        return FusedKernel([(FLOAT_OPCODES[node.op], inputs)])
     if node.op in _ON_INTEGERS and set(kinds) == {"i32"}:
         return FusedKernel([(_ON_INTEGERS[node.op], inputs)])
     if node.op == "select":

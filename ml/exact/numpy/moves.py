@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from solvent.ml.exact.backend import Array, Instruction
+from solvent.ml.exact.backend import FLOAT_OPCODES, Array, Instruction
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.exact.numpy import functions as fn
 from solvent.ml.exact.numpy.functions import canonical, f32, i32, i64, u32
@@ -95,29 +95,10 @@ def map_line(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     return tuple(canonical(words.view(f32)) if is_float else words for words, is_float in results)
 
 
-_ALONE = {
-    "add": Opcode.ADD_F32,
-    "sub": Opcode.SUB_F32,
-    "mul": Opcode.MUL_F32,
-    "div": Opcode.DIV_F32,
-    "maximum": Opcode.MAX_F32,
-    "minimum": Opcode.MIN_F32,
-    "equal": Opcode.EQUAL_F32,
-    "less": Opcode.LESS_F32,
-    "less_equal": Opcode.LESS_EQUAL_F32,
-    "neg": Opcode.NEG_F32,
-    "abs": Opcode.ABS_F32,
-    "sqrt": Opcode.SQRT_F32,
-    "exp": Opcode.EXP_F32,
-    "log": Opcode.LOG_F32,
-}
-"""Operators that are one step."""
-
-
 def one_step(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     strides = instruction.strides or ((1,),)
     words = [np.ascontiguousarray(inputs.strided(n, u32, instruction.sizes, s)) for n, s in enumerate(strides)]
-    result = STEPS[_ALONE[instruction.op]](*words)
+    result = STEPS[FLOAT_OPCODES[instruction.op]](*words)
     return (canonical(result) if result.dtype == f32 else result,)
 
 
@@ -296,7 +277,7 @@ def max_pool_backward(instruction: Instruction, inputs: Inputs, step: int) -> Ou
 
 
 OPERATORS: dict[str, Operator] = {
-    **dict.fromkeys(_ALONE, one_step),
+    **dict.fromkeys(FLOAT_OPCODES, one_step),
     **dict.fromkeys(("u8_to_f32", "i32_to_f32", "u32_to_f32", "f32_to_i32", "u8_to_i32"), cast),
     **dict.fromkeys(("select", "select_word"), select),
     **dict.fromkeys(("move_f32", "move_word", "move_byte"), move),
