@@ -8,6 +8,7 @@ from solvent.bench.market.profit.sampling import DIMENSIONS, TACTIC_WEIGHTS, TAS
 
 SETTINGS = DIMENSIONS
 CHANCES = TASK_COUNTS
+TACTICS = TACTIC_WEIGHTS
 VALUES = (0, 0, 500, 10_000)
 """Values that the coalition stated for its tasks, in tokens."""
 DETERRED = (0, 0, 200, 2_000)

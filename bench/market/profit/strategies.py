@@ -16,7 +16,7 @@ __getattr__ = forward(__name__)
 ROLES = ("solver", "verifier", "holder", "whistleblower")
 KINDS = ("exact", "tolerant", "private", "private tolerant", "continued", "shard")
 """Tasks. Another one starts from the end of a ``continued`` one when that has settled, and from a ``shard`` before."""
-TACTICS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer")
+TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer")
 SKIPPING = ("no replay", "half of the replays", "half of the replays, leaves if sampled")
 """How verifiers save replays."""
 HIDDEN_SEGMENT = "one false segment, its start withheld"
@@ -178,7 +178,7 @@ def parse_strategy(text: str) -> Strategy:
         _require_known([setting.preset], list(PRESETS))
         _require_known(setting.tasks + setting.own_tasks, KINDS)
         _require_known(setting.roles, ROLES)
-        _require_known((tactic.kind for tactic in tactics), TACTICS)
+        _require_known((tactic.kind for tactic in tactics), TACTIC_KINDS)
         _require_known((tactic.how for tactic in tactics if tactic.kind == "cheat"), list(chain(*CHEATS.values())))
         return Strategy(int(document["seed"]), setting, tactics)
     except (ValueError, TypeError, KeyError, AttributeError) as error:
