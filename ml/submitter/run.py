@@ -312,7 +312,7 @@ class Run:
                 # 6. The plan has ended, but the model rests on proofs that can still be refuted. Wait for them.
                 entry = interim.unsettled[-1]
                 yield from self._collector.report(context, entry, take_snapshot(self.client, entry.task))
-                context.key_watch.look()
+                context.key_watch.rotate_exposed()
                 return False
             else:
                 journal.is_finished = True

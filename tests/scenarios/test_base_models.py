@@ -183,7 +183,7 @@ def test_a_submitter_uploads_the_base_for_a_solver_that_may_not_reach_the_hub(
     market.verifier("//Verifier1")
     name, delivery, said = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER)), []
     hub.site.seen.clear()
-    play(market, name, "training", also=lambda: [said.extend(delivery.look(name))])
+    play(market, name, "training", also=lambda: [said.extend(delivery.secure(name))])
     assert [notice.reason.partition(" from ")[2] for notice in said] == ["its hub, so it was uploaded."]
     assert market.run_until(name, "settled").attempt == 1
     assert hub.site.seen == [], "workers follow no URL into their own machine"
@@ -258,7 +258,7 @@ def test_a_submitter_uploads_the_base_for_holders_that_follow_no_urls(bundle: Bu
     market.solver("//Solver1")
     name, delivery = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER))
     assert list_uploaded(market, bundle) == [HEAD]
-    assert not play(market, name, "settled", also=lambda: delivery.look(name)).slashes
+    assert not play(market, name, "settled", also=lambda: delivery.secure(name)).slashes
 
 
 @pytest.mark.parametrize("fault", ["", "not public", "wrong tensor"])
@@ -285,7 +285,7 @@ def test_a_holders_node_fetches_the_base_from_the_hub_and_signs_only_for_the_rig
             assert client.read(blobs.PLACEMENTS, name).status == "placing"
             assert node.blobs.size(roots[1]) is None
             assert ("is not public" in caplog.text) == (fault == "not public")
-            assert "so it was uploaded" in str(*Delivery(client, seed(SUBMITTER)).look(name))
+            assert "so it was uploaded" in str(*Delivery(client, seed(SUBMITTER)).secure(name))
         wait(lambda: client.read(blobs.PLACEMENTS, name).status == blobs.PLACED)
         assert fault or all(map(node.blobs.is_cached, roots)), "nobody has uploaded them"
     assert hub.count(FILE) == (fault != "not public")

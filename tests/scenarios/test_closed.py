@@ -216,7 +216,7 @@ def test_keys_change_while_the_submitter_follows_and_a_verifier_that_leaves_ends
     assert "//Mallory" not in readers_of(market, name)
     market.run_until(name, "auditing")
     leave_group(market, "//Verifier1")
-    market.run(lambda: keys.look() or market.task(name).status == "settled")
+    market.run(lambda: keys.rotate_exposed() or market.task(name).status == "settled")
     assert not market.task(name).slashes
     assert account("//Verifier1") in {one.account for one in market.task(name).payments}
     assert fetch_final_state(client, name)

@@ -223,7 +223,7 @@ def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) 
         market.play(lambda: False, 2 * FIRST_DIAGNOSIS)
 
         client = cast(Client, market.connection(SUBMITTER))
-        snapshot = Watcher(client).look([order.task])[order.task]
+        snapshot = Watcher(client).poll([order.task])[order.task]
         wanted = "3,750" if has_proof else "2,500"
         assert (
             str(snapshot)
@@ -302,7 +302,7 @@ def test_a_task_that_was_promised_a_stake_says_that_it_lacks_such_a_solver(versi
         market.leave(SOLVER)
         task = send(market, order)
         market.play(lambda: False, 2 * FIRST_DIAGNOSIS)
-        snapshot = Watcher(cast(Client, market.connection(SUBMITTER))).look([task])[task]
+        snapshot = Watcher(cast(Client, market.connection(SUBMITTER))).poll([task])[task]
         assert str(snapshot) == "waiting for a solver that can be slashed (none declares runtime version 4 or later)"
 
 

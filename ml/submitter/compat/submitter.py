@@ -52,7 +52,7 @@ class SubmittedTask:
 
     def look(self) -> Snapshot:
         """Return the task's current state. Raises `UnknownTask`."""
-        self._watch_keys().look()
+        self._watch_keys().rotate_exposed()
         return take_snapshot(self.submitter.client, self.name)
 
     def follow(self, timeout: float | None = None) -> Iterator[Snapshot]:

@@ -152,7 +152,11 @@ class Builder:
         return bundle, submission, seed
 
     def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[Record]:
-        """Return the calls of the ``proofs`` pallet that a task on chain still needs."""
+        """Return the calls that complete a paid task's submission, without those that the chain has already.
+
+        They are calls of the ``proofs`` pallet, and record which tasks' final states were merged into its start. A
+        task that continues only one other needs none, since its spec names that base.
+        """
         return ()
 
     def _build_request(self, job: Job, predecessor: Finished | None) -> Request:

@@ -113,8 +113,8 @@ class Collector:
     ) -> Generator[Event, None, _Tally]:
         """Report each job's task, and download the final states that the next round may start from."""
         tally = _Tally()
-        context.key_watch.look()
-        snapshots = context.watcher.look([entries[job.key].task for job in jobs])
+        context.key_watch.rotate_exposed()
+        snapshots = context.watcher.poll([entries[job.key].task for job in jobs])
         for job in jobs:
             entry = entries[job.key]
             snapshot = snapshots[entry.task]
@@ -123,7 +123,7 @@ class Collector:
             yield from self.report(context, entry, snapshot)
 
             # Only an interim task counts before it settles, and only with its state: the solver may withhold that.
-            is_delivered = yield from context.delivery.look(entry.task)
+            is_delivered = yield from context.delivery.secure(entry.task)
             is_usable = snapshot.over or (job.is_interim and is_delivered)
             end = None
             if snapshot.task.status in PROVEN and is_usable:

@@ -34,4 +34,4 @@ def secure_model(
     from solvent.ml.submitter.outputs.delivery import Delivery  # it needs NumPy
 
     demanding_seed = seed if is_own_task else b""
-    return Delivery(client, demanding_seed, fetch=partial(fetch_end, client, have=have)).look
+    return Delivery(client, demanding_seed, fetch=partial(fetch_end, client, have=have)).secure

@@ -13,7 +13,7 @@ from solvent.extrinsics.sending import send_and_wait
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.journal import Entry, EntryState
 from solvent.ml.submitter.engine.payment_record import may_be_pruned
-from solvent.ml.submitter.engine.snapshots import look, take_snapshot
+from solvent.ml.submitter.engine.snapshots import poll_task, take_snapshot
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.submitter.pricing.costs import paid_for
@@ -44,7 +44,7 @@ def record_costs(context: RunContext) -> None:
         task = context.client.read(tasks.TASKS, entry.task)
         if task is None or task.status not in tasks.OVER:
             continue
-        is_final = look(context.client, entry.task) is not None
+        is_final = poll_task(context.client, entry.task) is not None
         if is_final:
             entry.paid = paid_for(task)
             context.save()

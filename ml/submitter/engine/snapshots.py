@@ -271,7 +271,7 @@ def find_tasks(client: Client, submitter: bytes | None = None, status: str | Non
 # --- Following tasks
 
 
-def look(client: Client, task_id: bytes) -> Snapshot | None:
+def poll_task(client: Client, task_id: bytes) -> Snapshot | None:
     """Return a snapshot, or None while the task has ended only in an unfinalized block. Raises `UnknownTask`.
 
     A fork could undo such an ending, so nothing may be journaled or paid because of it.
@@ -300,12 +300,12 @@ class Watcher:
         self._reader = CachingClient(client) if type(client) is Client else client
         self._diagnoses: dict[bytes, _Diagnosis] = {}
 
-    def look(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
-        """Return what the function `look` returns for each task, with the reason if it gets no solver."""
+    def poll(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
+        """Return what `poll_task` returns for each task, with the reason if it gets no solver."""
         if isinstance(self._reader, CachingClient):
             self._reader.refresh()
             self._reader.prefetch(tasks.TASKS, task_ids)
-        return {task_id: self._diagnose(task_id, look(self._reader, task_id)) for task_id in task_ids}
+        return {task_id: self._diagnose(task_id, poll_task(self._reader, task_id)) for task_id in task_ids}
 
     def _diagnose(self, task_id: bytes, snapshot: Snapshot | None) -> Snapshot | None:
         """Add why a task gets no solver. The chain does not record that."""
@@ -321,6 +321,9 @@ class Watcher:
             self._diagnoses[task_id] = diagnosis
         return replace(snapshot, shortage=diagnosis.shortage)
 
+    look = poll
+    """The name in releases up to 0.4.0."""
+
 
 def follow(
     client: Client,
@@ -332,7 +335,7 @@ def follow(
     """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed.
 
     :param keys: rotates a private task's keys when a worker leaves its group.
-    :param secure: downloads or demands the task's model, as `Delivery.look` does. Its notices are logged.
+    :param secure: downloads or demands the task's model, as `Delivery.secure` does. Its notices are logged.
     """
     watcher = Watcher(client)
     last_snapshot = None
@@ -340,9 +343,9 @@ def follow(
     def poll() -> Generator[Snapshot | Waiting, None, bool]:
         nonlocal last_snapshot
         if keys is not None:
-            keys.look()
+            keys.rotate_exposed()
         yield from secure(task_id)
-        snapshot = watcher.look([task_id])[task_id]
+        snapshot = watcher.poll([task_id])[task_id]
         if snapshot is None:
             return False
         if snapshot != last_snapshot:
@@ -355,3 +358,7 @@ def follow(
             log(event)
         else:
             yield event
+
+
+look = poll_task
+"""The name in releases up to 0.4.0."""

@@ -133,7 +133,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         if has_holders:
             _place_data(client, sender, seed, task_id, bundle, is_private=allowlist is not None)
     if allowlist is not None:
-        KeyWatch(client, allowlist.group, account, seed, sender).look()
+        KeyWatch(client, allowlist.group, account, seed, sender).rotate_exposed()
     return task_id
 
 

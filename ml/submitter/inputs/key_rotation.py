@@ -34,7 +34,7 @@ def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
 
 
 def change_keys(
-    client: Client, seed: bytes, task_id: bytes, without: Collection[bytes], line: Sender | None = None
+    client: Client, seed: bytes, task_id: bytes, without: Collection[bytes], sender: Sender | None = None
 ) -> int:
     """Rotate a task's key without some workers and those that left its group; return how many workers remain."""
     accounts = [key.account for key in require_readers(client, task_id).keys]
@@ -42,14 +42,16 @@ def change_keys(
         if account not in accounts or account == account_of(seed):
             raise InvalidRequest(f"{to_ss58(account)} is not on the allowlist of task 0x{task_id.hex()}")
     for _ in range(TRIES):
-        worker_count = _try_rotation(client, line or client, seed, task_id, without)
+        worker_count = _try_rotation(client, sender or client, seed, task_id, without)
         if worker_count is not None:
             return worker_count
         time.sleep(PAUSE_SECONDS)
     raise ChainRefused(f"another key rotation of task 0x{task_id.hex()} is still in the mempool: try again")
 
 
-def _try_rotation(client: Client, line: Sender, seed: bytes, task_id: bytes, without: Collection[bytes]) -> int | None:
+def _try_rotation(
+    client: Client, sender: Sender, seed: bytes, task_id: bytes, without: Collection[bytes]
+) -> int | None:
     """Add a key to a task, and return how many workers get it; None if another process is adding one right now."""
     from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
 
@@ -64,7 +66,7 @@ def _try_rotation(client: Client, line: Sender, seed: bytes, task_id: bytes, wit
         submitter_proxy = client.read(caps.BUDGETS, (readers.submitter, tasks.escrow_reason(task_id)))
         proxies = find_proxies(client, remaining) | {readers.submitter: submitter_proxy}
         call = groups.ChangeKeys(task_id, seal_keys(keys, remaining, proxies), public_keys(keys)[-1])
-        outcome = send_and_wait(line, seed, "groups", call)
+        outcome = send_and_wait(sender, seed, "groups", call)
         if outcome.error is not None and outcome.error.code == groups.KeysOutdated.__name__:
             return None
         if not outcome.ok:
@@ -101,21 +103,21 @@ class KeyWatch:
     """Rotates the keys of an account's tasks when members leave ``group``; without ``seed``, only warns. Mutable."""
 
     def __init__(
-        self, client: Client, group: str, submitter: bytes, seed: bytes = b"", line: Sender | None = None
+        self, client: Client, group: str, submitter: bytes, seed: bytes = b"", sender: Sender | None = None
     ) -> None:
         self._client = client
         self._group = group
         self._submitter = submitter
         self._seed = seed
-        self._line = line
+        self._sender = sender
         self._members: tuple[bytes, ...] = ()
         self._exposed: dict[bytes, set[bytes]] = {}
         """Task id -> the former members that can still read the task."""
 
     @classmethod
-    def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], line: Sender | None = None) -> KeyWatch:
+    def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], sender: Sender | None = None) -> KeyWatch:
         """Return the watch for tasks whose request has these ``readers``."""
-        return cls(client, get_group_name(named), account_of(seed), seed, line)
+        return cls(client, get_group_name(named), account_of(seed), seed, sender)
 
     @classmethod
     def of_task(cls, client: Client, task_id: bytes, seed: bytes = b"") -> KeyWatch:
@@ -126,7 +128,7 @@ class KeyWatch:
         is_submitter = bool(seed) and account_of(seed) == readers.submitter
         return cls(client, readers.group, readers.submitter, seed if is_submitter else b"")
 
-    def look(self) -> None:
+    def rotate_exposed(self) -> None:
         """Rotate the keys of tasks that a former member can read, as soon as no former member audits them."""
         group = self._client.read(groups.GROUPS, self._group) if self._group else None
         if group is not None and group.members != self._members:
@@ -147,10 +149,13 @@ class KeyWatch:
             logger.warning("%s, until its submitter runs `solvent group rekey %s`.", exposure, self._group)
             return
         try:
-            change_keys(self._client, self._seed, task_id, (), self._line)
+            change_keys(self._client, self._seed, task_id, (), self._sender)
         except SolventError as error:  # no reason to stop following a training that is paid for
             if is_transient(error):
                 raise
             logger.warning("%s: %s", exposure, error)
         else:
             logger.warning("%s: rotated the key of task 0x%s.", departure, task_id.hex())
+
+    look = rotate_exposed
+    """The name in releases up to 0.4.0."""

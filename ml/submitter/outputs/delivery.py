@@ -73,12 +73,12 @@ class _Notice(Enum):
 
 @dataclass(frozen=True)
 class _BudgetedSession(Session):
-    """A worker's session whose calls are sent through a ``line``, such as a run's budget."""
+    """A worker's session whose calls are sent through a ``sender``, such as a run's budget."""
 
-    line: Sender = field(kw_only=True)
+    sender: Sender = field(kw_only=True)
 
     def call(self, pallet: str, args: Record, anchor: Header | None = None) -> Outcome:
-        outcome = send_and_wait(self.line, self.seed, pallet, args)
+        outcome = send_and_wait(self.sender, self.seed, pallet, args)
         if not outcome.ok:
             raise CallFailed(describe_refusal(outcome))
         return outcome
@@ -91,13 +91,13 @@ class Delivery:
     """
 
     def __init__(
-        self, client: Client, seed: bytes = b"", line: Sender | None = None, fetch: Fetch | None = None
+        self, client: Client, seed: bytes = b"", sender: Sender | None = None, fetch: Fetch | None = None
     ) -> None:
         event_log = EventLog("submitter", stream=io.StringIO())
         jobs = ThreadedJobs(1, event_log)
         self._client = client
         self._fetch = fetch or partial(fetch_end, client)
-        self._session = _BudgetedSession(client, seed, kept_folder(), event_log, jobs, line=line or client)
+        self._session = _BudgetedSession(client, seed, kept_folder(), event_log, jobs, sender=sender or client)
         self._demander = withheld_checkpoints.Demander(self._session, withheld_checkpoints.GRACE_SECONDS)
         self._downloaded: set[tuple[bytes, int]] = set()
         """The task ids and attempts whose final state is on this machine."""
@@ -106,7 +106,7 @@ class Delivery:
         self._tries = Counter[bytes]()
         self._notices: set[tuple[bytes, _Notice]] = set()
 
-    def look(self, task_id: bytes) -> Generator[Waiting, None, bool]:
+    def secure(self, task_id: bytes) -> Generator[Waiting, None, bool]:
         """Take the next step for a task, and return whether the final state of its unsettled proof is downloaded."""
         task: Task | None = self._client.read(tasks.TASKS, task_id)
         if task is None:
@@ -139,6 +139,9 @@ class Delivery:
         if self._missing.pop(task_id, None):
             yield Waiting(f"The model of {_label(task_id)} has arrived.")
         return True
+
+    look = secure
+    """The name in releases up to 0.4.0."""
 
     def _is_pausing(self, task_id: bytes, board: Board) -> bool:
         """Return whether the next download should wait, after several have failed."""

@@ -166,7 +166,7 @@ class Verification(Whistleblower):
     def _secure_model(self, task: Task) -> Step:
         """Download or demand the model meanwhile, if this account has paid for it."""
         if task.submitter == self.session.account and self._replays.false_segment is None:
-            yield from self._delivery.look(self.task_id)
+            yield from self._delivery.secure(self.task_id)
 
     @property
     def _challenge_key(self) -> str:

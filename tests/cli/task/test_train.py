@@ -82,7 +82,7 @@ def wait_by(monkeypatch: pytest.MonkeyPatch, market: Market, wait: Callable[[byt
             wait(name)
         return LOOK(client, name)
 
-    monkeypatch.setattr(snapshots, "look", look)
+    monkeypatch.setattr(snapshots, "poll_task", look)
 
 
 def train(bundle: Bundle, *arguments: object) -> Result:

@@ -87,7 +87,10 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
     request = Request(readers=tuple(chosen))
     model, loss, optimizer = setup()
-    for module, function in ((pay_once, "submit_bundle"), (snapshots, "look")):  # before anything is sent, and after
+    for module, function in (
+        (pay_once, "submit_bundle"),
+        (snapshots, "poll_task"),
+    ):  # before anything is sent, and after
         with monkeypatch.context() as patches:
             patches.setattr(module, function, interrupt)
             with pytest.raises(KeyboardInterrupt) as caught:
@@ -115,7 +118,7 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
 
     before = len(me.tasks())
     with monkeypatch.context() as patches:
-        patches.setattr(snapshots, "look", Mock(side_effect=KeyboardInterrupt))
+        patches.setattr(snapshots, "poll_task", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             call()
     model = call()

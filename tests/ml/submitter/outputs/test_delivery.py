@@ -81,7 +81,7 @@ def watch(market: PalletMarket, task: bytes, secret: bytes | None = None) -> lis
 
     def build(session: Session) -> Buyer:
         delivery = Delivery(cast(Client, session.chain), session.seed if secret is None else secret)
-        return Buyer(session, lambda: delivery.look(task))
+        return Buyer(session, lambda: delivery.secure(task))
 
     return market.enrol(SUBMITTER, "whistleblower", build).said
 
