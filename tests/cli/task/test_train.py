@@ -31,7 +31,7 @@ from solvent.runtime.pallets import balances, groups, tasks
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account
 
-LOOK = snapshots.look
+POLL_TASK = snapshots.poll_task
 SOURCE = """
 import numpy as np
 from torch import nn, optim
@@ -77,12 +77,12 @@ def market(shared: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> M
 def wait_by(monkeypatch: pytest.MonkeyPatch, market: Market, wait: Callable[[bytes], object]) -> None:
     """What happens while the command follows a task."""
 
-    def look(client: Client, name: bytes) -> Snapshot | None:
+    def poll_task(client: Client, name: bytes) -> Snapshot | None:
         if market.task(name).status not in tasks.OVER:
             wait(name)
-        return LOOK(client, name)
+        return POLL_TASK(client, name)
 
-    monkeypatch.setattr(snapshots, "poll_task", look)
+    monkeypatch.setattr(snapshots, "poll_task", poll_task)
 
 
 def train(bundle: Bundle, *arguments: object) -> Result:

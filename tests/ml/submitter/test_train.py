@@ -87,10 +87,8 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
     request = Request(readers=tuple(chosen))
     model, loss, optimizer = setup()
-    for module, function in (
-        (pay_once, "submit_bundle"),
-        (snapshots, "poll_task"),
-    ):  # before anything is sent, and after
+    # It is interrupted before anything is sent, and after.
+    for module, function in ((pay_once, "submit_bundle"), (snapshots, "poll_task")):
         with monkeypatch.context() as patches:
             patches.setattr(module, function, interrupt)
             with pytest.raises(KeyboardInterrupt) as caught:
