@@ -175,9 +175,9 @@ def test_who_interrupts_a_submission_is_told_how_not_to_pay_for_it_twice(
 ) -> None:
     known = count_tasks(market)
 
-    def submit(*arguments: Any) -> bytes:
+    def submit(*arguments: Any, **options: Any) -> bytes:
         if is_late:
-            submit_bundle(*arguments)
+            submit_bundle(*arguments, **options)
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patches:

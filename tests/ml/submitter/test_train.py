@@ -81,7 +81,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
 def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     me: Submitter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupt(*_: Any) -> NoReturn:
+    def interrupt(*_: Any, **__: Any) -> NoReturn:
         raise KeyboardInterrupt
 
     before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
