@@ -30,7 +30,7 @@ from solvent.moved import forward
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.disputes import compute_delivery_price
-from solvent.runtime.pallets.tasks import reservation_of
+from solvent.runtime.pallets.tasks import TOLERANT, reservation_of
 
 __getattr__ = forward(__name__)
 
@@ -199,12 +199,14 @@ class Judge:
         return int(payment.amount)  # after one false segment it was lucky: `PromiseCheck` tests the odds of that
 
     def _replayed(self, payment: Any) -> float:
-        """Return the part of its audit that a member has really replayed."""
+        """Return the part of its audit or noise profile that a member has really replayed."""
         if not any(map(self.coalition.does, SKIPPING)):
             return 1
-        segments = [segment for segment in self._audited.get((payment.task, payment.account), ()) if segment]
         if self.coalition.does("no replay"):
             return 0
+        if self.market.task(payment.task).spec.mode == TOLERANT:
+            return 1  # one that skips half of the replays still computes its profile and every report
+        segments = [segment for segment in self._audited.get((payment.task, payment.account), ()) if segment]
         replayed = [segment for segment in segments if segment % 2 == 0]
         return len(replayed) / max(len(segments), 1)
 

@@ -13,7 +13,7 @@ from solvent.bench.market.profit.findings import COSTLY_DEMANDS, POORER, SLACK, 
 from solvent.bench.market.profit.game import Game
 from solvent.bench.market.profit.judge import Rival
 from solvent.bench.market.profit.promises import PromiseCheck
-from solvent.bench.market.profit.strategies import Setting, Strategy, Tactic
+from solvent.bench.market.profit.strategies import SKIPPING, Setting, Strategy, Tactic
 from solvent.bench.market.profit.world import WHISTLEBLOWER, Promise
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.ml.workers import verifier
@@ -123,6 +123,21 @@ def test_a_member_plays_all_the_cheats_that_it_is_judged_for(cheats: tuple[str, 
     (task,) = game.judge.honest_tasks
     assert [slash.account for slash in game.market.task(task).slashes] == [account(name)]
     assert outcome.gain < -100 * TOKEN
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("cheat", SKIPPING)
+def test_the_pay_for_a_noise_profile_is_a_gain_only_if_the_profile_is_made_up(cheat: str) -> None:
+    # Only members have the bond for this profile, and nobody for the audit. No whistleblower checks the profile.
+    setting = Setting("canary", ("private tolerant",), roles=("verifier",), fee=60, audits=8, bond=1_000)
+    game = build_game(setting, cheat)
+    game.market.set_conduct(WHISTLEBLOWER, away=True)
+    outcome = game.play()
+    (task,) = game.judge.honest_tasks
+    (pay,) = (payment for payment in game.market.task(task).payments if payment.role == "verifier")
+    assert pay.account in game.world.accounts
+    assert pay.amount > 50 * TOKEN
+    assert outcome.gain == pytest.approx(pay.amount if cheat == "no replay" else 0, abs=SLACK)
 
 
 def test_only_a_private_audit_leaves_out_a_rival_for_half_of_its_bond() -> None:
