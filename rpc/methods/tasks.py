@@ -84,9 +84,8 @@ def estimate(
         parameter = "program or initProgram" if error.code == "InvalidProgram" else "spec"
         raise InvalidParameter(parameter, mark_padded_amounts(f"{error.code}: {error}")) from None
     audit = pool_as_of(state, (spec, program, initProgram), asked, submitter, allowlist)
-    assurance = tasks.assurance_of(result, price, network.market, asked)
     return render_record(price) | {
-        "assurance": render_assurance(assurance, audit.pool if audit else None),
+        "assurance": render_assurance(result, price, network.market, asked, audit.pool if audit else None),
         "audit": render_record(audit) if audit else None,
     }
 

@@ -2,21 +2,39 @@
 
 from __future__ import annotations
 
-from solvent.amounts import restate_amounts
+from solvent.amounts import restate_amounts, show_amount
 from solvent.rpc.answers.basic_types import ObjectJson
 from solvent.rpc.views.render import render_record
+from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.assurance import compute_deterred_value
+from solvent.runtime.pallets.tasks.pricing import coverage_of
 
 ASSUMPTION = "This assumes that the verifiers who are drawn are honest, and that the solver can be slashed."
 
 
-def render_assurance(assurance: tasks.Assurance, pool: tasks.Pool | None = None) -> ObjectJson:
-    """Render an assurance. Its text gets the true whole amounts, which the runtime pads with zeros, what it assumes,
-    and the ``pool`` if that is known."""
+def render_assurance(
+    spec: tasks.TaskSpec,
+    estimate: tasks.Estimate,
+    market: MarketParameters,
+    options: tasks.Options,
+    pool: tasks.Pool | None,
+) -> ObjectJson:
+    """Render a task's assurance. Its text gets the true whole amounts, which the runtime pads with zeros, what it
+    assumes, the value that is left against collusion if that is lower, and the ``pool`` if that is known."""
+    assurance = tasks.assurance_of(spec, estimate, market, options)
     sentences = [restate_amounts(assurance.text, (assurance.loss, assurance.deterred), "down"), ASSUMPTION]
+    against_collusion = compute_deterred_value(assurance.loss, estimate.solver_fee, coverage_of(spec, options), market)
+    if against_collusion < assurance.deterred:
+        sentences.append(_describe_collusion(against_collusion, market))
     if pool is not None:
         sentences.append(_describe_pool(pool))
     return render_record(assurance) | {"text": " ".join(sentences)}
+
+
+def _describe_collusion(deterred: int, market: MarketParameters) -> str:
+    percent = 100 * (PARTS - market.catch_chance) // PARTS
+    return f"If each colludes with probability {percent}%, only {show_amount(deterred, 'down')} is deterred."
 
 
 def _describe_pool(pool: tasks.Pool) -> str:

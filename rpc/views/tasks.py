@@ -81,8 +81,7 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
     lineage = lineage_of(state, task)
     market, options = tasks.terms_of(state, task_id), tasks.options_of(state, task_id)
     drawn = pruned_tasks.pool_of(node, state, task_id)
-    promised = tasks.assurance_of(task.spec, task.estimate, market, options)
-    assurance = render_assurance(promised, drawn.pool if drawn else None)
+    assurance = render_assurance(task.spec, task.estimate, market, options, drawn.pool if drawn else None)
     payments, slashes = pruned_tasks.money_of(node, state, task_id, task)
     return {
         **summarize(node, state, task_id, task),

@@ -592,8 +592,8 @@ export interface Ancestor { task: string; mode: string; firstStep: number; steps
 /**
  * A task's assurance. `level` is `sampled` or `full`. `detection` is the chance, in parts per billion, that honest
  * verifiers catch a single false segment. The solver then loses its fee and its stake, `loss`. Tampering that is worth
- * up to `deterred` loses on average, even if some verifiers are careless; that is 0 in tolerant mode. `text` says this
- * in one sentence.
+ * up to `deterred` loses on average if no verifier colludes; that is 0 in tolerant mode. `text` says this in one
+ * sentence.
  */
 export interface Assurance { level: string; detection: string; loss: string; deterred: string; text: string }
 

@@ -15,7 +15,7 @@ SAMPLED, FULL = "sampled", "full"
 class Assurance(Record):
     """A task's assurance. ``level`` is ``sampled`` or ``full``. ``detection`` is the chance, in parts per billion, that
     honest verifiers catch a single false segment. The solver then loses its fee and its stake, ``loss``. Tampering
-    that is worth up to ``deterred`` loses on average, even if some verifiers are careless; that is 0 in tolerant mode.
+    that is worth up to ``deterred`` loses on average if no verifier colludes; that is 0 in tolerant mode.
     ``text`` says this in one sentence."""
 
     level: str
@@ -46,7 +46,7 @@ def assurance_of(
 ) -> Assurance:
     """Return the assurance of a task with this price."""
     coverage, stake = coverage_of(spec, options), estimate.solver_lock
-    deterred = 0 if spec.mode == TOLERANT else compute_deterred_value(stake, estimate.solver_fee, coverage, market)
+    deterred = 0 if spec.mode == TOLERANT else deterred_gain(stake, estimate.solver_fee, *coverage, market)
     figures = detection_of_one(*coverage, PARTS), stake, deterred
     return Assurance(FULL if options.full_audit else SAMPLED, *figures, describe_assurance(spec.mode, *figures))
 

@@ -15,6 +15,8 @@ from solvent.runtime.codec import encode
 from solvent.runtime.market_parameters import LIVE_MARKET, PARTS
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.shares import sample_of
+from solvent.runtime.pallets.tasks.assurance import compute_deterred_value
+from solvent.runtime.pallets.tasks.pricing import coverage_of
 from solvent.runtime.pallets.tasks.stakes import deterred_gain, deterring_stake
 from solvent.runtime.parameters import TOKEN
 
@@ -62,11 +64,13 @@ def test_no_number_of_false_segments_pays_at_the_stated_value_if_a_fifth_passes_
 ) -> None:
     spec, estimate, assurance = quote(segments=10, **fields)
     audits = 10 if assurance.level == tasks.FULL else spec.audits
+    coverage = coverage_of(spec, TaskPlan(**fields).options)
+    deterred = compute_deterred_value(assurance.loss, estimate.solver_fee, coverage, LIVE_MARKET)
     for false in range(1, 11):
         drawn = 1 - Fraction(comb(10 - false, audits), comb(10, audits))
         caught = 1 - (1 - drawn * Fraction(4, 5)) ** spec.verifiers
         saved = Fraction(false * estimate.solver_fee, 10)
-        assert assurance.deterred + saved <= caught * (estimate.solver_fee + Fraction(assurance.loss, 2))
+        assert deterred + saved <= caught * (estimate.solver_fee + Fraction(assurance.loss, 2))
 
 
 def test_one_sentence_gives_the_chance_the_loss_and_the_value() -> None:
