@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from solvent import moved
+from solvent.compat import keywords as _keywords
 
 if TYPE_CHECKING:
     from solvent.client import Client, Outcome, Submitted
@@ -29,6 +30,7 @@ _MODULES = {
 }
 
 moved.install()
+_keywords.install()
 
 if not TYPE_CHECKING:
 

@@ -11,13 +11,11 @@ for those.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from functools import wraps
+from collections.abc import Callable, Sequence
 from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
-from inspect import getattr_static
 from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any
@@ -433,105 +431,6 @@ SINCE_0_2 = {
 A module that still exists, but has lost names, says ``__getattr__ = forward(__name__)``.
 """
 
-RENAMED_KEYWORDS: dict[str, dict[str, dict[str, str]]] = {
-    "solvent.ml.submitter.budget": {
-        "price_demand": {"name": "task_id"},
-        "estimate_fees": {"more": "other_calls"},
-    },
-    "solvent.ml.submitter.calls": {
-        "TrainingCall.describe": {"objects": "arguments"},
-    },
-    "solvent.ml.submitter.continuing": {
-        "require_same_map": {"before": "base_id", "spec": "base"},
-        "choose_steps": {"whole": "schedule_steps"},
-        "is_same_course": {"before": "base"},
-        "resumes": {"task": "base_id", "before": "base"},
-        "require_fit": {"theirs": "layout", "whose": "state_label"},
-        "trace_lineage": {"name": "task_id"},
-    },
-    "solvent.ml.submitter.delivery": {
-        "Delivery.__init__": {"line": "sender"},
-        "Delivery.look": {"name": "task_id"},
-    },
-    "solvent.ml.submitter.files": {
-        "keep_bundle": {"task": "task_id"},
-        "kept_bundle": {"task": "task_id"},
-    },
-    "solvent.ml.submitter.loops": {
-        "read_losses": {"task": "task_id"},
-    },
-    "solvent.ml.submitter.names": {
-        "write_note": {"task": "task_id"},
-        "read_note": {"task": "task_id"},
-        "free_name": {"wanted": "preferred"},
-        "claim_name": {"wanted": "preferred"},
-    },
-    "solvent.ml.submitter.optimizer_state": {
-        "digest_carried": {"carried": "optimizer_state"},
-        "load_optimizer": {"carried": "optimizer_state"},
-    },
-    "solvent.ml.submitter.origins": {
-        "RecordingSeed.choose": {"start": "start_weights", "given": "user_seed"},
-    },
-    "solvent.ml.submitter.private": {
-        "who_stayed": {"chosen": "allowlist"},
-        "find_lacking": {"chosen": "allowlist", "wanted": "verifiers_needed"},
-        "describe_readers": {"chosen": "allowlist"},
-        "keep_keys": {"task": "task_id"},
-        "kept_keys": {"task": "task_id"},
-        "restore_keys": {"task": "task_id"},
-        "change_keys": {"task": "task_id", "line": "sender"},
-        "readable_blobs": {"task": "task_id"},
-        "is_audited_by": {"task": "task_id"},
-        "KeyWatch.__init__": {"line": "sender"},
-        "KeyWatch.of_readers": {"line": "sender"},
-        "KeyWatch.of_task": {"task": "task_id"},
-    },
-    "solvent.ml.submitter.results": {
-        "fetch_trained": {"name": "task_id"},
-        "fetch_result": {"name": "task_id"},
-        "fetch_final_state": {"name": "task_id"},
-        "find_end": {"name": "task_id"},
-        "fetch_end": {"name": "task_id"},
-        "keep_end": {"name": "task_id"},
-        "forget_end": {"name": "task_id"},
-        "is_audited": {"name": "task_id"},
-    },
-    "solvent.ml.submitter.reuse": {
-        "read_fingerprint": {"task": "task_id"},
-        "Call.compare": {"task": "task_id"},
-        "Call.replay": {"task": "task_id"},
-        "Call.begins_as": {"task": "task_id"},
-    },
-    "solvent.ml.submitter.snapshots": {
-        "take_snapshot": {"name": "task_id"},
-        "look": {"name": "task_id"},
-        "Watcher.look": {"names": "task_ids"},
-        "follow": {"name": "task_id"},
-    },
-    "solvent.ml.submitter.submission": {
-        "prepare": {"given": "bundle"},
-        "submit_bundle": {"chosen": "allowlist", "line": "sender"},
-        "require_kept_private": {"chosen": "allowlist"},
-        "seal_samples": {"chosen": "allowlist"},
-        "cancel_task": {"name": "task_id"},
-    },
-    "solvent.ml.submitter.submitter": {
-        "secure_model": {"name": "task_id"},
-    },
-    "solvent.ml.submitter.terms": {
-        "usable_interval": {"usual": "default_interval"},
-        "make_offer": {"given": "compiled"},
-    },
-    "solvent.ml.submitter.verifying": {
-        "Verification.__init__": {"name": "task_id"},
-    },
-}
-"""Module of 0.4.0 -> function or method -> old keyword -> today's.
-
-Importing the module by this old path makes its functions accept both. Programs that use today's paths are unaffected.
-"""
-
 FINDER = "SolventsOldNames"
 """The class that ``solvent.pth`` makes. It may exist twice: a virtual environment can have two names for a folder."""
 
@@ -564,34 +463,10 @@ class MovedModules(MetaPathFinder, Loader):
         old, new = module.__name__, SINCE_0_2[module.__name__].split()
         modules = [import_module(name) for name in new]
         if len(modules) == 1:
-            _restore_keywords(old, modules[0])
             sys.modules[old] = modules[0]
             return
         for source in reversed(modules):
             vars(module).update({name: value for name, value in vars(source).items() if not name.startswith("__")})
-
-
-def _restore_keywords(old_path: str, module: ModuleType) -> None:
-    """Make the functions of a ``module``, which is imported by its ``old_path``, accept their old keywords too."""
-    for qualified_name, renamed in RENAMED_KEYWORDS.get(old_path, {}).items():
-        class_name, _, name = qualified_name.rpartition(".")
-        owner = getattr(module, class_name) if class_name else module
-        function = getattr(owner, name)
-        if isinstance(getattr_static(owner, name, None), classmethod):
-            setattr(owner, name, classmethod(_accepting(renamed, function.__func__)))
-        else:
-            setattr(owner, name, _accepting(renamed, function))
-
-
-def _accepting(renamed: Mapping[str, str], function: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(function)
-    def call(*args: Any, **kwargs: Any) -> Any:
-        for old, new in renamed.items():
-            if old in kwargs and new not in kwargs:  # given both, the function refuses the old one
-                kwargs[new] = kwargs.pop(old)
-        return function(*args, **kwargs)
-
-    return call
 
 
 def install() -> None:

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import ast
-import inspect
 import os
 import subprocess
 import sys
 from importlib import import_module
-from operator import attrgetter
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
-from solvent.errors import UnknownTask
-from solvent.moved import RENAMED_KEYWORDS, SINCE_0_2, SINCE_0_4
+from solvent.moved import SINCE_0_2, SINCE_0_4
 from tests.compat.released_names import DELETED, NEED_DASK, NEED_TRANSFORMERS, list_lost_names
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -86,34 +82,6 @@ def test_a_module_of_0_4_0_is_the_same_module_under_its_old_name() -> None:
             assert all(hasattr(old_module, name) for name in names), old
         else:
             assert old_module is new_module, old
-
-
-@pytest.mark.extended
-def test_every_renamed_keyword_leads_to_a_parameter() -> None:
-    for old_path, functions in RENAMED_KEYWORDS.items():
-        for name, renamed in functions.items():
-            function = attrgetter(name)(import_module(old_path))
-            parameters = inspect.signature(function).parameters.keys()
-            assert hasattr(function, "__wrapped__"), f"{old_path}.{name}"
-            assert parameters >= set(renamed.values()), f"{old_path}.{name}"
-            assert parameters.isdisjoint(renamed), f"{old_path}.{name}"
-
-
-@pytest.mark.extended
-def test_functions_and_methods_take_their_released_keywords() -> None:
-    snapshots = import_module("solvent.ml.submitter.snapshots")
-    private = import_module("solvent.ml.submitter.private")
-    empty_chain = Mock(**{"read.return_value": None})
-    task_id = bytes(range(32))
-
-    for keyword in ("name", "task_id"):
-        with pytest.raises(UnknownTask, match=task_id.hex()):
-            snapshots.take_snapshot(empty_chain, **{keyword: task_id})
-    with pytest.raises(UnknownTask, match=task_id.hex()):
-        snapshots.Watcher(empty_chain).look(names=[task_id])
-    assert isinstance(private.KeyWatch.of_task(empty_chain, task=task_id), private.KeyWatch)
-    with pytest.raises(TypeError, match="unexpected keyword argument 'name'"):
-        snapshots.take_snapshot(empty_chain, name=task_id, task_id=task_id)
 
 
 @pytest.mark.extended

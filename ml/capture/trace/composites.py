@@ -150,7 +150,7 @@ def _reduced(loss: Tensor, reduction: str) -> Tensor:
 
 
 def multi_margin_loss(
-    targets: Tensor,
+    scores: Tensor,
     target: Tensor,
     p: int = 1,
     margin: float = 1.0,
@@ -159,9 +159,9 @@ def multi_margin_loss(
     **_: Any,
 ) -> Tensor:
     """Return the mean over all other classes of max(0, margin - x[target] + x[class])^p."""
-    classes = targets.shape[-1]
-    own = targets.gather(-1, target.unsqueeze(-1))
-    beyond = (margin - own + targets).clamp(min=0) ** p
+    classes = scores.shape[-1]
+    own = scores.gather(-1, target.unsqueeze(-1))
+    beyond = (margin - own + scores).clamp(min=0) ** p
     if weight is not None:
         beyond = beyond * weight[target].unsqueeze(-1)
     others = torch.arange(classes) != target.unsqueeze(-1)

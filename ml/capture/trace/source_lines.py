@@ -21,7 +21,15 @@ from torch.fx.proxy import TracerBase
 from torch.nn.modules.module import register_module_module_registration_hook
 
 CAPTURE = ("/ml/capture/task.py", "/ml/capture/trace/tracer.py", "/ml/capture/trace/custom_step.py")
-INSIDE = ("/torch/", "/unittest/", "<frozen ", f"{Path(__file__).parents[1]}/", "<eval_with_key>", "<string>")
+INSIDE = (
+    "/torch/",
+    "/unittest/",
+    "<frozen ",
+    f"{Path(__file__).parents[1]}/",
+    "/solvent/compat/",
+    "<eval_with_key>",
+    "<string>",
+)
 """Parts of paths that are not the user's."""
 BACKWARD = "the backward pass"
 BIRTHPLACES: WeakKeyDictionary[nn.Module, str] = WeakKeyDictionary()

@@ -1,0 +1,117 @@
+"""Lets functions accept the keywords that they had in a release, without a trace of that in their source.
+
+The modules that `RENAMED_KEYWORDS` lists get a loader of their own. It wraps each listed function at the moment of its
+definition, as a decorator would. So aliases, tables and pickle all find the same object under the function's name.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections import UserDict
+from collections.abc import Callable, Mapping, Sequence
+from functools import wraps
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from operator import attrgetter
+from types import ModuleType
+from typing import Any
+
+from solvent.compat.keyword_table import RENAMED_KEYWORDS
+
+Renames = Mapping[str, str]
+"""Released keyword -> today's."""
+
+
+def install() -> None:
+    """Install `KeywordFinder` right before the finder of real files."""
+    if not any(isinstance(finder, KeywordFinder) for finder in sys.meta_path):
+        sys.meta_path.insert(sys.meta_path.index(PathFinder), KeywordFinder())
+
+
+class KeywordFinder:
+    """Finds the modules of `RENAMED_KEYWORDS` where Python would, and gives them a `KeywordLoader`."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        if name not in RENAMED_KEYWORDS:
+            return None
+        spec = PathFinder.find_spec(name, path, target)
+        if spec is not None and isinstance(spec.loader, SourceFileLoader):
+            spec.loader = KeywordLoader(name, spec.loader.path)
+        return spec
+
+
+class KeywordLoader(SourceFileLoader):
+    """Runs a module's code, cached as usual, in a `_Namespace`."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        code = self.get_code(self.name)
+        assert code is not None, "a source file has code"
+        exec(code, vars(module), _Namespace(module, RENAMED_KEYWORDS[self.name]))
+
+
+class _Namespace(UserDict[str, Any]):
+    """The variables of a module that is being imported. Mutable: it wraps the listed functions as they are assigned."""
+
+    def __init__(self, module: ModuleType, renames: Mapping[str, Renames]) -> None:
+        self.data = vars(module)
+        self._renames = renames
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        if isinstance(value, type) and value.__name__ == name:
+            _restore_class(value, self._renames)
+        elif name in self._renames:
+            value = accepting(self._renames[name], value)
+        self.data[name] = value
+
+
+def _restore_class(kind: type, renames: Mapping[str, Renames]) -> None:
+    """Wrap the listed methods of a class, in place."""
+    for attribute, member in list(vars(kind).items()):
+        # An alias in the class's body has the name of the method that it stands for, and gets a wrapper too.
+        is_method = inspect.isfunction(member) or isinstance(member, (staticmethod, classmethod))
+        if is_method and (keywords := renames.get(f"{kind.__name__}.{member.__name__}")):
+            setattr(kind, attribute, accepting(keywords, member))
+    if kind.__name__ in renames:
+        _restore_constructor(kind, renames[kind.__name__])
+
+
+def _restore_constructor(kind: type, renames: Renames) -> None:
+    """Wrap a class's constructor. The parameters of a dataclass or named tuple are attributes too."""
+    is_named_tuple = issubclass(kind, tuple)
+    for method in ("__new__", "_replace") if is_named_tuple else ("__init__",):
+        setattr(kind, method, accepting(renames, vars(kind)[method]))
+    if is_named_tuple or hasattr(kind, "__dataclass_fields__"):
+        for old, new in renames.items():
+            setattr(kind, old, _alias_of(new))
+
+
+def _alias_of(field: str) -> property:
+    return property(attrgetter(field), lambda record, value: setattr(record, field, value))
+
+
+def accepting(renames: Renames, function: Any) -> Any:
+    """Return a function or method of the same kind, name and signature that also accepts the released keywords."""
+    if isinstance(function, (staticmethod, classmethod)):
+        return type(function)(accepting(renames, function.__func__))
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        if kwargs:
+            for old, new in renames.items():
+                if old in kwargs and new not in kwargs:  # given both, the function refuses the old one
+                    kwargs[new] = kwargs.pop(old)
+        return function(*args, **kwargs)
+
+    async def call_coroutine(*args: Any, **kwargs: Any) -> Any:
+        return await call(*args, **kwargs)
+
+    def call_generator(*args: Any, **kwargs: Any) -> Any:
+        return (yield from call(*args, **kwargs))
+
+    wrapper: Callable[..., Any] = call
+    if inspect.iscoroutinefunction(function):
+        wrapper = call_coroutine
+    elif inspect.isgeneratorfunction(function):
+        wrapper = call_generator
+    wraps(function)(wrapper)
+    vars(wrapper)["released_keywords"] = renames  # the signature shows only today's
+    return wrapper
