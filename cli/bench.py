@@ -289,7 +289,7 @@ def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | Non
     options = {"rules": int(rules), "costs": costs, "games": games or 0, **more}
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        report = measure("market.profit.search", quick, as_json, is_long=not costs, strategy=replay, **options)
+        report = measure("market.profit.exploit_search", quick, as_json, is_long=not costs, strategy=replay, **options)
     except BadStrategy as error:
         raise click.BadParameter(str(error), param_hint="--replay") from None
     finally:

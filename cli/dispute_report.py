@@ -9,6 +9,7 @@ from typing import Any
 
 from solvent.cli.output import Line, Printer, Styled
 from solvent.client import Client
+from solvent.moved import forward
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.dispute.records import Evidence, Verdict
 from solvent.runtime.pallets import disputes, proofs
@@ -16,6 +17,8 @@ from solvent.runtime.pallets.disputes import Dispute, LoggedMove
 from solvent.runtime.pallets.tasks import Payment
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.types import Kind
+
+__getattr__ = forward(__name__)
 
 Names = Mapping[bytes, str]
 """Account to a name that people know it by, where it has one."""
@@ -162,7 +165,7 @@ def as_number(bits: str, opcode: str = "", place: int | None = None) -> str:
 as_float = as_number  # the released name
 
 
-def print_moves(printer: Printer, record: DisputeRecord, names: Names) -> None:
+def show_moves(printer: Printer, record: DisputeRecord, names: Names) -> None:
     """Print every move of a dispute."""
     rows: list[list[Line]] = []
     parties = {"challenger": record.dispute.challenger, "defender": record.dispute.defender}
@@ -174,7 +177,7 @@ def print_moves(printer: Printer, record: DisputeRecord, names: Names) -> None:
     printer.table("", (">#", "who", "move", "next tree", ">leaves", ">height", ">node", ">bytes", ">block"), rows)
 
 
-def print_leaf(printer: Printer, evidence: Evidence, names: tuple[str, str]) -> None:
+def show_leaf(printer: Printer, evidence: Evidence, names: tuple[str, str]) -> None:
     """Print a dispute's final scalar operation. ``names`` are (defender, challenger)."""
     what = f"step {evidence.step}, value {evidence.value} ({evidence.operator}), element {evidence.element}"
     lines: list[Line] = [f"{what}, operation {evidence.operation}:", f"  {evidence.opcode}"]

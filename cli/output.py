@@ -66,6 +66,13 @@ class Printer:
     ) -> None:
         self._console = Console(file=file, stderr=stderr, width=width, quiet=quiet, highlight=False)
 
+    @classmethod
+    def on(cls, console: Console) -> Printer:
+        """Return a printer that writes to one of rich's consoles, which releases up to 0.4.0 took in its place."""
+        printer = cls()
+        printer._console = console
+        return printer
+
     @property
     def file(self) -> IO[str]:
         return self._console.file
@@ -123,14 +130,17 @@ STDOUT = Printer(width=None if sys.stdout.isatty() else 240)
 STDERR = Printer(stderr=True)
 
 
-def say(*lines: Line, err: bool = False) -> None:
+def say(text: Line = "", *more_lines: Line, err: bool = False) -> None:
     """Print lines without wrapping them, on stdout, or on stderr with ``err``."""
-    (STDERR if err else STDOUT).say(*lines)
+    (STDERR if err else STDOUT).say(text, *more_lines)
 
 
-def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[Line]]) -> None:
-    """Print a table on stdout; columns whose name starts with ``>`` are right-aligned."""
-    STDOUT.table(title, columns, rows)
+def print_table(
+    title: str, columns: Sequence[str], rows: Sequence[Sequence[Line]], console: Console | None = None
+) -> None:
+    """Print a table, by default on stdout; columns whose name starts with ``>`` are right-aligned."""
+    printer = STDOUT if console is None else Printer.on(console)
+    printer.table(title, columns, rows)
 
 
 def print_json(document: Any, indent: int | None = 2) -> None:

@@ -297,7 +297,7 @@ SINCE_0_4 = {
     "solvent.bench.market.economics_picture": "solvent.bench.market.economics.plots",
     "solvent.bench.market.incentives": "solvent.bench.market.economics.incentives",
     "solvent.bench.market.incentives_play": "solvent.bench.market.economics.best_response",
-    "solvent.bench.market.profit": "solvent.bench.market.profit.search",
+    "solvent.bench.market.profit": "solvent.bench.market.profit.exploit_search",
     "solvent.bench.market.profit_calls": "solvent.bench.market.profit.calls",
     "solvent.bench.market.profit_coalition": "solvent.bench.market.profit.coalition",
     "solvent.bench.market.profit_costs": "solvent.bench.market.profit.costs",
@@ -344,7 +344,9 @@ SINCE_0_2 = {
     "solvent.ml.submitter.prices": "solvent.ml.submitter.pricing.market",
     "solvent.ml.submitter.remembered": "solvent.ml.submitter.train_call.deduplication",
     "solvent.ml.submitter.room": "solvent.ml.submitter.pricing.market",
-    "solvent.ml.submitter.pricing.market": "solvent.ml.submitter.pricing.block_space",
+    "solvent.ml.submitter.pricing.market": (
+        "solvent.ml.submitter.pricing.block_space solvent.ml.submitter.compat.pricing"
+    ),
     "solvent.ml.submitter.request": _FROM_REQUEST,
     "solvent.ml.submitter.stacking": "solvent.ml.submitter.inputs.start_state",
     "solvent.ml.submitter.wanted": "solvent.ml.submitter.train_call.deduplication",
@@ -377,7 +379,7 @@ SINCE_0_2 = {
     ),
     "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
     "solvent.cli.task.parallel": "solvent.cli.task.train",
-    "solvent.bench.market.profit": "solvent.bench.market.profit.search solvent.bench.market.profit.released",
+    "solvent.bench.market.profit": "solvent.bench.market.profit.exploit_search solvent.bench.market.profit.released",
     "solvent.bench.market.profit.strategies": (
         "solvent.bench.market.profit.sampling solvent.bench.market.profit.released"
     ),
@@ -393,8 +395,18 @@ SINCE_0_2 = {
     "solvent.ml.capture.saving": "solvent.ml.capture.released",
     "solvent.certificates.card": "solvent.certificates.released",
     "solvent.certificates.weights": "solvent.certificates.released",
+    "solvent.cli.dispute_report": "solvent.cli.released",
+    "solvent.cli.demo.main": "solvent.cli.released",
+    "solvent.cli.demo.environment": "solvent.cli.released",
+    "solvent.cli.task.report": "solvent.cli.released",
+    "solvent.certificates.trust": "solvent.certificates.released",
+    "solvent.ml.certificates.shards": "solvent.ml.certificates.released",
+    "solvent.ml.submitter.pricing.audit_sizing": "solvent.ml.submitter.compat.pricing",
+    "solvent.ml.submitter.train_call.confirmation": "solvent.ml.submitter.compat.pricing",
     "solvent.cli.task.restart": "solvent.cli.task.train",
-    "solvent.cli.task.train": "solvent.cli.task.run_steps solvent.cli.task.resume solvent.cli.task.sweep",
+    "solvent.cli.task.train": (
+        "solvent.cli.released solvent.cli.task.run_steps solvent.cli.task.resume solvent.cli.task.sweep"
+    ),
     "solvent.cli.task.watch": "solvent.ml.submitter.events",
     "solvent.ml.submitter.parts": f"solvent.ml.submitter.plan solvent.ml.submitter.request {_FROM_REQUEST}",
     "solvent.ml.submitter.training": f"solvent.ml.submitter.run solvent.ml.submitter.request {_FROM_REQUEST}",

@@ -16,13 +16,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
+from solvent.cli.dispute_report import DisputeRecord, dispute_document, read_disputes, show_leaf, show_moves
 from solvent.cli.options import option_with_default
 from solvent.cli.output import Printer, Styled, print_json, print_table, show_amount
 from solvent.cli.paths import UserPath
 from solvent.cli.processes import INTERRUPTED, ROOT, ChildProcesses, interrupt
-from solvent.cli.task.report import print_payments, task_document
+from solvent.cli.task.report import show_payments, task_document
 from solvent.client import Client
+from solvent.moved import forward
 from solvent.runtime.dispute.records import Reason
 from solvent.runtime.errors import SolventError
 
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
     from solvent.cli.demo.default_scenario import FinishedTask
     from solvent.cli.demo.environment import DemoEnvironment
     from solvent.cli.demo.misbehaviour_scenarios import Actor
+
+__getattr__ = forward(__name__)
 
 EXAMPLE = ROOT / "solvent" / "examples" / "mnist.py"
 BATCH_SIZE = 128
@@ -94,7 +97,7 @@ def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, kee
         with open_demo_folder(keep) as folder:
             document = run_scenario(printer, folder, output, story, steps, stay, keep is not None)
     except SolventError as error:
-        report_failure(printer, error, as_json)
+        show_failure(printer, error, as_json)
         sys.exit(1)
     except KeyboardInterrupt:
         printer.narrate("", "Stopped; every process of the demo has ended.")
@@ -132,7 +135,7 @@ def open_demo_folder(keep: Path | None) -> Iterator[Path]:
         yield Path(folder)
 
 
-def report_failure(printer: Printer, error: SolventError, as_json: bool) -> None:
+def show_failure(printer: Printer, error: SolventError, as_json: bool) -> None:
     """Print the error, and the end of the responsible process's log."""
     log = getattr(error, "log", "")
     printer.narrate((Styled("The demo failed:", "red"), f" {error}"))
@@ -162,7 +165,7 @@ def run_scenario(
         timings = {name: round(seconds, 2) for name, seconds in demo.timings.items()}
         document = {"ok": True, "story": story, **document, "timings": timings}
         if stay:
-            wait_for_visitor(printer, demo.url, place)
+            keep_explorer_open(printer, demo.url, place)
     if document["tasks"]:
         document["certificate"] = check_certificate(demo, document["chain"]["genesis"])
     height = document["chain"]["height"]
@@ -197,7 +200,7 @@ def check_certificate(demo: DemoEnvironment, genesis: str) -> dict[str, Any]:
     return {"folder": str(folder), **verify.build_document(verified)}
 
 
-def wait_for_visitor(printer: Printer, url: str, place: str) -> None:
+def keep_explorer_open(printer: Printer, url: str, place: str) -> None:
     """Keep the chain for its explorer, until Ctrl-C. ``place`` is the page to begin with."""
     printer.narrate(
         "", f"The explorer stays at {url}/ and shows this scenario at {url}/#/{place}; Ctrl-C stops everything."
@@ -302,7 +305,7 @@ def show_finished_task(demo: DemoEnvironment, finished: FinishedTask) -> None:
     for finding in findings(demo, finished.name):
         word = "all match" if finding["confirmed"] else f"segments {finding['wrong']} differ"
         demo.printer.narrate(f"The whistleblower replayed segments {finding['segments']}: {word}.")
-    print_payments(finished.task, NAMES, demo.printer)
+    show_payments(finished.task, NAMES, demo.printer)
     short_root = finished.task.final_root.hex()[:16]
     details = f"after {finished.task.spec.steps} steps; model: {finished.model}, state root 0x{short_root}…"
     demo.printer.narrate(("Test accuracy ", Styled(f"{finished.accuracy:.1%}", "bold"), f" {details}"))
@@ -318,9 +321,9 @@ def show_dispute(demo: DemoEnvironment, record: DisputeRecord) -> None:
     demo.printer.narrate(
         f"{challenger} disputes the state after segment {record.dispute.segment}. The interactive fraud proof:"
     )
-    print_moves(demo.printer, record, NAMES)
+    show_moves(demo.printer, record, NAMES)
     demo.printer.narrate(f"Bisection: {sizes}")
-    print_leaf(demo.printer, record.verdict.evidence, (defender, challenger))
+    show_leaf(demo.printer, record.verdict.evidence, (defender, challenger))
     if record.loser == record.dispute.defender:
         outcome = f"{challenger}, who receives {show_amount(record.reward)}; {defender} lost its stake"
     else:
@@ -367,7 +370,6 @@ NoOutput = OutputNotWritable
 
 # The names in releases up to 0.4.0.
 workplace = open_demo_folder
-tell = run_scenario
 tell_cheat = run_default_scenario
 tell_tale = run_misbehaviour_scenario
 tell_votes = run_governance_scenario

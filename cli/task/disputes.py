@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
+from solvent.cli.dispute_report import DisputeRecord, dispute_document, read_disputes, show_leaf, show_moves
 from solvent.cli.output import STDOUT, Styled, print_json, say, show_amount
 from solvent.cli.task.options import task_command
 from solvent.client import Client
@@ -40,8 +40,8 @@ def _show_dispute(record: DisputeRecord) -> None:
     for party, account in (("challenger", dispute.challenger), ("defender", dispute.defender)):
         turn = ", to move" if dispute.waits_for == party else ""
         say(f"  {party:<10} {to_ss58(account)}{turn}")
-    print_moves(STDOUT, record, {})
+    show_moves(STDOUT, record, {})
     if verdict is not None:
         if verdict.evidence.opcode:
-            print_leaf(STDOUT, verdict.evidence, ("the defender", "the challenger"))
+            show_leaf(STDOUT, verdict.evidence, ("the defender", "the challenger"))
         say(f"The {verdict.winner} won: {verdict.reason.replace('_', ' ')}. Reward {show_amount(record.reward)}.")

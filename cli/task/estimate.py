@@ -10,7 +10,7 @@ import click
 from solvent.cli.output import print_json
 from solvent.cli.task.local import opened
 from solvent.cli.task.options import take_request, task_options
-from solvent.cli.task.report import estimate_document, show_estimate, show_maximum
+from solvent.cli.task.report import offer_document, show_estimate, show_maximum
 from solvent.client import Client
 from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.engine.budget import estimate_fees
@@ -36,7 +36,7 @@ def estimate(file: Path | str, url: str, as_json: bool, **options: Any) -> None:
         fees = estimate_fees(client, request, offer.bundle, offer.bundle.record.init, options=offer.options)
         maximum = offer.estimate.escrow + fees
         if as_json:
-            print_json(estimate_document(offer, allowlist, maximum, request))
+            print_json(offer_document(offer, allowlist, maximum, request))
         else:
             show_estimate(offer, allowlist, find_lacking(client, allowlist, offer.spec.verifiers), request)
             show_maximum(maximum)

@@ -16,6 +16,7 @@ from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS, Request
 from solvent.ml.training.precision.int8_programs import uses_int8
+from solvent.moved import forward
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system
@@ -27,6 +28,8 @@ from solvent.runtime.vm.tolerance import MAX_DISTANCE
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.weights.start_weights import Weights
+
+__getattr__ = forward(__name__)
 
 AMOUNTS = (
     "gas",
@@ -88,7 +91,7 @@ def relative_error(distance: int) -> float | None:
     return None if distance == MAX_DISTANCE else distance / PARTS
 
 
-def print_payments(task: Task, names: Names | None = None, printer: Printer = STDOUT) -> None:
+def show_payments(task: Task, names: Names | None = None, printer: Printer = STDOUT) -> None:
     """Print a task's payments, slashes and net cost, if it has any."""
     names = names or {}
     rows: list[list[Line]] = []
@@ -269,7 +272,7 @@ def _assurance_document(guarantee: Guarantee) -> dict[str, Any]:
     }
 
 
-def estimate_document(
+def offer_document(
     offer: Offer, chosen: Chosen | None, most: int, request: Request = DEFAULT_REQUEST
 ) -> dict[str, Any]:
     """Return a task's fees and terms as JSON. ``most`` is its escrow plus the transaction fees of submitting it."""

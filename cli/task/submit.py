@@ -12,7 +12,7 @@ import click
 from solvent.cli.output import print_json, say
 from solvent.cli.suri import read_secret
 from solvent.cli.task.options import paying_options, take_request, task_options
-from solvent.cli.task.report import estimate_document, show_estimate
+from solvent.cli.task.report import offer_document, show_estimate
 from solvent.cli.task.run_steps import confirm_payment, explaining_resume, read_cap
 from solvent.client import Client
 from solvent.keys import account_of
@@ -70,7 +70,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
                     display(event)
     if as_json:
         document = {"task": "0x" + task_id.hex(), "name": run.name, "bundle": str(tasks_folder() / task_id.hex())}
-        print_json(document | estimate_document(offer, allowlist, maximum, request))
+        print_json(document | offer_document(offer, allowlist, maximum, request))
     elif options["wait"]:
         say(f"Write its model to a file: solvent task result {quote(run.name)}")
     else:

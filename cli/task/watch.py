@@ -10,7 +10,7 @@ import click
 from solvent.cli.output import fail, print_json
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.options import task_command
-from solvent.cli.task.report import print_payments, relative_error, task_document, task_label
+from solvent.cli.task.report import relative_error, show_payments, task_document, task_label
 from solvent.client import Client
 from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.engine.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
@@ -46,7 +46,7 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
     if as_json:
         print_json(task_document(name, task) | _progress_document(snapshot))
     else:
-        print_payments(task)
+        show_payments(task)
     if not snapshot.over:
         fail(f"after {timeout:g} seconds the task is still {task.status}; repeat the command to keep following it")
     if task.status != "settled":

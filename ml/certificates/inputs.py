@@ -16,7 +16,7 @@ from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
 from solvent.ml.certificates.formats import confirm_format, is_same_init
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
-from solvent.ml.certificates.shards import rebuild_shards
+from solvent.ml.certificates.shards import rebuild_bundles
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, initialise
@@ -238,7 +238,7 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
 
 def _confirm_shards(verified: Verified, bundle: Bundle, source: Path) -> dict[bytes, Bundle]:
     certified = verified.certified
-    shards = rebuild_shards(certified, source, bundle) if source.is_file() else {}
+    shards = rebuild_bundles(certified, source, bundle) if source.is_file() else {}
     if not shards:
         verified.findings.unconfirmed.append(
             "Cannot confirm the program or the data: the shards could not be built again from this task. That needs "

@@ -18,11 +18,14 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Layout
 from solvent.ml.workloads.merging import Mix, merge_program, read_by_merge
 from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, RoundSchedule, layout_of_state, plan_rounds
+from solvent.moved import forward
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 
+__getattr__ = forward(__name__)
 
-def rebuild_shards(certified: Certified, file: Path, bundle: Bundle) -> dict[bytes, Bundle]:
+
+def rebuild_bundles(certified: Certified, file: Path, bundle: Bundle) -> dict[bytes, Bundle]:
     """Return the bundle of every shard and merge by task, in training order, if the task file gives all their programs,
     samples and learning rates. Otherwise return none. ``bundle`` is what `open_source` made of the file.
 

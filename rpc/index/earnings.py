@@ -56,7 +56,7 @@ class Earning:
     is_slash: bool = False
 
 
-def earnings_of(record: Record, earlier: Sequence[Record] = ()) -> Iterator[Earning]:
+def find_earnings(record: Record, earlier: Sequence[Record] = ()) -> Iterator[Earning]:
     """Return the earnings and losses of workers, whistleblowers and holders in an event's record; usually none.
     ``earlier`` are the records of the `LOOKBACK` events before it, the latest last."""
     before = earlier[-1] if earlier else None
@@ -135,3 +135,8 @@ def _moved(moved: balances.HeldMoved, payer: str, paid: str, placement: bytes) -
         yield Earning(moved.account, payer, placement, moved.amount, is_slash=True)
         if moved.to != treasury.ACCOUNT:
             yield Earning(moved.to, paid, placement, moved.amount)
+
+
+def earnings_of(record: Record, before: Record | None = None) -> Iterator[Earning]:
+    """`find_earnings` as releases up to 0.4.0 had it, with only the one event ``before``."""
+    return find_earnings(record, () if before is None else (before,))

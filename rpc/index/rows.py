@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from solvent.chain.storage.store import Outcome
 from solvent.rpc.causes import find_cause, unwrap
 from solvent.rpc.index.daily_earnings import FIRST, NOTHING, Takings, takings_key
-from solvent.rpc.index.earnings import DUTIES, FEE_ROLES, LOOKBACK, Earning, earnings_of
+from solvent.rpc.index.earnings import DUTIES, FEE_ROLES, LOOKBACK, Earning, find_earnings
 from solvent.rpc.index.income import EMPTY, Purse, count, count_as_fee
 from solvent.runtime import registry
 from solvent.runtime.block import Block, Call, Extrinsic, decode_extrinsic, extrinsic_hash
@@ -211,7 +211,7 @@ class _Builder:
                 self._put_placement(position, record, find_cause(block.body, outcome.events, position))
             self._take(position, event, record)
             purse = count(purse, record)
-            for earning in earnings_of(record, earlier[-LOOKBACK:]):
+            for earning in find_earnings(record, earlier[-LOOKBACK:]):
                 self._sum(earning, place_key(self._height, position))
                 if earning.role == DUTIES:
                     purse = count_as_fee(purse, earning.amount)

@@ -12,7 +12,7 @@ from solvent.rpc.answers.explorer import (
     WorkerStandingJson,
 )
 from solvent.rpc.index.daily_earnings import Takings
-from solvent.rpc.index.earnings import FEE_ROLES, LOOKBACK, STORAGE, earnings_of
+from solvent.rpc.index.earnings import FEE_ROLES, LOOKBACK, STORAGE, find_earnings
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, place_of
 from solvent.rpc.node_view import NodeView
@@ -121,7 +121,7 @@ def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: byt
         executed = blocks.at_height(node.ledger, height)
         events = executed.outcome.events[max(position - LOOKBACK, 0) : position + 1]
         *earlier, record = map(registry.decode_event, events)
-        earning = next(candidate for candidate in earnings_of(record, earlier) if candidate.account == account)
+        earning = next(candidate for candidate in find_earnings(record, earlier) if candidate.account == account)
         about = _find_task(node, indexes, record.dispute) if isinstance(record, disputes.MovePlayed) else earning.about
         placed = indexes.placement(about)
         return {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence, Set
+from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass, field
 from itertools import groupby
 
@@ -69,8 +69,9 @@ def count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def show_some(names: Sequence[str]) -> str:
+def show_some(items: Iterable[object]) -> str:
     """List the first few names. They come from untrusted files, so they are quoted."""
+    names = [str(item) for item in items]
     shown = ", ".join(map(quote, names[:MAX_LISTED]))
     return f"{shown} and {len(names) - MAX_LISTED:,} more" if len(names) > MAX_LISTED else shown
 

@@ -11,8 +11,11 @@ from solvent.certificates.records import Certified, SettledTask, add_pruned_pool
 from solvent.client import Client
 from solvent.errors import BadAnswer
 from solvent.light import LightClient
+from solvent.moved import forward
 from solvent.runtime.block import header_hash
 from solvent.runtime.pallets import system
+
+__getattr__ = forward(__name__)
 
 DAY = 86_400
 
@@ -41,7 +44,7 @@ def validate_origin(evidence: Evidence, genesis: bytes | None, checkpoint: bytes
         )
 
 
-def anchor_offline(certified: Certified, checkpoint: bytes | None, now: float) -> Findings:
+def describe_offline_trust(certified: Certified, checkpoint: bytes | None, now: float) -> Findings:
     """Describe the trust in a ``checkpoint``, or else in the genesis block, that `validate_origin` has accepted."""
     chain = certified.chain
     trusted = checkpoint or chain.genesis
@@ -64,7 +67,7 @@ def anchor_offline(certified: Certified, checkpoint: bytes | None, now: float) -
     return findings
 
 
-def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: float) -> Findings:
+def confirm_with_node(certified: Certified, client: Client, checkpoint: bytes | None, now: float) -> Findings:
     """Confirm a certificate against a node's latest finalized block. Raises `SolventError`."""
     chain = certified.chain
     checkpoint = None if checkpoint == chain.genesis else checkpoint

@@ -39,7 +39,7 @@ from solvent.certificates.statement import (
     parse_statement,
     validate_claims,
 )
-from solvent.certificates.trust import anchor_offline, renew, validate_origin
+from solvent.certificates.trust import confirm_with_node, describe_offline_trust, validate_origin
 from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, verify_weights
 from solvent.client import Client
 from solvent.formats.model_format import (
@@ -135,9 +135,9 @@ def verify_folder(
         validate_origin(statement.evidence, genesis, checkpoint, client)
         certified = verify_evidence(statement.evidence)
         if client is None:
-            trust = anchor_offline(certified, checkpoint, now)
+            trust = describe_offline_trust(certified, checkpoint, now)
         else:
-            trust = renew(certified, client, checkpoint, now)
+            trust = confirm_with_node(certified, client, checkpoint, now)
         validate_claims(statement.claims, build_claims(certified))
         verified = _verify_files(folder, statement.digests, certified, {Path(name).as_posix() for name in names})
     except OSError as error:

@@ -185,6 +185,9 @@ RENAMED_KEYWORDS: dict[str, dict[str, dict[str, str]]] = {
     "solvent.ml.capture.frontends.overrides": {
         "parse_overrides": {"given": "assignments"},
     },
+    "solvent.ml.capture.frontends.trainers.libraries.lightning": {
+        "LightningLoop.of": {"given": "arguments"},
+    },
     "solvent.ml.capture.frontends.trainers.patching": {
         "list_overridden": {"one": "owner"},
     },

@@ -9,7 +9,7 @@ import pytest
 
 from solvent.bench.market.harness import market as harness
 from solvent.bench.market.shard_faults import REQUEST
-from solvent.cli.dispute_report import print_leaf
+from solvent.cli.dispute_report import show_leaf
 from solvent.cli.output import Printer
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.exact import kernels
@@ -72,7 +72,7 @@ def test_a_cheat_is_refuted_at_one_operation(op, place, output, bundle, tmp_path
     if op == "matmul_int8":
         assert verdict.evidence.opcode == "MULTIPLY_ADD_I8"
         printed = io.StringIO()
-        print_leaf(Printer(printed, width=200), verdict.evidence, ("Mallory", "the verifier"))
+        show_leaf(Printer(printed, width=200), verdict.evidence, ("Mallory", "the verifier"))
         a, b, total, _, computed = map(int, re.findall(r"0x\w+  (\S+)", printed.getvalue()))
         assert a * b + total == computed
     assert verdict.evidence.value == checked.value_of(node, output)

@@ -18,6 +18,7 @@ from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.market import check_programs, find_supporting
 from solvent.ml.submitter.pricing.verifier_pools import Pools
+from solvent.moved import forward
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import system, tasks, workers
@@ -37,6 +38,8 @@ from solvent.runtime.pallets.tasks.window import price_window
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
+
+__getattr__ = forward(__name__)
 
 SEGMENTS_PER_SAMPLE = 16
 """In a full audit, a verifier is by default checked on one in this many of its segments."""
@@ -137,7 +140,7 @@ def list_alternatives(
         yield replace(spec, audits=audits, verifiers=verifiers), replace(options, full_audit=True)
 
 
-def choose_cheapest(
+def choose_cheapest_audit(
     client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools
 ) -> tuple[TaskSpec, Options]:
     """Return the cheapest alternative whose stake half of the solvers could lock, or else at least one solver.

@@ -94,7 +94,7 @@ class Needs(NamedTuple):
         return f"int8 matmuls would save about {self.int8_saving:.0%} of the gas ({switch})."
 
 
-def needs_of(
+def find_needs(
     client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options, pools: Pools
 ) -> Needs:
     """Return a submission's requirements, and how many workers meet them."""

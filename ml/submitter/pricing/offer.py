@@ -9,11 +9,11 @@ from solvent.connection.outdated_runtime import warn_of_outdated_runtime
 from solvent.ml.submitter.inputs.base_models import choose_reference
 from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import choose_start
-from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest, list_alternatives, split_audit
+from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
 from solvent.ml.submitter.pricing.block_space import require_block_space
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
 from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
-from solvent.ml.submitter.pricing.market import Needs, find_int8_saving, needs_of, wants_recomputation
+from solvent.ml.submitter.pricing.market import Needs, find_int8_saving, find_needs, wants_recomputation
 from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
 from solvent.ml.submitter.pricing.task_terms import options_for, spec_of
 from solvent.ml.submitter.pricing.verifier_pools import Pools
@@ -104,15 +104,15 @@ def offer_with_options(
         alternatives = []
         for audited_spec, audit_options in unsplit:
             alternatives.append((split(audited_spec, audit_options), audit_options))
-        spec, options = choose_cheapest(client, bundle, alternatives, pools)
+        spec, options = choose_cheapest_audit(client, bundle, alternatives, pools)
     else:
         spec = split(spec, options)
     spec, estimate = price_covering_fees(client, bundle, spec, options)
 
-    needs = needs_of(client, bundle, spec, estimate, options, pools)
+    needs = find_needs(client, bundle, spec, estimate, options, pools)
     base_url, base_model_note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))
     if base_url:  # it may need newer workers, but does not change the price
-        needs = needs_of(client, bundle, spec, estimate, replace(options, base_url=base_url), pools)
+        needs = find_needs(client, bundle, spec, estimate, replace(options, base_url=base_url), pools)
     needs = needs._replace(base_model=base_model_note, int8_saving=find_int8_saving(client, bundle, spec))
     return Offer(bundle, spec, estimate, needs)
 
@@ -123,7 +123,7 @@ def offer_as_is(
     """Price a spec that must not change, for the workers of a ``worker_snapshot``."""
     estimate = price(client, bundle, spec, options)
     pools = _build_pools(client, bundle, request, worker_snapshot)
-    needs = needs_of(client, bundle, spec, estimate, options, pools)
+    needs = find_needs(client, bundle, spec, estimate, options, pools)
     return Offer(bundle, spec, estimate, needs)
 
 

@@ -13,8 +13,11 @@ from solvent.ml.submitter.pricing.detection_guarantee import describe_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.updates import RECORDED
+from solvent.moved import forward
 from solvent.runtime.parameters import TOKEN
 from solvent.terminal import print_line
+
+__getattr__ = forward(__name__)
 
 
 def confirm_price(run: Run, cap: Cap, public_name: str, allowlist: Allowlist | None) -> tuple[int, bool]:
@@ -97,7 +100,3 @@ def _ask_user(maximum: int) -> None:
         raise InvalidRequest(f"cannot ask for confirmation here; `budget={suggested}` trains without asking") from None
     if answer.strip().lower() not in ("y", "yes"):
         raise BudgetExceeded("nothing was submitted")
-
-
-agree = confirm_price
-"""The name in releases up to 0.4.0."""

@@ -60,7 +60,7 @@ class Metrics:
     """While the worker has paused its own ask: its bond and past slashes together when it did, in units."""
     node_is_away: bool = False
     cap_is_near: bool = False
-    is_offer_outdated: bool = False
+    is_offer_outdated: bool = field(default=False, kw_only=True)
     """Whether the last change to its offer did not get into a block."""
     refusal: str = ""
     """Why the latest turn failed, if the node answered; empty after a turn that succeeded."""

@@ -6,7 +6,7 @@ from itertools import pairwise, takewhile
 from typing import Any
 
 from solvent.rpc.answers.disputes import SumJson
-from solvent.rpc.index.earnings import earnings_of
+from solvent.rpc.index.earnings import find_earnings
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, place_key, place_of
 from solvent.rpc.node_view import NodeView
@@ -61,7 +61,7 @@ def read_fees(node: NodeView, indexes: Indexes, number: int) -> int:
         height, position = place_of(key)
         events = blocks.at_height(node.ledger, height).outcome.events
         if events[position].name in BILLED:
-            earnings = earnings_of(_decode(events[position]), [_decode(events[position - 1])])
+            earnings = find_earnings(_decode(events[position]), [_decode(events[position - 1])])
             total += sum(earning.amount for earning in earnings)
     return total
 

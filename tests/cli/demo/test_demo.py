@@ -28,7 +28,7 @@ def test_the_chain_stays_until_somebody_presses_ctrl_c(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(time, "sleep", sleep)
     said = io.StringIO()
-    demo.wait_for_visitor(Printer(file=said, width=200), "http://127.0.0.1:1234", "dispute/7")
+    demo.keep_explorer_open(Printer(file=said, width=200), "http://127.0.0.1:1234", "dispute/7")
     assert len(waited) == 2
     assert "http://127.0.0.1:1234/#/dispute/7" in said.getvalue()
 

@@ -90,7 +90,7 @@ def test_a_shard_with_the_right_programs_and_another_start_is_not_confirmed(
     bundle = open_source(verified, sharded.file, tmp_path)
     task = next(task for task in certified.lineage.values() if len(task.origins) == origin_count)
     changed = replace(certified, lineage={**certified.lineage, task.id: change(task)})
-    assert shards.rebuild_shards(changed, sharded.file, bundle) == {}
+    assert shards.rebuild_bundles(changed, sharded.file, bundle) == {}
 
 
 def test_the_bias_of_a_single_output_may_differ_only_if_the_file_draws_it(sharded: Sharded, tmp_path: Path) -> None:

@@ -47,7 +47,7 @@ def find_loop(
         if is_bare_module(arguments, [library]) or _is_instance(arguments[0], library, "Trainer"):
             from solvent.ml.capture.frontends.trainers.libraries.lightning import LightningLoop
 
-            return LightningLoop.of(sys.modules[library], arguments, keywords or {}, steps, epochs)
+            return LightningLoop.of(sys.modules[library], arguments, steps, epochs, keywords)
     return None
 
 

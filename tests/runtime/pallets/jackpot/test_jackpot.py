@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from solvent.rpc.index.earnings import earnings_of
+from solvent.rpc.index.earnings import find_earnings
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, treasury, workers
@@ -99,7 +99,7 @@ def test_the_index_accounts_for_all_that_a_bet_and_its_reveal_cost(rarity: int) 
     market.submit(ANNA, market.reveal(market.truth))
     events += market.events()
     fees = sum(event.fee for event in events if isinstance(event, FeePaid))
-    losses = [earning for at, event in enumerate(events) for earning in earnings_of(event, events[:at])]
+    losses = [earning for at, event in enumerate(events) for earning in find_earnings(event, events[:at])]
     assert all(loss.is_slash and loss.about == market.task for loss in losses)
     assert before - market.owned(ANNA) == fees + sum(loss.amount for loss in losses)
 

@@ -66,11 +66,11 @@ BY_METRIC = ("ReduceLROnPlateau", "GreedyLR")
 class TransformersLoop(LibraryLoop):
     """The loop of ``trainer.train(**keywords)``. Mutable."""
 
-    def __init__(self, trainer: Any, keywords: Mapping[str, Any]) -> None:
+    def __init__(self, trainer: Any, keywords: Mapping[str, Any] | None = None) -> None:
         super().__init__(_with_companions(unwrap(trainer.model), trainer))
         self.trainer = trainer
         self.seed = trainer.args.seed
-        self._keywords = keywords
+        self._keywords = keywords or {}
         self._state = trainer.state
         self._own_optimizer: torch.optim.Optimizer | None = None
         self._own_loss = bind_late(trainer, "compute_loss")

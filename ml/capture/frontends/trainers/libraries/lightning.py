@@ -59,9 +59,12 @@ OF_THE_TRAINER = ("current_epoch", "global_step")
 
 
 class LightningLoop(LibraryLoop):
-    """The loop of ``trainer.fit(module, **keywords)``. Mutable. ``library`` is Lightning, under either name."""
+    """The loop of ``trainer.fit(module, *data, **keywords)``. Mutable. ``library`` is Lightning, by either name."""
 
-    def __init__(self, library: Any, trainer: Any, module: Any, keywords: Mapping[str, Any]) -> None:
+    def __init__(
+        self, library: Any, trainer: Any, module: Any, data: Sequence[Any], keywords: Mapping[str, Any] | None = None
+    ) -> None:
+        keywords = name_arguments(trainer, "fit", data, keywords or {}, skipped=1)
         super().__init__(module)
         self.library = library
         self.trainer = trainer
@@ -89,9 +92,9 @@ class LightningLoop(LibraryLoop):
         cls,
         library: Any,
         arguments: Sequence[Any],
-        keywords: Mapping[str, Any],
         steps: int | None,
         epochs: float | None,
+        keywords: Mapping[str, Any] | None = None,
     ) -> LightningLoop:
         """Return the loop of ([trainer,] module, *data). Raises `UnsupportedTrainer`."""
         if isinstance(arguments[0], library.Trainer):
@@ -104,7 +107,7 @@ class LightningLoop(LibraryLoop):
         else:
             trainer = _build_trainer(library, steps, epochs)
             module, *data = arguments
-        return cls(library, trainer, module, name_arguments(trainer, "fit", data, keywords, skipped=1))
+        return cls(library, trainer, module, data, keywords)
 
     def validate(self) -> None:
         validate_trainer(self.library, self.trainer, self.module)
