@@ -60,17 +60,21 @@ class _Namespace(UserDict[str, Any]):
         if isinstance(value, type) and value.__name__ == name:
             _restore_class(value, self._renames)
         elif name in self._renames:
-            value = accepting(self._renames[name], value)
+            value = _accepting(self._renames[name], value)
         self.data[name] = value
 
 
 def _restore_class(kind: type, renames: Mapping[str, Renames]) -> None:
     """Wrap the listed methods of a class, in place."""
-    for attribute, member in list(vars(kind).items()):
-        # An alias in the class's body has the name of the method that it stands for, and gets a wrapper too.
-        is_method = inspect.isfunction(member) or isinstance(member, (staticmethod, classmethod))
-        if is_method and (keywords := renames.get(f"{kind.__name__}.{member.__name__}")):
-            setattr(kind, attribute, accepting(keywords, member))
+    members = dict(vars(kind))
+    for name, method in members.items():
+        keywords = renames.get(f"{kind.__name__}.{name}")
+        if keywords is None:
+            continue
+        wrapper = _accepting(keywords, method)
+        for attribute, member in members.items():
+            if member is method:  # the method itself, or an alias of it
+                setattr(kind, attribute, wrapper)
     if kind.__name__ in renames:
         _restore_constructor(kind, renames[kind.__name__])
 
@@ -79,7 +83,7 @@ def _restore_constructor(kind: type, renames: Renames) -> None:
     """Wrap a class's constructor. The parameters of a dataclass or named tuple are attributes too."""
     is_named_tuple = issubclass(kind, tuple)
     for method in ("__new__", "_replace") if is_named_tuple else ("__init__",):
-        setattr(kind, method, accepting(renames, vars(kind)[method]))
+        setattr(kind, method, _accepting(renames, vars(kind)[method]))
     if is_named_tuple or hasattr(kind, "__dataclass_fields__"):
         for old, new in renames.items():
             setattr(kind, old, _alias_of(new))
@@ -89,10 +93,10 @@ def _alias_of(field: str) -> property:
     return property(attrgetter(field), lambda record, value: setattr(record, field, value))
 
 
-def accepting(renames: Renames, function: Any) -> Any:
+def _accepting(renames: Renames, function: Any) -> Any:
     """Return a function or method of the same kind, name and signature that also accepts the released keywords."""
     if isinstance(function, (staticmethod, classmethod)):
-        return type(function)(accepting(renames, function.__func__))
+        return type(function)(_accepting(renames, function.__func__))
 
     def call(*args: Any, **kwargs: Any) -> Any:
         if kwargs:
