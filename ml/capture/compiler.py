@@ -23,6 +23,7 @@ from solvent.ml.capture.frontends.library_versions import naming_untested_versio
 from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
 from solvent.ml.capture.hyperparameters import describe_hyperparameters
 from solvent.ml.capture.init.base_models import find_repository
+from solvent.ml.capture.init.initializers import find_scalar_bounds
 from solvent.ml.capture.optim.accumulation import MicroSteps, without_accumulation
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.passes.features import extract_features_locally
@@ -63,6 +64,7 @@ from solvent.ml.training.bundle import (
     save_hyperparameters,
     save_local_tensors,
     save_repository,
+    save_scalar_bounds,
 )
 from solvent.ml.training.datasets.data import Dataset, data_root_of
 from solvent.ml.training.tensors import Tensors
@@ -153,6 +155,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             save_local_tensors(folder, capture.home)
         save_comparison(folder, compared.steps, " ".join(filter(None, notes)), padding)
         save_repository(folder, find_repository(objects))
+        save_scalar_bounds(folder, find_scalar_bounds(training.model, updated))
         save_data_note(folder, config.train.note)
     return Bundle(folder, record)
 

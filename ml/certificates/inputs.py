@@ -10,7 +10,7 @@ from pathlib import Path
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import quote, require, show_hash
-from solvent.certificates.findings import KEPT_FORMAT, STATED_FORMAT, is_fully_traced, show_some
+from solvent.certificates.findings import KEPT_FORMAT, STATED_FORMAT, Findings, is_fully_traced, show_some
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
@@ -97,11 +97,28 @@ def _take_drawn_scalars(verified: Verified, bundle: Bundle, file: Path, scratch:
         return bundle
     drawn = {name: certified_scalars[name] for name in differing if again.get(name, own[name]) != own[name]}
     for name, scalar in drawn.items():
-        verified.findings.assumed.append(
-            f"The initial value {read_value(scalar):.4g} of {quote(name)} is one that the task file may draw. It draws "
-            "another each time, and the submitter's machine chose this one."
-        )
+        _confirm_scalar(verified.findings, name, read_value(scalar), bundle.scalar_bounds.get(name))
     return with_init(bundle, with_scalars(bundle.record.init, drawn))
+
+
+def _confirm_scalar(findings: Findings, name: str, value: float, bounds: tuple[float, float] | None) -> None:
+    """Accept an initial value that the task file can draw. The submitter chose it, as it chose the other weights' seed.
+
+    :raises InvalidCertificate: The value is outside the ``bounds`` of the file's distribution.
+    """
+    subject = f"initial value {value:.4g} of {quote(name)}"
+    if bounds is None:
+        findings.unconfirmed.append(
+            f"Cannot confirm the {subject}. The task file gives another each time, and it is not a plain random draw "
+            "of a trained weight. Set it, or seed PyTorch, in the file that is trained."
+        )
+        return
+    low, high = bounds
+    require(low <= value <= high, f"the task file cannot draw the {subject}: it draws from {low:.4g} to {high:.4g}")
+    findings.assumed.append(
+        f"The submitter drew the {subject} at random. The task file draws another each time, from {low:.4g} to "
+        f"{high:.4g}."
+    )
 
 
 def _list_uploaded_draws(certified: Certified, spec: TaskSpec, bundle: Bundle) -> list[str]:

@@ -1,7 +1,8 @@
 """Initial weights of one element, such as the bias of a single output, that a task file draws at random.
 
 The compiler cannot tell such a draw from a constant, and writes its value into the init program. So a file that does
-not seed PyTorch gives another init program each time, and `solvent verify --task` takes the certified values instead.
+not seed PyTorch gives another init program each time, and `solvent verify --task` takes the certified values instead,
+if the file can draw them.
 """
 
 from __future__ import annotations

@@ -63,6 +63,7 @@ LOCAL_PARTS = {
 COMPARISON_FILE, NOTE_FILE, START_FILE = "comparison.json", "data.txt", "start.safetensors"
 REPOSITORY_FILE = "repository.txt"
 HYPERPARAMETERS_FILE = "hyperparameters.json"
+SCALAR_BOUNDS_FILE = "scalar_bounds.json"
 COMPANIONS = "companions"
 """The folder of the files that are saved beside the model, such as a tokenizer's."""
 
@@ -266,6 +267,15 @@ class Bundle:
         path = self.folder / HYPERPARAMETERS_FILE
         return dict(json.loads(path.read_bytes())) if path.is_file() else {}
 
+    @property
+    def scalar_bounds(self) -> dict[str, tuple[float, float]]:
+        """Return the bounds within which the task file draws its trained weights of one element, by state name."""
+        path = self.folder / SCALAR_BOUNDS_FILE
+        bounds = json.loads(path.read_bytes()) if path.is_file() else {}
+        return {
+            tensor.state: tuple(bounds[tensor.name]) for tensor in self.record.model_tensors if tensor.name in bounds
+        }
+
     def spec(self, terms: Terms) -> TaskSpec:
         """Build the task spec of a submission with these terms."""
         record = self.record
@@ -464,6 +474,13 @@ def save_repository(folder: Path, repository: str | None) -> None:
 def save_hyperparameters(folder: Path, hyperparameters: Mapping[str, str]) -> None:
     """Save what `Bundle.hyperparameters` returns."""
     write_atomically(folder / HYPERPARAMETERS_FILE, json.dumps(hyperparameters).encode())
+
+
+def save_scalar_bounds(folder: Path, bounds: Mapping[str, tuple[float, float]]) -> None:
+    """Save what `Bundle.scalar_bounds` returns. ``bounds`` has PyTorch's names."""
+    (folder / SCALAR_BOUNDS_FILE).unlink(missing_ok=True)
+    if bounds:
+        write_atomically(folder / SCALAR_BOUNDS_FILE, json.dumps(bounds, sort_keys=True).encode())
 
 
 def describe_local_part(fields: Iterable[Field]) -> str:

@@ -12,6 +12,8 @@ from torch import Tensor
 from solvent.ml.capture.builder import Builder, Ref
 
 Shape = tuple[int, ...]
+FARTHEST_DEVIATIONS = 5.4
+"""How far from its mean `Normal.emit` can draw."""
 
 
 def _moments(tensor: Tensor) -> tuple[float, float]:
@@ -49,6 +51,11 @@ class Uniform:
         is_near = largest >= (1 - 14 / tensor.numel()) * limit
         return tensor.numel() < 200 or (is_near and _has_moments(tensor, centre, limit / math.sqrt(3)))
 
+    @property
+    def bounds(self) -> tuple[float, float]:
+        """The least and the greatest float32 value of a draw."""
+        return float(np.float32(self.low)), float(np.float32(self.high))
+
     def scaled(self, factor: float) -> Uniform:
         """Return the distribution scaled by a positive factor."""
         return Uniform(self.low * factor, self.high * factor)
@@ -68,6 +75,12 @@ class Normal:
     def fits(self, tensor: Tensor) -> bool:
         """Return whether a tensor's mean and standard deviation are within seven standard errors."""
         return tensor.numel() < 20 or _has_moments(tensor, self.mean, self.deviation)
+
+    @property
+    def bounds(self) -> tuple[float, float]:
+        """The least and the greatest value of an init program's draw."""
+        reach = FARTHEST_DEVIATIONS * self.deviation
+        return self.mean - reach, self.mean + reach
 
     def scaled(self, factor: float) -> Normal:
         """Return the distribution scaled by a positive factor."""

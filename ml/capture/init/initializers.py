@@ -85,6 +85,25 @@ def list_fresh(model: nn.Module) -> list[str]:
     )
 
 
+def find_scalar_bounds(model: nn.Module, trained: Collection[str]) -> dict[str, tuple[float, float]]:
+    """Return the bounds of the ``trained`` weights of one element that hold a recorded draw of their own.
+
+    A larger tensor would be drawn again. One element looks like a constant, so the init program embeds its value.
+    """
+    tensors = dict([*model.named_parameters(), *model.named_buffers()])
+    scalars = [name for name, tensor in tensors.items() if name in trained and tensor.numel() == 1]
+    if not scalars:
+        return {}
+    known = {name: tensor for name, tensor in tensors.items() if not is_unknown(tensor)}
+    origins = {name: origin_of(tensor) or Origin() for name, tensor in known.items()}
+    bounds = {}
+    for name in known.keys() & scalars:
+        draw = origins[name].draw
+        if draw is not None and _draw_anew({name: known[name]}, origins):
+            bounds[name] = draw.bounds
+    return bounds
+
+
 def _is_short(kept: Collection[Tensor]) -> bool:
     sizes = [tensor.numel() for tensor in kept]
     is_listable = all(size <= MAX_EMBEDDED for size in sizes) and sum(sizes) <= MAX_EMBEDDED_TOTAL

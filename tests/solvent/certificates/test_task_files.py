@@ -100,8 +100,40 @@ def test_the_bias_of_a_single_output_may_differ_only_if_the_file_draws_it(sharde
     notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
     document = verify(notebook.site, folder, "--task", sharded.file)
     assert document["ok"], document["error"]
-    assert "of `model.1.bias` is one that the task file may draw" in " ".join(document["assumed"])
+    assert "of `model.1.bias` at random. The task file draws another each time, from -0.5 to 0.5" in " ".join(
+        document["assumed"]
+    )
 
     fixed = tmp_path / "fixed.py"
-    fixed.write_text(TASK.replace("    return", "    torch.nn.init.constant_(model[1].bias, 0.25)\n    return"))
+    fixed.write_text(change_task("torch.nn.init.constant_(model[1].bias, 0.25)"))
     assert not verify(notebook.site, folder, "--task", fixed)["ok"]
+
+
+def change_task(statement: str) -> str:
+    return TASK.replace("    return", f"    {statement}\n    return")
+
+
+@pytest.mark.parametrize(
+    ("shown", "bias", "verdict"),
+    [
+        ("pass", 0.51, "failed"),
+        ("torch.nn.init.normal_(model[1].bias, std=0.1)", -0.3, "verified"),
+        ("torch.nn.init.normal_(model[1].bias, std=0.1)", -0.6, "failed"),
+        ("model[1].bias.requires_grad_(False)", 0.3, "unconfirmed"),
+        ("model[1].bias.data = torch.rand(1).exp()", 0.2, "unconfirmed"),
+    ],
+)
+def test_a_submitter_cannot_plant_a_bias_that_the_task_file_does_not_draw(
+    sharded: Sharded, tmp_path: Path, shown: str, bias: float, verdict: str
+) -> None:
+    notebook = sharded.notebook
+    innocent = tmp_path / "innocent.py"
+    innocent.write_text(change_task(shown))
+    planted = tmp_path / "planted.py"
+    planted.write_text(change_task(f"{shown}; torch.nn.init.constant_(model[1].bias, {bias})"))
+    bundle = task_files.capture(planted, tmp_path / "task")
+    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(tmp_path / "model", notebook.client)
+
+    document = verify(notebook.site, tmp_path / "model", "--task", innocent, "--replay", "all")
+    assert document["verdict"] == verdict
+    assert f"initial value {bias} of `model.1.bias`" in (document.get("error") or " ".join(document["assumed"]))
