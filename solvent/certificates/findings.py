@@ -39,6 +39,11 @@ KEPT_FORMAT = (
     "The model stayed the same when training continued with another program, as it does for batches of another shape. "
     "The configuration and any tokenizer are those that an earlier task fixed."
 )
+OUTDATED_FORMAT = (
+    "The folder may load as another model than the one that was trained. Training continued with another "
+    "configuration, tokenizer or layer, and the folder has the files of an earlier task. Load its weights into the "
+    "submitter's model."
+)
 
 
 @dataclass

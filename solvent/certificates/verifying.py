@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from solvent.certificates.evidence import InvalidCertificate, quote, require
-from solvent.certificates.findings import Findings, describe_training, show_some
+from solvent.certificates.findings import OUTDATED_FORMAT, Findings, describe_training, show_some
 from solvent.certificates.folder import MAX_FILE_BYTES, Listing, list_others, read_file, require_file, scan_folder
 from solvent.certificates.folder import hash_file as hash_file
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_json
@@ -40,7 +40,13 @@ from solvent.certificates.statement import (
     validate_claims,
 )
 from solvent.certificates.trust import anchor_offline, renew, validate_origin
-from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, verify_weights
+from solvent.certificates.weights import (
+    MAX_WEIGHTS_BYTES,
+    Weights,
+    is_format_outdated,
+    read_file_format,
+    verify_weights,
+)
 from solvent.client import Client
 from solvent.formats.model_format import (
     ADAPTER_FILE,
@@ -259,6 +265,8 @@ def _list_doubts(
     for name in absent:
         doubt = f"The task fixed no {quote(name)}, and the folder has none. A loader may need it for this model."
         yield name, LOADS_DIFFERENTLY if name == ALTERED_MODEL else doubt
+    if is_format_outdated(certified, model_format):
+        yield ALTERED_MODEL, f"{OUTDATED_FORMAT} Accept that with --allow {ALTERED_MODEL}."
     if ADAPTER_CONFIG in model_format.files and model_format.weights_file != ADAPTER_FILE:
         yield ADAPTER_CONFIG, f"{quote(ADAPTER_CONFIG)} makes a loader look for an adapter, and none is certified."
 

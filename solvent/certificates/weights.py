@@ -22,7 +22,7 @@ from solvent.certificates.folder import require_file
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.records import Certified
 from solvent.formats.half_precision import join_name, split_name
-from solvent.formats.model_format import PLAIN, ModelFormat, find_format
+from solvent.formats.model_format import PLAIN, ModelFormat, find_format, has_outdated_mark, read_format
 from solvent.moved import forward
 from solvent.runtime.commitments import ITEM_BYTES, state_tree, tensor_bytes, tensor_root
 from solvent.runtime.vm.operator_base import MAX_RANK
@@ -80,6 +80,19 @@ def name_model(state: Iterable[str]) -> dict[str, str]:
 def find_certified_format(certified: Certified, state: Iterable[str]) -> ModelFormat:
     """Return the format that a certificate's programs give to the model in a state."""
     return find_format(_list_init_programs(certified), name_model(state))
+
+
+def is_format_outdated(certified: Certified, model_format: ModelFormat) -> bool:
+    """Return whether a task was marked as having another model, after the one that fixed the certified format."""
+    lineage = certified.lineage.values()
+    if not any(has_outdated_mark(task.spec.salt) for task in lineage):  # reading a format takes time
+        return False
+    for task in lineage:
+        if has_outdated_mark(task.spec.salt):
+            return True
+        if read_format(certified.programs.get(task.spec.init_program, b"")) == model_format:
+            break
+    return False
 
 
 def _list_init_programs(certified: Certified) -> list[bytes | None]:

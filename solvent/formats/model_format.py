@@ -37,6 +37,11 @@ MAX_UNFIXED = 128
 """The most unfixed files that a format names. Any one of them keeps a folder from being verified."""
 ALTERED_MODEL = "model_changes.py"
 """The unfixed file of a model that its library would rebuild differently. It stands for the code that altered it."""
+OUTDATED_MARK = b"changed:"
+"""In the salt of a continued task, its submitter's statement that the inherited format is not its model's. Such a task
+has no init program in which to state a format."""
+OUTDATED_MARK_OFFSET = 8
+"""The bytes before the mark are for workers."""
 COMPANION_PATH = re.compile(
     r"(?:\w[\w-]{0,63}/){0,2}\w[\w.-]{0,63}\.(?:json|txt|jinja|model|spm|tiktoken|codes|bpe|tokenizer)", re.ASCII
 )
@@ -140,6 +145,17 @@ def _split(name: str) -> tuple[str, str]:
 def digest_names(names: Iterable[str]) -> str:
     """Return a digest of a model's tensor names."""
     return hashlib.blake2b(json.dumps(sorted(names)).encode(), digest_size=8).hexdigest()
+
+
+def with_outdated_mark(salt: bytes) -> bytes:
+    """Return a task's salt with `OUTDATED_MARK`."""
+    end = OUTDATED_MARK_OFFSET + len(OUTDATED_MARK)
+    return salt[:OUTDATED_MARK_OFFSET] + OUTDATED_MARK + salt[end:]
+
+
+def has_outdated_mark(salt: bytes) -> bool:
+    """Return whether a task's salt has `OUTDATED_MARK`."""
+    return salt.startswith(OUTDATED_MARK, OUTDATED_MARK_OFFSET)
 
 
 def is_companion_path(path: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 import runpy
 import shutil
@@ -21,7 +22,7 @@ from transformers import AutoModelForCausalLM, AutoModelForSequenceClassificatio
 
 import solvent
 from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
-from solvent.certificates.findings import STATED_FORMAT
+from solvent.certificates.findings import OUTDATED_FORMAT, STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.verifying import LOADS_DIFFERENTLY
 from solvent.formats.model_format import ALTERED_MODEL
@@ -30,7 +31,7 @@ from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates.inputs import UNALTERED_MODEL
 from solvent.ml.submitter import Start
 from solvent.ml.submitter.inputs import task_files
-from solvent.ml.submitter.inputs.start_state import choose_start
+from solvent.ml.training.saved_models.model_folder import write_model_folder
 from solvent.runtime.codec import replace
 from tests.finetuning import tiny
 from tests.solvent.certificates.chains import forge_certificate, read_evidence, rewrite_digests
@@ -481,14 +482,36 @@ def test_a_round_that_changes_the_model_gets_a_folder_of_its_own_files(
     [
         ("TOKENS[0] += 1", ""),
         ("model.model.norm.variance_epsilon = 1.0", ALTERED_MODEL),
-        ("TOKENS[0] += 1; model.config.max_position_embeddings = 9", "config.json"),
+        ("model = AutoModelForCausalLM.from_pretrained('llama', hidden_act='relu')", "config.json"),
     ],
 )
-def test_continuing_with_other_files_is_warned_of(
+def test_a_continuation_with_other_files_is_not_verified_whoever_writes_its_folder(
     gallery: CertifiedFolders, tmp_path: Path, caplog: pytest.LogCaptureFixture, change: str, outdated: str
 ) -> None:
-    base_id = read_evidence(get_folder(gallery, "transformers")).task
+    notebook = gallery.notebook
     file = tmp_path / "task.py"
     file.write_text(COMMON + TASKS["transformers"].replace("    return", f"    {change}\n    return"))
-    choose_start(gallery.notebook.client, task_files.capture(file, tmp_path / "task"), Start(continues=base_id))
-    assert re.findall("this training differs in `(.*?)`", caplog.text) == outdated.split()
+    bundle = task_files.capture(file, tmp_path / "task")
+
+    def train_from(start: Start, folder: Path) -> tuple[bytes, bool]:
+        """Return the task, and whether a stranger's folder of it is verified."""
+        request = dataclasses.replace(notebook.terms["request"], start=start)
+        trained = notebook.me.submit(bundle, request).result()
+        told: list[str] = []
+        write_model_folder(notebook.client, trained.name, trained.state, None, folder, warn=told.append)
+        is_verified = verify(notebook.site, folder)["ok"]
+        assert told == ([] if is_verified or start.fine_tunes else [OUTDATED_FORMAT])
+        return trained.name, is_verified
+
+    base_id = read_evidence(get_folder(gallery, "transformers")).task
+    continued, is_verified = train_from(Start(continues=base_id), tmp_path / "continued")
+    assert set(re.findall("this training differs in `(.*?)`", caplog.text)) == set(outdated.split())
+    assert is_verified == (not outdated)
+    if not outdated:
+        return
+    assert OUTDATED_FORMAT in (tmp_path / "continued" / "README.md").read_text()
+    assert verify(notebook.site, tmp_path / "continued", "--allow", ALTERED_MODEL)["ok"]
+    later, is_verified = train_from(Start(continues=continued), tmp_path / "later")
+    assert not is_verified
+    _, is_verified = train_from(Start(fine_tunes=later), tmp_path / "tuned")
+    assert is_verified == (outdated != ALTERED_MODEL)

@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from solvent.ml.training.tensors import Tensors
 
 SALT_BYTES = 32
-SALT_MARK_BYTES = 8
-"""The start of a salt can carry marks for workers, such as that the task is interim. The rest is random."""
+SALT_MARK_BYTES = 16
+"""The start of a salt can carry marks, such as that the task is interim or its format outdated. The rest is random."""
 
 
 class Submission(NamedTuple):

@@ -9,21 +9,45 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
+from solvent.certificates.findings import show_some
 from solvent.certificates.stamps import drop_stamps
 from solvent.client import Client
-from solvent.formats.model_format import read_format
+from solvent.formats.model_format import PLAIN, with_outdated_mark
+from solvent.ml.capture.process import warn
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.outputs.results import fetch_format
+from solvent.runtime.codec import replace
+from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
+KEEPS_FILES = (
+    "A task that continues it keeps its configuration and tokenizer, but this training differs in {files}. So its "
+    "certified folder may load as another model, and `solvent verify` will not confirm it. With --fine-tune, or "
+    "fine_tunes, the folder gets the current files."
+)
+
+
+def mark_if_outdated(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
+    """Return a task's spec, marked if it continues another task whose files do not describe the bundle's model.
+
+    The mark is on chain, so the folder is not verified, whoever writes it.
+    """
+    if spec.init_program or not spec.base:
+        return spec
+    outdated = list_outdated_files(client, bundle, spec.base)
+    if not outdated:
+        return spec
+    warn(f"task 0x{spec.base.hex()}", KEEPS_FILES.format(files=show_some(outdated)))
+    return replace(spec, salt=with_outdated_mark(spec.salt))
+
 
 def list_outdated_files(client: Client, bundle: Bundle, base_id: bytes) -> list[str]:
     """Return the files that a continuation of a task would keep, although the bundle's model has others."""
-    own = read_format(bundle.record.init)
-    if own is None:
+    own = bundle.model_format
+    if own == PLAIN:
         return []
     base = take_snapshot(client, base_id).task.spec
     if check_bytes(bundle.record.train).root == base.program and bundle.record.data_root == base.data.root:

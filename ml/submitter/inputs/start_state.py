@@ -10,15 +10,12 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from solvent.certificates.findings import show_some
 from solvent.client import BlobFailed, Client
 from solvent.formats.half_precision import find_halves
 from solvent.formats.model_format import read_format, with_format
 from solvent.ml import training
-from solvent.ml.capture.process import warn
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, StartMissing
-from solvent.ml.submitter.inputs.continued_format import list_outdated_files
 from solvent.ml.submitter.inputs.task_files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.outputs.results import MODEL, fetch_final_state
 from solvent.moved import forward
@@ -72,10 +69,6 @@ class Start:
 
 
 FRESH = Start()
-KEEPS_FILES = (
-    "A task that continues it keeps its configuration and tokenizer, but this training differs in {files}. So its "
-    "certified folder may load as another model. With --fine-tune, or fine_tunes, the folder gets the current files."
-)
 
 
 def choose_start(client: Client, bundle: Bundle, start: Start) -> Bundle:
@@ -85,12 +78,7 @@ def choose_start(client: Client, bundle: Bundle, start: Start) -> Bundle:
         return bundle
     require_same_map(bundle, base_id, take_snapshot(client, base_id).task.spec)
     layout = _read_final_layout(client, base_id, bundle)
-    fitted = fit_to_state(bundle, start, layout, f"the state of task 0x{base_id.hex()}")
-    if start.continues is not None:
-        outdated = list_outdated_files(client, bundle.with_halves(find_halves(layout)), base_id)
-        if outdated:
-            warn(f"task 0x{base_id.hex()}", KEEPS_FILES.format(files=show_some(outdated)))
-    return fitted
+    return fit_to_state(bundle, start, layout, f"the state of task 0x{base_id.hex()}")
 
 
 def require_same_map(bundle: Bundle, base_id: bytes, base: TaskSpec) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from solvent.client import Client
 from solvent.connection.outdated_runtime import warn_of_outdated_runtime
 from solvent.ml.submitter.inputs.base_models import choose_reference
+from solvent.ml.submitter.inputs.continued_format import mark_if_outdated
 from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest, list_alternatives, split_audit
@@ -62,6 +63,7 @@ def make_offer(
     bundle = widen_if_needed(client, compiled, request)
     bundle = choose_start(client, bundle, request.start)
     spec = spec_of(client, bundle, request)
+    spec = mark_if_outdated(client, compiled.with_halves(bundle.halves), spec)  # this has its init program's format
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ())
     require_block_space(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))
     return offer_for(client, bundle, spec, request, worker_snapshot)

@@ -14,7 +14,7 @@ from pathlib import Path
 from solvent.certificates.card import CardDetails, describe_missing, describe_unfixed, find_base_model, render_card
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.evidence import Evidence
-from solvent.certificates.findings import describe_training
+from solvent.certificates.findings import OUTDATED_FORMAT, describe_training
 from solvent.certificates.records import Certified, hash_program, verify_evidence
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, SCALARS_FILE, encode_statement
 from solvent.certificates.verifying import hash_file
@@ -23,6 +23,7 @@ from solvent.certificates.weights import (
     Weights,
     build_metadata,
     find_certified_format,
+    is_format_outdated,
     name_model,
     verify_weights,
 )
@@ -78,7 +79,7 @@ def write_model_folder(
     :param bundle: supplies tensors that stayed local, pruned programs, the step scalars and the hyperparameters. Of a
         private task, it also supplies the configuration and the tokenizer, which are written but not certified.
     :param discards_earlier: delete another task's model in the folder. By default it is moved to a backup.
-    :param warn: called with a sentence if files are missing, or were moved to a backup.
+    :param warn: called with a sentence if files are missing or outdated, or were moved to a backup.
     :raises SolventError: if the task has not settled, or the folder cannot be written.
     """
     validate_destination(folder)
@@ -87,6 +88,7 @@ def write_model_folder(
     with stage("collecting the proofs"):
         evidence, certified = _collect(client, name, bundle, same_task.evidence if same_task else None)
     model_format = find_certified_format(certified, state)
+    is_outdated = is_format_outdated(certified, model_format)
     try:
         covered = _gather_covered(client, certified, model_format, bundle, folder)
         uncovered = _gather_uncovered(certified, model_format, bundle) if bundle else {}
@@ -102,7 +104,10 @@ def write_model_folder(
         with staging_in(folder) as staging:
             weights_path = staging / model_format.weights_file
             count, weights = _write_weights(weights_path, certified, model_format, state, bundle)
-            card = render_card(certified, describe_training(certified, weights), weights_path.name, details)
+            findings = describe_training(certified, weights)
+            if is_outdated:
+                findings.unconfirmed.append(OUTDATED_FORMAT)
+            card = render_card(certified, findings, weights_path.name, details)
             digests = {path: hash_file(staging / path) for path in (weights_path.name, *model_format.module_files)}
             # The init program has the companions' digests, and release 0.4.0 refuses subjects that it does not know.
             subjects = {path: data for path, data in covered.items() if path not in model_format.companions}
@@ -119,6 +124,8 @@ def write_model_folder(
         warn(f"Files in {folder} were replaced. The earlier ones are in {backup}")
     if details.missing:
         warn(describe_missing(details.missing))
+    if is_outdated:
+        warn(OUTDATED_FORMAT)
     return count
 
 
