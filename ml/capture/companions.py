@@ -38,6 +38,14 @@ LOADING_KEYS = ("is_local", "local_files_only", "cache_dir")
 PATH_ENDINGS = ("_file", "name_or_path")
 
 
+def find_processor(trainer: Any) -> Any:
+    """Return the tokenizer or processor that ``Trainer.save_model`` saves; None if there is none."""
+    processor = getattr(trainer, "processing_class", None)
+    if processor is None:
+        return getattr(getattr(trainer, "data_collator", None), "tokenizer", None)
+    return processor
+
+
 def fix_companions(
     model: nn.Module, processor: Any, names: Collection[str], model_format: ModelFormat | None, folder: Path
 ) -> ModelFormat | None:

@@ -268,16 +268,64 @@ def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
     assert "The task fixed no tokenizer" in capsys.readouterr().out
 
 
-def test_a_repeated_call_says_that_the_folder_keeps_the_first_configuration(
+def read_unsaved_changes(capsys: pytest.CaptureFixture[str]) -> str:
+    """Return what the last line of output says that the user's model differs in; empty if it says nothing."""
+    last_line = capsys.readouterr().out.splitlines()[-1]
+    return last_line.partition("which differs in ")[2].partition(". ")[0]
+
+
+def relabel(trainer: Any) -> None:
+    trainer.model.config.id2label = {0: "bad", 1: "good"}
+
+
+def replace_tokenizer(trainer: Any) -> None:
+    trainer.processing_class = tiny.build_tokenizer()
+    trainer.processing_class.add_tokens(["w0 w2"])
+
+
+def replace_activation(trainer: Any) -> None:
+    trainer.model.bert.pooler.activation = torch.nn.ReLU()
+
+
+def test_a_repeated_call_with_other_files_pays_nothing_and_says_that_the_folder_has_the_first_ones(
     notebook: Notebook, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    train(notebook, build_classifier(), certify="model")
-    assert "does not have the current" not in capsys.readouterr().out
-    relabelled = build_classifier()
-    relabelled.model.config.id2label = {0: "bad", 1: "good"}
-    train(notebook, relabelled, certify="model")
+    first = build_classifier()
+    train(notebook, first, certify="model")
+    assert read_unsaved_changes(capsys) == ""
+    for change, folder, difference in ((relabel, None, "config.json"), (replace_tokenizer, "model", "tokenizer.json")):
+        repeated = build_classifier()
+        change(repeated)
+        train(notebook, repeated, certify=folder)
+        assert read_unsaved_changes(capsys) == difference
     assert len(notebook.tasks) == 1
-    assert "does not have the current config.json:" in capsys.readouterr().out
+    assert_predicts_alike(notebook, "model", AutoModelForSequenceClassification, first)
+
+
+@pytest.mark.parametrize(
+    ("change", "difference"),
+    [
+        (relabel, "config.json"),
+        (replace_tokenizer, "tokenizer.json"),
+        (replace_activation, "code or settings that are not saved"),
+    ],
+)
+def test_a_call_says_that_the_folder_lacks_what_a_callback_changed_after_training(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str], change: Callable[[Any], None], difference: str
+) -> None:
+    trained = []
+
+    class Changing(transformers.TrainerCallback):
+        def on_train_end(self, *_: Any, **__: Any) -> None:
+            trained.append(predict(trainer.model, trainer.processing_class))
+            change(trainer)
+
+    trainer = build_classifier(Changing())
+    train(notebook, trainer, certify="model")
+    assert read_unsaved_changes(capsys) == difference
+    verify_folder("model", notebook.site.genesis)
+    loaded = AutoModelForSequenceClassification.from_pretrained("model")
+    torch.testing.assert_close(predict(loaded, AutoTokenizer.from_pretrained("model")), trained[-1])
 
 
 def test_weights_that_a_callback_changed_are_not_certified(notebook: Notebook) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from solvent.certificates.findings import show_some
 from solvent.certificates.stamps import drop_stamps
 from solvent.client import Client
-from solvent.formats.model_format import PLAIN, with_outdated_mark
+from solvent.formats.model_format import PLAIN, ModelFormat, with_outdated_mark
 from solvent.ml.capture.process import warn
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.outputs.results import fetch_format
@@ -54,6 +54,11 @@ def list_outdated_files(client: Client, bundle: Bundle, base_id: bytes) -> list[
         return []  # the files describe this training as well as they did the base's
 
     kept = fetch_format(client, base_id, [tensor.state for tensor in bundle.record.model_tensors])
+    return compare_formats(kept, own)
+
+
+def compare_formats(kept: ModelFormat, own: ModelFormat) -> list[str]:
+    """Return the files in which a model's ``own`` format differs from what an earlier task has fixed."""
     outdated = {
         name
         for name in kept.files.keys() & own.files.keys()

@@ -15,17 +15,17 @@ from torch import nn
 
 from solvent.certificates.records import verify_evidence
 from solvent.client import Client
-from solvent.formats.model_format import PLAIN
 from solvent.machine.directories import expand_home
+from solvent.ml.capture.companions import find_processor
+from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import find_task, read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import Trained, fetch_trained
+from solvent.ml.submitter.outputs.unsaved_changes import describe_unsaved_changes
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.user_objects import digest_weights
-from solvent.ml.training.bundle import RECORD_FILE, Bundle
-from solvent.ml.training.saved_models.companions import find_local_companions
 from solvent.ml.training.saved_models.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files, write_model_folder
 from solvent.ml.training.tensors import ArtifactError
@@ -40,6 +40,8 @@ class CertifiedFolder:
     """The folder that a call writes; without a ``path``, the call only prints how to get one. Mutable."""
 
     path: Path | None = None
+    trainer: Any = None
+    """The library's trainer, which has the tokenizer; None for a plain call."""
     loaded_tasks: list[bytes] = field(default_factory=list)
     """The tasks whose results the call has loaded, in order."""
     last_result: Trained | None = None
@@ -48,7 +50,7 @@ class CertifiedFolder:
     def of(cls, certify: str | os.PathLike[str] | None, trainer: Any) -> CertifiedFolder:
         """Return the folder that the user named. Raises `InvalidRequest` if it cannot hold a certified model."""
         if certify is None:
-            return cls()
+            return cls(trainer=trainer)
         if not isinstance(certify, str | os.PathLike) or certify == "":
             raise InvalidRequest(f"`certify` is {certify!r}; it must be the path of a folder")
         path = expand_home(Path(certify)).absolute()  # a callback may change the working directory
@@ -66,7 +68,7 @@ class CertifiedFolder:
                 f"`certify`: the trainer saves its checkpoints in {output}, and a folder with those does not verify. "
                 f"Nothing was paid; choose another folder, such as {str(output / 'certified')!r}"
             )
-        return cls(path)
+        return cls(path, trainer)
 
     def validate_owner(self, own_tasks: Collection[bytes], start: Origin, advances: bool) -> None:
         """Raise `InvalidRequest` if the folder holds the certified model of another training.
@@ -93,10 +95,11 @@ class CertifiedFolder:
         self.loaded_tasks.append(trained.name)
         self.last_result = trained
 
-    def finish(self, client: Client, model: nn.Module, start: Origin, compiled: Path) -> None:
+    def finish(self, client: Client, model: nn.Module, start: Origin) -> None:
         """Write the folder of the weights that the model ends with or, without a ``path``, print how to get one.
 
-        :param compiled: the folder of the bundle that this call compiled, if it did.
+        If the model or its tokenizer is not the folder's, the last line says so.
+
         :raises NoResult: if the folder cannot be written.
         """
         task_id = self._find_final_task(client, model)
@@ -106,18 +109,26 @@ class CertifiedFolder:
         command = _show_command(client, task_id)
         if self.path is None:
             print_line(f"For a folder with the model and its certificate, pass certify=FOLDER, or run: {command}")
-            return
+        else:
+            self._certify(client, self.path, task_id, start, command)
+        warning = describe_unsaved_changes(client, task_id, unwrap(model), find_processor(self.trainer))
+        if warning:
+            print_line(warning)
+
+    def _certify(self, client: Client, path: Path, task_id: bytes, start: Origin, command: str) -> None:
         if not self.loaded_tasks:  # the model came from a checkpoint, so no run was opened
             self.validate_owner([task_id], start, advances=False)
         try:
-            self._write(client, self.path, task_id, start)
+            self._write(client, path, task_id, start)
         except SolventError as error:
             raise NoResult(
-                f"the model is trained and loaded, but {self.path} was not written: {error}. Write it at no cost "
+                f"the model is trained and loaded, but {path} was not written: {error}. Write it at no cost "
                 f"with: {command}"
             ) from error
-        _report_earlier_files(self.path, compiled)
-        verify = f"solvent verify {quote(str(self.path))} --genesis 0x{client.genesis_hash().hex()}"
+        explanation = explain_unfixed_files(path)
+        if explanation:
+            print_line(explanation)
+        verify = f"solvent verify {quote(str(path))} --genesis 0x{client.genesis_hash().hex()}"
         print_line(f"Wrote the model and its certificate. Anybody can check them: {verify}")
 
     def _find_final_task(self, client: Client, model: nn.Module) -> bytes | None:
@@ -144,24 +155,6 @@ class CertifiedFolder:
         if self.path is not None:
             raise NoResult(f"the model is trained, but {self.path} was not written: {UNCERTIFIABLE}{advice}")
         print_line(f"The model cannot be certified: {UNCERTIFIABLE}{advice}")
-
-
-def _report_earlier_files(folder: Path, compiled: Path) -> None:
-    """Report if a folder lacks the call's configuration or tokenizer, because an earlier call fixed none or another."""
-    model_format = Bundle.open(compiled).model_format if (compiled / RECORD_FILE).exists() else PLAIN
-    differing = model_format.companions.keys() - find_local_companions(model_format, [folder]).keys()
-    explanation = explain_unfixed_files(folder)
-    if explanation:
-        print_line(explanation)
-        differing.clear()
-    for path, text in model_format.files.items():
-        if not (folder / path).is_file() or (folder / path).read_bytes() != text.encode():
-            differing.add(path)
-    if differing:
-        print_line(
-            f"The folder does not have the current {', '.join(sorted(differing))}: the first call of this training "
-            "fixed its configuration and tokenizer. Another `name` trains again with the current ones."
-        )
 
 
 def _find_checkpoint_folder(trainer: Any) -> Path | None:

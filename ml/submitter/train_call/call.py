@@ -150,7 +150,7 @@ class TrainingCall:
 
     def certify(self) -> None:
         """Write the certified folder of the model or, if the user named none, print how to get one."""
-        self.certified.finish(self.payer.client, self.model, self.origin, self.folder)
+        self.certified.finish(self.payer.client, self.model, self.origin)
 
 
 def follow_round(run: Run, number: int, display: Display) -> Trained:

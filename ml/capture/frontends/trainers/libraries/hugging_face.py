@@ -16,6 +16,7 @@ from torch import Tensor, nn
 from transformers import PreTrainedTokenizerBase, ProcessorMixin, Trainer, TrainerCallback, TrainerControl
 from transformers.trainer_utils import align_special_tokens
 
+from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
@@ -83,9 +84,7 @@ class TransformersLoop(LibraryLoop):
         # task fixes the configuration that has them.
         if isinstance(processor, PreTrainedTokenizerBase | ProcessorMixin) and hasattr(self.trainer.model, "config"):
             align_special_tokens(self.trainer.model, processor)
-        if processor is None:  # `Trainer.save_model` then takes the collator's too
-            processor = getattr(self.trainer.data_collator, "tokenizer", None)
-        return super().record(seed, order_seed, processor=processor, **settings)
+        return super().record(seed, order_seed, processor=find_processor(self.trainer), **settings)
 
     def validate(self) -> None:
         validate_trainer(self.trainer)

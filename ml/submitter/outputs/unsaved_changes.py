@@ -1,0 +1,62 @@
+"""How the objects that a call of `solvent.train` ends with differ from the folder of their task.
+
+A task fixes its configuration and tokenizer before training. A callback may change them afterwards, and a repeated call
+with other ones may find its training paid. The folder then has the model that was trained, and the user holds another.
+"""
+
+from __future__ import annotations
+
+import warnings
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from torch import nn
+
+from solvent.client import Client
+from solvent.errors import ClientError
+from solvent.formats.model_format import ALTERED_MODEL, PLAIN, ModelFormat
+from solvent.ml.capture.companions import fix_companions
+from solvent.ml.capture.reloading import check_reloading
+from solvent.ml.capture.saving import describe_format
+from solvent.ml.submitter.inputs.continued_format import compare_formats
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.outputs.results import MODEL, fetch_format
+
+OTHER_MODEL = (
+    "Warning: The certified folder has the model as it was trained, and may give other outputs than the one that you "
+    "hold, which differs in {differences}. A task fixes these before training, so it has neither a callback's changes "
+    "nor those of a repeated call. Save your model with its library, without a certificate; or make the changes before "
+    "the call, and train again under another `name`."
+)
+
+
+def describe_unsaved_changes(client: Client, task_id: bytes, model: nn.Module, processor: Any) -> str:
+    """Return a warning if a model or its tokenizer is not what the folder of its task has; else nothing."""
+    names = [name for name, _ in (*model.named_parameters(), *model.named_buffers())]
+    current = _describe_current_format(model, processor, names)
+    if current is None:
+        return ""
+    paths = compare_formats(_read_trained_format(client, task_id, names), current)
+    differences = ["code or settings that are not saved" if path == ALTERED_MODEL else path for path in paths]
+    return OTHER_MODEL.format(differences=", ".join(differences)) if differences else ""
+
+
+def _describe_current_format(model: nn.Module, processor: Any, names: list[str]) -> ModelFormat | None:
+    """Return the format that a task would fix now. The compiler has given its warnings already."""
+    with TemporaryDirectory(prefix="solvent-") as scratch, warnings.catch_warnings(action="ignore"):
+        folder = Path(scratch, "companions")
+        model_format = fix_companions(model, processor, names, describe_format(model, names), folder)
+        model_format, _ = check_reloading(model, processor, model_format, folder)
+    return model_format
+
+
+def _read_trained_format(client: Client, task_id: bytes, names: list[str]) -> ModelFormat:
+    """Return the format on chain or else, as for a private task, the one that this machine has kept."""
+    with suppress(ClientError):  # the model is trained and loaded, so the call must not fail here
+        fixed = fetch_format(client, task_id, [MODEL + name for name in names])
+        if fixed.files or fixed.companions:
+            return fixed
+    bundle = kept_bundle(task_id)
+    return bundle.model_format if bundle else PLAIN
