@@ -335,6 +335,8 @@ RENAMED_KEYWORDS: dict[str, dict[str, dict[str, str]]] = {
         "TrainingIdentity.begins_as": {"task": "task_id"},
     },
     "solvent.ml.submitter.train_call.model_origin": {
+        "Origin.find_full_state": {"optimizer": "optimizer_digest"},
+        "remember_result": {"task": "task_id"},
         "RecordingSeed.choose": {"start": "start_weights", "given": "user_seed"},
     },
     "solvent.ml.submitter.train_call.optimizer_state": {

@@ -26,12 +26,8 @@ from tests.compat.released_signatures import find_break, find_breaks, get_rename
 
 MEANT = {
     "solvent.bench.market.profit_draws:Draw": "a draw names the fault that too many wins would be, not a role",
-    "solvent.bench.market.profit_world:World.plan": "a world plans its tasks privately, from settings that 0.4.0 lacked",
+    "solvent.bench.market.profit_world:World.plan": "a world plans its own tasks, from its settings alone",
     "solvent.ml.submitter.sizing:Choice": "its stake depends on the catch chance of the task's pool",
-    **dict.fromkeys(
-        ("solvent.ml.submitter.origins:Origin.find_whole", "solvent.ml.submitter.origins:remember_result"),
-        "no digest of an optimizer's state is stored beside a task",
-    ),
     **dict.fromkeys(
         (
             "solvent.ml.submitter.calls:Payer",

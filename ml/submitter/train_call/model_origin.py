@@ -60,6 +60,9 @@ class Origin:
         """Return the task that produced both the weights and the optimizer state with this digest."""
         return next((task_id for task_id in self.tasks if has_optimizer_state(task_id, optimizer_digest)), None)
 
+    find_whole = find_full_state
+    """The name in releases up to 0.4.0."""
+
 
 def has_optimizer_state(task_id: bytes, digest: str) -> bool:
     """Return whether the optimizer state that was loaded from a task has this digest."""
@@ -69,11 +72,13 @@ def has_optimizer_state(task_id: bytes, digest: str) -> bool:
         return False
 
 
-def remember_result(task_id: bytes, model: nn.Module) -> None:
-    """Store the digest of the weights that were loaded from a task."""
+def remember_result(task_id: bytes, model: nn.Module, optimizer: str = "") -> None:
+    """Store the digest of the weights that were loaded from a task, and any digest of its ``optimizer``'s state."""
     note = read_note(task_id)
     if note is not None:
         write_note(task_id, replace(note, model=digest_weights(model)))
+    if optimizer:
+        remember_optimizer_state(task_id, optimizer)
 
 
 def remember_optimizer_state(task_id: bytes, digest: str) -> None:
