@@ -18,7 +18,7 @@ from solvent.ml.training.proof import read_manifest
 from solvent.ml.workers.common.demand_costs import compute_answer_fee
 from solvent.ml.workers.common.limits import Limits
 from solvent.runtime.codec import Record, replace
-from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system, tasks
+from solvent.runtime.pallets import balances, blobs, disputes, jackpot, proofs, system, tasks
 from solvent.runtime.pallets.disputes.fees import compute_receipt_fees
 from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
 from solvent.runtime.parameters import TOKEN
@@ -353,3 +353,29 @@ def test_a_demand_that_is_open_at_the_upgrade_is_delivered_by_holders_from_befor
         market.step()
         upgraded(market)
         require_paid(market, task)
+
+
+@pytest.mark.parametrize("preset", ["testnet", "mainnet"])
+def test_a_demand_of_version_4_is_answered_after_the_upgrade_by_a_solver_without_a_free_balance(preset: str) -> None:
+    """Nobody has paid for that answer in advance."""
+    with playing(preset, version=4) as market:
+        task = to_window(market)
+        market.set_conduct(SOLVER, away=True)
+        assert market.step([(SOLVER, balances.TransferAll(account(STRANGER), keep_alive=True))])[0].ok
+        assert demand(market, task, 2) == [""]
+        upgraded(market)
+        market.set_conduct(SOLVER, away=False)
+        market.run_to_status(task, "settled")
+        record = market.task(task)
+        assert (record.solver, record.slashes) == (account(SOLVER), ())
+
+
+@pytest.mark.parametrize("preset", ["testnet", "mainnet"])
+def test_a_demand_of_version_4_that_is_ignored_after_the_upgrade_costs_the_stake(preset: str) -> None:
+    with playing(preset, version=4) as market:
+        task = to_window(market)
+        market.set_conduct(SOLVER, away=True)
+        assert demand(market, task, 2) == [""]
+        upgraded(market)
+        market.run(lambda: phase(market, task) == "void")
+        assert market.slashes(task) == {account(SOLVER): market.task(task).estimate.solver_lock}
