@@ -165,6 +165,7 @@ def test_a_fault_of_version_4_is_confirmed_there_and_does_not_show_on_the_draft(
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1200)  # minutes of CPU time, on a machine that may be busy
 def test_the_search_finds_the_first_three_faults_of_version_4_by_itself() -> None:
     faults = {(finding.fault.kind, finding.fault.who) for finding in search(4, 3, 300, inf).findings.values()}
     assert {(POORER, "solver"), (NARROW, "estimate"), (KEEPS_STAKE, "solver")} <= faults
@@ -376,10 +377,10 @@ def test_jackpots_count_as_far_as_members_are_seen_to_collect_them() -> None:
 
 
 @pytest.mark.extended
-def test_honest_tasks_cost_at_most_a_twentieth_more_on_the_draft() -> None:
+def test_honest_tasks_cost_at_most_two_percent_more_on_the_draft() -> None:
     for *_, sealed, draft in run(quick=True, progress=silent, costs=True).figures["costs"].values():
-        assert draft["submitter_pays"] <= 1.05 * sealed["submitter_pays"]
-        assert draft["gas"] <= 1.05 * sealed["gas"]
+        assert draft["submitter_pays"] <= 1.02 * sealed["submitter_pays"]
+        assert draft["gas"] <= 1.02 * sealed["gas"]
 
 
 @pytest.mark.extended
