@@ -11,7 +11,10 @@ from solvent.ml.training.precision.half_programs import Formats
 
 
 def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Formats) -> dict[bytes, Bundle]:
-    """Compile a task file in ``scratch``, and return what `rebuild_bundles` makes of it."""
+    """Compile a task file in ``scratch``, and return what `rebuild_bundles` makes of it.
+
+    A file that draws a one-element weight at random gives none, since only `open_source` can confirm the drawn value.
+    """
     try:
         bundle = open_task(file, scratch).with_halves(halves)
     except CaptureFailed:

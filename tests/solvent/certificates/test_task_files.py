@@ -16,6 +16,7 @@ from solvent.certificates.records import SettledTask
 from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates import shards
 from solvent.ml.certificates.inputs import open_source
+from solvent.ml.certificates.scalar_draws import read_scalars, read_value
 from solvent.ml.submitter.inputs import task_files
 from solvent.runtime import codec
 from tests.solvent.certificates.test_command import verify
@@ -137,3 +138,13 @@ def test_a_submitter_cannot_plant_a_bias_that_the_task_file_does_not_draw(
     document = verify(notebook.site, tmp_path / "model", "--task", innocent, "--replay", "all")
     assert document["verdict"] == verdict
     assert f"initial value {bias} of `model.1.bias`" in (document.get("error") or " ".join(document["assumed"]))
+
+
+def test_rebuild_shards_takes_its_arguments_of_0_4_0(sharded: Sharded, tmp_path: Path) -> None:
+    certified = verify_folder(sharded.folder, sharded.notebook.site.genesis).certified
+    first = next(task for task in certified.lineage.values() if not task.origins)
+    bias = read_value(read_scalars(certified.programs[first.spec.init_program])["model.1.bias"])
+    file = tmp_path / "fixed_bias.py"
+    file.write_text(change_task(f"torch.nn.init.constant_(model[1].bias, {bias})"))
+    bundles = shards.rebuild_shards(certified, file, scratch=tmp_path / "scratch", halves={})
+    assert bundles.keys() == certified.lineage.keys()

@@ -11,6 +11,7 @@ import pytest
 import torch
 from torch import nn
 
+from solvent.cli.task import report
 from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, UnknownTask, WaitTimedOut
 from solvent.ml.submitter import Hosting, Request, Rule, Start, Submitter
@@ -25,6 +26,9 @@ from solvent.ml.submitter.errors import (
     NotMeasurable,
 )
 from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.pricing import audit_sizing, market
+from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.train_call import confirmation
 from solvent.ml.training.bundle import DATA_FILE, SCALARS_FILE, Bundle
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
@@ -221,3 +225,23 @@ def test_a_compiled_folder_behind_a_url_is_submitted_and_nothing_uploaded(
 def test_an_invalid_request_is_refused_when_it_is_created(kind: Any, arguments: dict[str, Any], words: str) -> None:
     with pytest.raises(InvalidRequest, match=re.escape(words)):
         kind(**arguments)
+
+
+@pytest.mark.extended
+def test_pricing_functions_take_their_arguments_of_0_4_0(
+    me: Submitter, bundle: Bundle, capsys: pytest.CaptureFixture[str]
+) -> None:
+    offer = me.price(bundle)
+    needs = market.needs_of(me.client, offer.bundle, offer.spec, offer.estimate)
+    assert (needs.solvers, needs.verifiers) == (offer.needs.solvers, offer.needs.verifiers)
+    alternative = (offer.spec, replace(offer.options, deterred=1))
+    assert audit_sizing.choose_cheapest(me.client, offer.bundle, [alternative], among=None) == alternative
+    document = report.estimate_document(offer, chosen=None)
+    assert document["escrow"] == str(offer.estimate.escrow)
+    assert "maximum" not in document
+
+    run = Run.create(me.seed, me.client, bundle, SINGLE, Request())
+    with pytest.raises(BudgetExceeded):
+        confirmation.agree(run, most=1, chosen=None)
+    confirmation.agree(run, most=2 * offer.estimate.escrow, chosen=None)
+    assert "cost at most" in capsys.readouterr().out
