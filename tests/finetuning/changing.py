@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import random
 import tempfile
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from operator import setitem
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +17,13 @@ import lightning
 import numpy as np
 import torch
 from torch import Tensor, nn
+from torch.autograd.graph import get_gradient_edge
 from torch.utils.data import DataLoader, Dataset
 from transformers import Trainer, TrainerCallback, TrainingArguments
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.trace.python_state import LONGEST
 from solvent.ml.training.local import StepRange, run_locally
 
 ROWS = 12
@@ -72,13 +77,15 @@ class Points(Dataset[dict[str, Tensor]]):
     def __init__(self) -> None:
         self.x = torch.sin(torch.arange(3.0 * ROWS) ** 2).view(ROWS, 3)
         self.shift = 0.0
+        self.length = ROWS
+        self.table = [{"offset": 0.0} for _ in range(LONGEST + 1)]
         self.unread = 0
 
     def __len__(self) -> int:
-        return ROWS
+        return self.length
 
     def __getitem__(self, row: int) -> dict[str, Tensor]:
-        return {"x": self.x[row], "labels": self.x[row].sum() + self.shift}
+        return {"x": self.x[row], "labels": self.x[row].sum() + self.shift + self.table[row]["offset"]}
 
 
 class Collator:
@@ -103,6 +110,11 @@ class Script:
         self.owner: Any = None
         self.set_clip_norm: Callable[[float], None] = lambda _: None
         self.stop: Callable[[], None] = lambda: None
+        self.add_steps: Callable[[int], None] = lambda _: None
+        self.loss_method = "training_step"
+        self.hook_arguments: tuple[Any, ...] = ()
+        self.node_hook: Any = None
+        self.log: list[Any] = []
         self.row_weights = torch.ones(BATCH_SIZE)
         self.offsets = np.zeros(BATCH_SIZE, np.float32)
         self.logged_factor = 1.0
@@ -124,6 +136,8 @@ class Script:
         self.steps += 1
         errors = self.net(batch["x"]) - batch["labels"] + torch.from_numpy(self.offsets)
         (errors * self.logged_factor).mean().item()
+        if self.node_hook and errors.grad_fn:
+            errors.grad_fn.register_prehook(self.node_hook)
         anchor = self.owner.anchor * self.net.last.bias.square().sum()  # zero at the first weights
         return GLOBALS["factor"] * (self.compute_error(errors) * self.row_weights).mean() + anchor
 
@@ -154,6 +168,90 @@ def draw_random_numbers(_: Script) -> None:
     torch.rand(3)
     np.random.rand()
     random.random()
+
+
+def wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
+    """Replace a method by a ``wrapper``, which gets a function that calls it, and its arguments."""
+    method = getattr(owner, name)
+
+    @functools.wraps(method)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        return wrapper(functools.partial(method, *args, **kwargs), *args)
+
+    setattr(owner, name, call)
+
+
+def log_calls(script: Script, owner: Any, name: str) -> None:
+    def log(call: Callable[[], Any], *_: Any) -> Any:
+        start = time.perf_counter()
+        result = call()
+        script.log.append((time.perf_counter() - start, result.item() if isinstance(result, Tensor) else None))
+        return result
+
+    wrap(owner, name, log)
+
+
+def square_loss(call: Callable[[], Any], *_: Any) -> Any:
+    loss = call()
+    return loss**2 if isinstance(loss, Tensor) else loss
+
+
+def halve_inputs(call: Callable[[], Any], *args: Any) -> Any:
+    batch = next(argument for argument in args if isinstance(argument, dict))
+    batch["x"] = batch["x"] / 2
+    return call()
+
+
+def step_with_half_the_rate(script: Script) -> None:
+    def step(call: Callable[[], Any], *_: Any) -> Any:
+        script.optimizer.param_groups[0]["lr"] /= 2
+        result = call()
+        script.optimizer.param_groups[0]["lr"] *= 2
+        return result
+
+    wrap(script.optimizer, "step", step)
+
+
+def step_and_shrink(script: Script) -> None:
+    def step(call: Callable[[], Any], *_: Any) -> Any:
+        result = call()
+        script.net.last.weight.data.mul_(0.9)
+        return result
+
+    wrap(script.optimizer, "step", step)
+
+
+def negate(gradients: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
+    return (-gradients[0],)
+
+
+def hook_losses(script: Script, hook: Callable[..., Any]) -> None:
+    """Give a hook to the node of the loss that the running event has, or else to that of every later loss."""
+
+    def add_hook(loss: Any) -> Any:
+        if isinstance(loss, Tensor) and loss.grad_fn:
+            loss.grad_fn.register_prehook(hook)
+        return loss
+
+    if script.hook_arguments and isinstance(script.hook_arguments[-1], Tensor):
+        add_hook(script.hook_arguments[-1])
+    else:
+        wrap(script.owner, script.loss_method, lambda call, *_: add_hook(call()))
+
+
+def hook_accumulator_once(script: Script) -> None:
+    def negate_once(gradients: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
+        handle.remove()
+        return negate(gradients)
+
+    node = get_gradient_edge(script.net.last.weight).node
+    handle = node.register_prehook(negate_once)
+    script.log.append(node)  # which lives only while something refers to it
+
+
+def add_logging_hooks(script: Script) -> None:
+    script.net.last.register_full_backward_hook(lambda _, __, outputs: script.log.append(outputs[0].norm().item()))
+    script.net.last.weight.register_hook(lambda gradient: script.log.append(gradient.norm().item()))
 
 
 Change = Callable[[Script], Any]
@@ -190,6 +288,18 @@ READ: dict[str, Change] = {
     "one row": lambda script: script.points.x[5].fill_(2.0),
     "seed": lambda _: torch.manual_seed(1),
     "stop": lambda script: script.stop(),
+    "wrapper of the loss": lambda script: wrap(script.owner, script.loss_method, square_loss),
+    "wrapper of the inputs": lambda script: wrap(script.owner, "training_step", halve_inputs),
+    "wrapper of the optimizer's rate": step_with_half_the_rate,
+    "wrapper of the weights": step_and_shrink,
+    "wrapper of the schedule": lambda script: wrap(script.scheduler, "step", lambda *_: None),
+    "length of the dataset": lambda script: setattr(script.points, "length", ROWS - 1),
+    "length of training, shorter": lambda script: script.add_steps(-1),
+    "length of training, longer": lambda script: script.add_steps(UPDATES_PER_EPOCH),
+    "row of large data": lambda script: setitem(script.points.table[5], "offset", 2.0),
+    "node hook of the loss": lambda script: hook_losses(script, negate),
+    "node hook within the step": lambda script: setattr(script, "node_hook", negate),
+    "node hook of a parameter": hook_accumulator_once,
 }
 """Changes of something that the training reads."""
 UNREAD: dict[str, Change] = {
@@ -202,6 +312,13 @@ UNREAD: dict[str, Change] = {
     "equal value": lambda script: setattr(script, "row_weights", torch.ones(BATCH_SIZE)),
     "hook that changes nothing": lambda script: script.net.first.register_forward_hook(lambda *_: None),
     "random numbers": draw_random_numbers,
+    "wrapper that logs the loss": lambda script: log_calls(script, script.owner, script.loss_method),
+    "wrapper that logs the step": lambda script: log_calls(script, script.owner, "training_step"),
+    "wrapper that logs the optimizer": lambda script: log_calls(script, script.optimizer, "step"),
+    "wrapper that logs the schedule": lambda script: log_calls(script, script.scheduler, "step"),
+    "unread row of large data": lambda script: setitem(script.points.table[-1], "offset", script.steps + 1.0),
+    "node hook that logs": lambda script: hook_losses(script, script.log.append),
+    "backward hooks that log": add_logging_hooks,
 }
 EVENTS = {
     "transformers": (
@@ -303,6 +420,8 @@ def build_transformers(script: Script, case: Case, hook: Callable[[int], None]) 
     trainer.add_callback(callback)
     script.owner = trainer
     script.set_clip_norm = lambda norm: setattr(arguments, "max_grad_norm", norm)
+    script.loss_method = "compute_loss"
+    script.add_steps = lambda steps: setattr(trainer.state, "max_steps", trainer.state.max_steps + steps)
     script.stop = lambda: setattr(trainer.control, "should_training_stop", True)
     return (trainer,)
 
@@ -324,8 +443,15 @@ def build_lightning(script: Script, case: Case, hook: Callable[[int], None]) -> 
         def configure_optimizers(self) -> Any:
             return [script.optimizer], [{"scheduler": script.scheduler, "interval": "step"}]
 
-    def handle(*_: Any) -> None:
+    def handle(*arguments: Any) -> None:
+        script.hook_arguments = arguments
         hook(script.owner.current_epoch)
+        script.hook_arguments = ()
+
+    def add_steps(steps: int) -> None:
+        fit_loop = script.owner.trainer.fit_loop
+        fit_loop.max_epochs = EPOCHS + 1
+        fit_loop.epoch_loop.max_steps = EPOCHS * UPDATES_PER_EPOCH + steps
 
     callbacks = []
     if case.kind == "lightning module":
@@ -344,6 +470,7 @@ def build_lightning(script: Script, case: Case, hook: Callable[[int], None]) -> 
     )
     script.owner = Owner()
     script.set_clip_norm = lambda norm: setattr(script.owner.trainer, "gradient_clip_val", norm)
+    script.add_steps = add_steps
     script.stop = lambda: setattr(script.owner.trainer, "should_stop", True)
     generator = torch.Generator().manual_seed(0)
     loader = DataLoader(script.points, BATCH_SIZE, shuffle=True, collate_fn=script.collator, generator=generator)

@@ -136,7 +136,7 @@ def _parts_of(value: Any) -> Iterable[Any]:
     if isinstance(value, functools.partial):
         return value.func, value.args, value.keywords
     if isinstance(value, FunctionType):
-        return value.__defaults__ if _is_users(value.__module__) else None, getattr(value, "__wrapped__", None)
+        return value.__defaults__ if is_users_module(value.__module__) else None, getattr(value, "__wrapped__", None)
     if isinstance(value, nn.Parameter):
         return value._backward_hooks, value._post_accumulate_grad_hooks
     if isinstance(value, nn.Module):
@@ -150,16 +150,18 @@ def _places_of(name: str, value: Any) -> Iterator[Place]:
             own, of, owner = name.partition(" of ")
             yield Place(value, f"{own}[{{}}]{of}{owner}")
     elif isinstance(value, FunctionType):
-        if _is_users(value.__module__):
+        if is_users_module(value.__module__):
             yield from _places_of_function(value)
     elif isinstance(value, type):
-        if _is_users(value.__module__):
+        if is_users_module(value.__module__):
             yield Place(value, value.__name__ + ".{}")
     elif isinstance(value, nn.Module):
         yield Place(vars(value), "{} of " + type(value).__name__, without=OF_TORCH)
         yield Place(value._buffers, "{} of " + type(value).__name__)
     elif isinstance(value, LRScheduler | SimpleNamespace | Namespace) or (
-        _is_users(type(value).__module__) and hasattr(value, "__dict__") and not isinstance(value, Tensor | ModuleType)
+        is_users_module(type(value).__module__)
+        and hasattr(value, "__dict__")
+        and not isinstance(value, Tensor | ModuleType)
     ):
         yield Place(vars(value), "{} of " + type(value).__name__)
 
@@ -172,7 +174,7 @@ def _places_of_function(function: FunctionType) -> Iterator[Place]:
         yield Place(function.__globals__, "{}", names)
     for name in sorted(names):
         module = function.__globals__.get(name)
-        if isinstance(module, ModuleType) and _is_users(module.__name__):
+        if isinstance(module, ModuleType) and is_users_module(module.__name__):
             yield Place(vars(module), name + ".{}", names)
 
 
@@ -184,7 +186,7 @@ def _names_in(code: CodeType) -> Iterator[str]:
 
 
 @functools.cache
-def _is_users(module: str | None) -> bool:
+def is_users_module(module: str | None) -> bool:
     """Return whether a module is neither Python's, nor Solvent's, nor installed."""
     package = str(module).partition(".")[0]
     if package in sys.stdlib_module_names or package in ("solvent", "torch", "numpy"):

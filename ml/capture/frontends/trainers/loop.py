@@ -32,9 +32,11 @@ from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.trainers.callers import EVALUATED_BATCH, TRAINED_BATCH, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer as UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
-from solvent.ml.capture.frontends.trainers.guards.data_guard import find_other_field, list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons, untraced
+from solvent.ml.capture.frontends.trainers.guards.data_guard import describe_fields, find_other_field, list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import make_loss
 from solvent.ml.capture.frontends.trainers.guards.guard import Guard
+from solvent.ml.capture.frontends.trainers.guards.length_guard import Length
 from solvent.ml.capture.frontends.trainers.guards.optimizer_options import (
     Options,
     read_fixed_options,
@@ -42,11 +44,12 @@ from solvent.ml.capture.frontends.trainers.guards.optimizer_options import (
     validate_restored_options,
     validate_unchanged_options,
 )
-from solvent.ml.capture.frontends.trainers.guards.transcript import Settings
+from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_options, read_schedules
+from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method, WrapperGuard
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
 from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
-from solvent.ml.capture.frontends.trainers.variables import keeping_generators
+from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping_generators
 from solvent.ml.capture.trace.side_effects import TraceableSideEffects
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.moved import forward
@@ -118,7 +121,8 @@ class LibraryLoop(ABC):
         self._after_update: Callable[[], None] = lambda: None
         self._guard = Guard(model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
-        self._validate_methods: Callable[[], None] = lambda: None
+        self._wrappers = WrapperGuard(self._list_stepping_methods)
+        self._latest_loss = 1.0
 
     # -- What each library supplies -----------------------------------------------------------------------------------
 
@@ -167,6 +171,14 @@ class LibraryLoop(ABC):
         """Return the running loop's settings that decide about later updates, such as the state of its schedule."""
 
     @abstractmethod
+    def _read_length(self) -> Length:
+        """Return what decides where the running loop ends."""
+
+    @abstractmethod
+    def _list_stepping_methods(self) -> Iterable[Method]:
+        """Return the methods by which the running loop steps its optimizer and its schedulers."""
+
+    @abstractmethod
     def _list_roots(self) -> list[Any]:
         """Return the objects from which the variables of the user's loss and hooks can be reached."""
 
@@ -193,7 +205,9 @@ class LibraryLoop(ABC):
         validate_optimizer(optimizer)
 
         def count(*_: Any) -> None:
-            self._validate_methods()
+            if self._wrappers.is_rehearsing:
+                self._wrappers.note("the optimizer's step", (read_options(optimizer), self._guard.has_all_gradients))
+                return
             self._updates += 1
             self._after_update()
 
@@ -206,22 +220,34 @@ class LibraryLoop(ABC):
             stack.enter_context(optimizer.register_step_post_hook(count))
             yield
 
-    def _pin_methods(self, owner: Any, *names: str) -> None:
-        """Refuse any later batch or update of this run if a hook has assigned one of these methods of ``owner``.
+    def _validate_wrappers(self, run_update: Callable[[], Tensor]) -> None:
+        """Before a batch: refuse a replaced method that changes the update, unless its part is paid already.
 
-        Such a method bypasses the step that stands in for the loss, or changes its result after a part is paid.
+        :param run_update: makes one update by the loop's methods, without hooks, and returns the loss to log.
         """
-        methods = {name: vars(owner).get(name) for name in names}
+        wrappers = self._wrappers
+        names = wrappers.names
+        if not names:
+            return
+        self._guard.note_users_code()
+        if not self._guard.may_rehearse:
+            return
 
-        def validate() -> None:
-            for name, method in methods.items():
-                if vars(owner).get(name) is not method:
-                    raise UnsupportedTrainer(
-                        f"a hook or callback replaces {type(owner).__name__}.{name}, but all steps run one program: "
-                        "override the method in a subclass, or replace it between two calls"
-                    )
+        def rehearse() -> None:
+            with self._guard.rehearsing(f"the replacement of {names}", self.optimizer, wrappers.list_functions()):
+                wrappers.note("the loss", run_update().tolist())
+                wrappers.note("the learning rate schedule", read_schedules(self._list_schedulers()))
+                wrappers.note("the optimizer's options", read_options(self.optimizer))
 
-        self._validate_methods = validate
+        wrappers.validate(rehearse)
+
+    def _take_step(self, step: Step, batch: Any, compute_loss: Callable[[], Tensor]) -> Tensor:
+        """Return what ``step`` gives for a batch; in a rehearsal, the latest loss again."""
+        if self._wrappers.is_rehearsing:
+            self._wrappers.note("the inputs of the loss", describe_fields(flatten(batch)))
+            return self._as_loss(self._latest_loss, partial(self._wrappers.note, "the gradient of the loss"))
+        with untraced():
+            return step(batch, compute_loss)
 
     def _note_read(self) -> None:
         """Note that the running loop reads the weights now."""
@@ -258,6 +284,7 @@ class LibraryLoop(ABC):
                 stack.enter_context(self._streams.of_script())
                 if is_users_code:
                     self._guard.note_users_code()
+                    stack.enter_context(self._wrappers.watching())
                     if not EVALUATED_BATCH.match(hook):
                         is_of_step = bool(TRAINED_BATCH.search(hook))
                         stack.enter_context(self._guard.watching_callback(name, is_of_step))
@@ -274,6 +301,7 @@ class LibraryLoop(ABC):
     def _run(self, step: Step, after_update: Callable[[], None], is_quiet: bool = True) -> Any:
         """Run the loop once. The guards know this method's frame by its name, which is `callers.ENTRY`."""
         self._updates = 0
+        self._latest_loss = 1.0
         self._after_update = after_update
         with ExitStack() as stack:
             if is_quiet:
@@ -364,9 +392,10 @@ class LibraryLoop(ABC):
             observed.counters.append(counters)
             fields = flatten(batch)
             guard.on_batch(fields, self.optimizer, self._read_settings())
+            guard.note_length(self._read_length())
             with self._streams.of_script():
                 guard.on_loss(fields, self._compute_fields_in_loop, counters)
-            return _with_weight(self._as_loss(1.0), partial(end_batch, fields))
+            return self._as_loss(1.0, partial(end_batch, fields))
 
         def end_batch(fields: Mapping[str, Any], weight: float) -> None:
             recorder.add(fields, weight)
@@ -401,9 +430,12 @@ class LibraryLoop(ABC):
         self._run(step, lambda: None)
         return not differences
 
-    def _as_loss(self, value: float) -> Tensor:
-        """Return a number as a loss that reaches no parameter, so that the optimizer's step does nothing."""
-        return torch.tensor(value, device=next(self.model.parameters()).device, requires_grad=True).clone()
+    def _as_loss(self, value: float, report: Callable[[float], None] = lambda _: None) -> Tensor:
+        """Return a number as a loss that reaches no parameter, so that the optimizer's step does nothing.
+
+        :param report: gets the factor that the loop gives the loss.
+        """
+        return make_loss(value, next(self.model.parameters()).device, report)
 
     @contextmanager
     def _noting_clipping(self) -> Iterator[None]:
@@ -506,8 +538,11 @@ class LibraryLoop(ABC):
             guard.on_batch(fields, self.optimizer, self._read_settings(), self._streams.seeder)
             begins_part = self._updates == len(losses)
             ends_part = self._updates + 1 == len(losses)
+            if not guard.has_users_loss and _has_users_code(self.model):  # a hook that a callback has added
+                guard.note_users_code()
             if begins_part:
                 weights.validate_values()
+                guard.validate_length(self._read_length(), self.stops)
                 guard.look_ahead(find_stop(), self._compute_fields_in_loop, observed.counters, self._at_position)
             with self._streams.of_script():
                 guard.on_loss(fields, self._compute_fields_in_loop, self._read_counters(), begins_part or ends_part)
@@ -517,8 +552,8 @@ class LibraryLoop(ABC):
                         losses.extend(advance(find_stop()))
                     self._loaded_updates = len(losses)
                     weights.begin_part()
-            loss = self._as_loss(losses[self._updates] / observed.weights[self._updates])
-            return _with_weight(loss, guard.on_backward)
+            self._latest_loss = losses[self._updates] / observed.weights[self._updates]
+            return self._as_loss(self._latest_loss, guard.on_backward)
 
         def end_update() -> None:
             guard.on_update(self.optimizer, observed.clip_norm)
@@ -534,12 +569,15 @@ class LibraryLoop(ABC):
 
 
 def _has_users_code(model: nn.Module) -> bool:
-    """Return whether a forward pass runs a layer or a hook of the user's."""
+    """Return whether a step runs a layer or a hook of the user's."""
+    parts: list[Any] = []
+    for table in HOOK_TABLES:
+        parts += getattr(nn.modules.module, f"_global{table}").values()
     for layer in model.modules():
-        functions = (layer.forward, *layer._forward_pre_hooks.values(), *layer._forward_hooks.values())
-        if any(is_users(getattr(part, "__module__", None) or "builtins") for part in (type(layer), *functions)):
-            return True
-    return False
+        parts += [type(layer), layer.forward]
+        for table in HOOK_TABLES:
+            parts += getattr(layer, table).values()
+    return any(is_users(getattr(part, "__module__", None) or "builtins") for part in parts)
 
 
 def _identify_trainable(parameters: Iterable[Tensor]) -> set[int]:

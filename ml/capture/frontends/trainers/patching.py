@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import functools
+import logging
+import warnings
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import Any
+
+from solvent.ml.capture.trace.eager_step import suppressing_output
 
 
 @contextmanager
@@ -47,6 +51,29 @@ def surrounding(
             return method(*args, **kwargs)
 
     return assigning(owner, **{name: call})
+
+
+def intercept_once(owner: Any, name: str, replacement: Callable[..., Any]) -> None:
+    """Send the next call of an object's method to a ``replacement``, which finds the method itself in place again."""
+    stack = ExitStack()
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        stack.close()
+        return replacement(*args, **kwargs)
+
+    stack.enter_context(assigning(owner, **{name: call}))
+
+
+@contextmanager
+def silencing() -> Iterator[None]:
+    """Hide what this block prints, warns of or logs."""
+    disabled_level = logging.root.manager.disable
+    logging.disable()
+    try:
+        with suppressing_output(), warnings.catch_warnings(action="ignore"):
+            yield
+    finally:
+        logging.disable(disabled_level)
 
 
 def without_scaling(scaler: Any) -> AbstractContextManager[None]:

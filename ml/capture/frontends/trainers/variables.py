@@ -30,7 +30,7 @@ class Snapshot:
 
     def __init__(self, roots: Iterable[Any]) -> None:
         self.variables = PythonState(roots).read()
-        arrays = {id(value): value for value in _list_values(self.variables.values()) if _is_writable(value)}
+        arrays = {id(value): value for value in _list_values(self.variables.values()) if is_writable(value)}
         for place in self.variables:  # a module's buffers belong to the task, and a checkpoint may be loading them
             if isinstance(place.holder, dict):
                 for buffer in place.holder.get("_buffers", {}).values():
@@ -40,7 +40,15 @@ class Snapshot:
         for array in sorted(arrays.values(), key=lambda array: array.nbytes):
             bytes_left -= array.nbytes
             if bytes_left >= 0:
-                self._copies.append((array, _copy_array(array)))
+                self._copies.append((array, copy_array(array)))
+
+    def list_values(self) -> Iterator[Any]:
+        """Yield the values that the variables had."""
+        return _list_values(self.variables.values())
+
+    def list_covered(self) -> list[int]:
+        """Return the identities of the containers, tensors and arrays whose contents the snapshot has."""
+        return [id(place.holder) for place in self.variables] + [id(array) for array, _ in self._copies]
 
     def has_changed(self) -> bool:
         """Return whether any variable is another object now, or any tensor has other values."""
@@ -63,7 +71,7 @@ class Snapshot:
         """Restore the snapshot for this block only."""
         now = copy.copy(self)
         now.variables = {place: place.read() for place in self.variables}
-        now._copies = [(array, _copy_array(array)) for array, _ in self._copies]
+        now._copies = [(array, copy_array(array)) for array, _ in self._copies]
         self.restore()
         try:
             yield
@@ -71,7 +79,8 @@ class Snapshot:
             now.restore()
 
 
-def _copy_array(array: Any) -> Any:
+def copy_array(array: Any) -> Any:
+    """Return a copy of a tensor or an array."""
     return array.clone() if isinstance(array, Tensor) else array.copy()
 
 
@@ -84,7 +93,8 @@ def _list_values(variables: Iterable[Mapping[Any, Any]]) -> Iterator[Any]:
                 yield value
 
 
-def _is_writable(value: Any) -> bool:
+def is_writable(value: Any) -> bool:
+    """Return whether a value is a plain tensor or array of numbers, which code may write to."""
     if type(value) is np.ndarray:
         return bool(value.flags.writeable) and value.dtype.kind in "biuf"
     is_dense = type(value) is Tensor and value.layout == torch.strided and not value.is_meta
@@ -172,7 +182,7 @@ def read_variables(model: nn.Module, roots: Iterable[Any], counters: Mapping[str
         variables[table] = Variable(table, f"PyTorch's global {_name_table(table)}", global_hooks, True)
     for place, by_name in PythonState([model, *roots]).read().items():
         for key, value in by_name.items():
-            is_small = _is_writable(value) and np.prod(value.shape) <= MAX_NAMED_ELEMENTS
+            is_small = is_writable(value) and np.prod(value.shape) <= MAX_NAMED_ELEMENTS
             if is_small or type(value) in PLAIN:
                 name = place.name(key)
                 name = str(key) if name.startswith("[") else name
@@ -189,6 +199,9 @@ def _describe_structure(layer: nn.Module) -> dict[Any, Variable]:
     for table in HOOK_TABLES:
         hooks = _identify_hooks(getattr(layer, table))
         variables[id(layer), table] = Variable(table, f"the {_name_table(table)} of {owner}", hooks, True)
+    for name, parameter in layer._parameters.items():
+        hooks = _identify_hooks(getattr(parameter, "_backward_hooks", None) or {})
+        variables[id(layer), name] = Variable(name, f"the gradient hooks of {name} of {owner}", hooks, True)
     for name, sublayer in layer._modules.items():
         variables[id(layer), name] = Variable(name, f"the layer {name} of {owner}", id(sublayer), True)
     return variables

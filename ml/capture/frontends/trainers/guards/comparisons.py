@@ -48,6 +48,20 @@ def refusing_unknown_comparisons(hook: str) -> Iterator[None]:
         raise UnsupportedTrainer(DEPENDS.format(caller=f"{hook} ({tracer.place})"))
 
 
+@contextmanager
+def untraced() -> Iterator[None]:
+    """Do not look for comparisons in this block, which is Solvent's own code that a traced hook calls."""
+    trace = sys.gettrace()
+    if not isinstance(getattr(trace, "__self__", None), _Tracer):
+        yield
+        return
+    sys.settrace(None)
+    try:
+        yield
+    finally:
+        sys.settrace(trace)
+
+
 class _Tracer:
     """The trace functions for `sys.settrace`. Mutable."""
 

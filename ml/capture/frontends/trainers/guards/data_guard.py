@@ -11,6 +11,7 @@ from torch.utils.data import DataLoader, IterableDataset
 
 from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.large_data import LargeData
 from solvent.ml.capture.frontends.trainers.guards.step_digest import Shapes
 from solvent.ml.capture.frontends.trainers.nesting import flatten
 from solvent.ml.capture.frontends.trainers.variables import Snapshot, keeping_variables
@@ -24,6 +25,15 @@ ROWS_AT_ONCE = 8
 def describe_shapes(arrays: Mapping[str, Array]) -> Shapes:
     """Return the name, dtype and shape of each array of a batch."""
     return tuple((name, array.dtype, array.shape) for name, array in arrays.items())
+
+
+def describe_fields(fields: Mapping[str, Any]) -> bytes:
+    """Return a digest of the arrays of a batch."""
+    digest = hashlib.blake2b()
+    arrays, _ = split_fields(fields)
+    for name, array in arrays.items():
+        digest.update(f"{name} {array.dtype} {array.shape}".encode() + array.tobytes())
+    return digest.digest()
 
 
 def find_other_field(fields: Mapping[str, Any], recorded: Mapping[str, Array], constants: Mapping[str, Any]) -> str:
@@ -100,14 +110,17 @@ class DataGuard:
         """Watch a callback's ``hook``, which runs in this block."""
         loaders = [loader for loader in self._list_loaders() if _has_rows(loader)]
         parts = [part for loader in loaders for part in (loader.dataset, loader.collate_fn)]
-        before = Snapshot(list_data_roots(parts))
+        roots = list_data_roots(parts)
+        before = Snapshot(roots)
+        large_data = LargeData([*roots, *before.list_values()], before.list_covered())
         yield
-        if not before.has_changed():
+        large_changes = large_data.find_changes()
+        if not large_changes and not before.has_changed():
             return
         self._culprit = hook
         self._rows_now = _digest_rows(loaders)
         if self._rows_before is None:  # a later callback may undo the change
-            with before.going_back():
+            with before.going_back(), large_changes.going_back():
                 self._rows_before = _digest_rows(loaders)
 
     def validate(self) -> None:
@@ -129,7 +142,5 @@ def _digest_rows(loaders: Sequence[Any]) -> bytes:
     with seeded(0), keeping_variables(list_data_roots(loaders)):
         for loader in loaders:
             for batch in DataLoader(loader.dataset, loader.batch_size or ROWS_AT_ONCE, collate_fn=loader.collate_fn):
-                arrays, _ = split_fields(flatten(batch))
-                for name, array in arrays.items():
-                    digest.update(f"{name} {array.dtype} {array.shape}".encode() + array.tobytes())
+                digest.update(describe_fields(flatten(batch)))
     return digest.digest()

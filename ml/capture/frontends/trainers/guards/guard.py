@@ -5,7 +5,7 @@ It knows of no particular callback or variable. It compares what they could chan
 - the batch, with the recorded one (`data_guard`);
 - the computation of the loss, with the traced one (`loss_guard`);
 - the order of batches and updates, each loss's factor, the clipping and the optimizer's options (`transcript`),
-  and what the functions of a schedule will return (`schedule_guard`);
+  what the functions of a schedule will return (`schedule_guard`), and where the loop will end (`length_guard`);
 - the weights, the gradients and the optimizer's state, which only the network may change (`weight_guard`).
 
 A front end reports the events of the dry run, and then those of the replay. Any of them may raise `UnsupportedTrainer`.
@@ -27,12 +27,14 @@ from solvent.ml.capture.frontends.trainers.guards.data_guard import (
     has_users_data,
     validate_batch,
 )
+from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import list_parameter_hooks
+from solvent.ml.capture.frontends.trainers.guards.length_guard import Length, LengthGuard
 from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
 from solvent.ml.capture.frontends.trainers.guards.schedule_guard import ScheduleGuard
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, Transcript, read_options
 from solvent.ml.capture.frontends.trainers.guards.weight_guard import DryRunWeightGuard, ReplayWeightGuard, WeightGuard
-from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.capture.frontends.trainers.patching import assigning, silencing
 from solvent.ml.capture.frontends.trainers.variables import Snapshot, dropping_unknown, keeping_variables
 from solvent.ml.samples.recording import MicroBatch, Recording, seeded, split_fields
 
@@ -64,6 +66,8 @@ class Guard:
         self._loss = LossGuard(model, list_roots)
         self._data = DataGuard(list_loaders)
         self._schedule = ScheduleGuard(list_schedulers)
+        self._list_schedulers = list_schedulers
+        self._length = LengthGuard()
         self._transcript = Transcript()
         self._weights: WeightGuard | None = None
         self._recording: Recording | None = None
@@ -93,6 +97,16 @@ class Guard:
     def is_mid_update(self) -> bool:
         """Whether a batch has begun that the optimizer has not stepped for."""
         return self._weights is not None and self._weights.is_mid_update
+
+    @property
+    def has_all_gradients(self) -> bool:
+        """Whether every trained parameter would have a gradient in the library's own loop."""
+        return self._weights is not None and self._weights.has_all_gradients
+
+    @property
+    def may_rehearse(self) -> bool:
+        """Whether the next batch begins an update that is not paid yet."""
+        return self._weights is not None and not (self._weights.is_mid_part or self._weights.is_mid_update)
 
     # -- The runs -----------------------------------------------------------------------------------------------------
 
@@ -156,6 +170,14 @@ class Guard:
                 self._data.validate()
                 validate_batch(fields, self._batch.fields, self._recording.constants, self._update, seeder)
 
+    def note_length(self, length: Length) -> None:
+        """Note the loop's length at a batch of the dry run."""
+        self._length.add(self._update, length)
+
+    def validate_length(self, length: Length, stops: Collection[int]) -> None:
+        """Check the loop's length where a part begins. It may now end earlier, at another of the ``stops``."""
+        self._length.validate(self._update, length, stops)
+
     def on_loss(
         self,
         fields: Mapping[str, Any],
@@ -175,7 +197,11 @@ class Guard:
                         compute_loss, describe_shapes(arrays), constants, counters, self._update
                     )
                 self.has_users_loss |= digest.has_users_code  # such as a function in an attribute of the model
-        elif self.has_users_loss or is_at_edge or self._has_users_code_run or has_users_data(self._list_loaders()):
+            return
+        assert self._weights is not None
+        self._weights.checked_hooks = list_parameter_hooks(self._model)
+        may_differ = self.has_users_loss or self._has_users_code_run or self._weights.checked_hooks
+        if may_differ or is_at_edge or has_users_data(self._list_loaders()):
             self._has_users_code_run = False
             shapes = self._choose_shapes(self._batch)
             with self.paused():
@@ -249,6 +275,18 @@ class Guard:
         if self._weights and self._weights.is_mid_part:
             return nullcontext()
         return self.paused()
+
+    @contextmanager
+    def rehearsing(self, caller: str, optimizer: Optimizer, functions: Sequence[Any]) -> Iterator[None]:
+        """Run an update in this block that leaves no trace in the loop, the output or the ``functions``' variables."""
+        assert self._weights is not None
+        roots = [*functions, *self._list_roots(), *self._list_schedulers(), optimizer.param_groups]
+        with ExitStack() as stack:
+            stack.enter_context(seeded(0))
+            stack.enter_context(keeping_variables(roots))
+            stack.enter_context(silencing())
+            stack.enter_context(self._weights.rehearsing(caller, optimizer))
+            yield
 
     def note_users_code(self) -> None:
         """Note that code of the user's runs, so that the next loss has to be checked."""

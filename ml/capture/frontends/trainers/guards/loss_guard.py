@@ -5,6 +5,7 @@ from __future__ import annotations
 import linecache
 import re
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 from torch import nn
@@ -12,7 +13,9 @@ from torch import nn
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.placeholders import Operation
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
+from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
+from solvent.runtime.errors import SolventError
 
 MAX_NAMED = 3
 TRACED_UPDATE = 2
@@ -36,6 +39,8 @@ class LossGuard:
         self._digests: dict[Shapes, bytes] = {}
         self._signatures: set[tuple[Any, ...]] = set()
         self._branches: set[str] = set()
+        self._is_traced = False
+        """Whether the dry run is over. A branch that is new after it is a callback's, which the tracer never sees."""
         self._variables: dict[Any, Variable] = {}
         """The variables as they were at the first digest."""
 
@@ -59,14 +64,32 @@ class LossGuard:
             self._signatures.update(operation.signature for operation in digest.operations)
         elif digest.value != self._digests[shapes]:
             raise UnsupportedTrainer(self._explain(digest, counters, update))
-        if update <= TRACED_UPDATE:
+        if update <= TRACED_UPDATE and not self._is_traced:
             self._branches |= digest.branches
-        elif new_branches := digest.branches - self._branches:
-            raise UnsupportedTrainer(
-                f"in update {update}, {min(new_branches)} branches on a tensor whose value only the worker has, and "
-                "the first steps do not: all steps run one program, so use torch.where, or remove the condition"
-            )
+        run_step = partial(self.digester.digest, compute_loss, shapes, constants)
+        for line in sorted(digest.branches - self._branches):
+            if not self._is_traced or not self._is_idle_branch(line, run_step):
+                raise UnsupportedTrainer(
+                    f"in update {update}, {line} branches on a tensor whose value only the worker has, and the traced "
+                    "steps do not: all steps run one program, so use torch.where, or remove the condition"
+                )
         return digest
+
+    def _is_idle_branch(self, line: str, run_step: Callable[[], StepDigest]) -> bool:
+        """Return whether a branch only prints or raises: its sides give the same digest, and the same variables."""
+
+        def observe() -> tuple[bytes, set[str], str]:
+            with keeping_variables([self._model, *self._list_roots()]), silencing():
+                digest = run_step()
+                variables = read_variables(self._model, self._list_roots(), {}).values()
+                return digest.value, digest.branches - {line}, repr(list(variables))
+
+        expected = observe()
+        try:
+            with self.digester.taking_branch(line):
+                return observe() == expected
+        except UnsupportedTrainer as refusal:
+            return refusal.__cause__ is not None and not isinstance(refusal.__cause__, SolventError)
 
     def validate_traced(
         self,
@@ -82,6 +105,7 @@ class LossGuard:
                     self.validate(compute_loss, shapes, constants, counters, update=0)
             finally:
                 self.digester.release()
+        self._is_traced = True
 
     def _explain(self, digest: StepDigest, counters: Mapping[str, Any], update: int) -> str:
         new_operations = [operation for operation in digest.operations if operation.signature not in self._signatures]

@@ -11,7 +11,7 @@ import sys
 import traceback
 import warnings
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
 from unittest import mock
@@ -20,9 +20,15 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.autograd.function import BackwardCFunction
+from torch.autograd.graph import Node
 
 from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import (
+    GRADIENT_HOOK,
+    list_hook_tables,
+    list_parameter_hooks,
+)
 from solvent.ml.capture.frontends.trainers.guards.placeholders import Dataflow, Operation, Placeholders
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
 from solvent.ml.capture.frontends.trainers.patching import assigning
@@ -44,6 +50,8 @@ Shapes = tuple[tuple[str, np.dtype[Any], tuple[int, ...]], ...]
 ComputeLoss = Callable[[dict[str, Any]], Tensor]
 """The loss of a batch's flat fields."""
 TO_PYTHON = frozenset({"numpy", "__array__", "tolist", "__int__", "__float__", "__index__"})
+OF_LAYER_HOOKS = "BackwardHookFunctionBackward"
+"""The nodes that PyTorch adds around a layer with backward hooks. Only their hooks can change a gradient."""
 
 
 @dataclass(frozen=True)
@@ -132,6 +140,10 @@ class StepDigester:
             elif len(self.written) == written:
                 return digest
 
+    def taking_branch(self, line: str) -> AbstractContextManager[None]:
+        """Have steps in this block take the other side of the branch at one of a digest's ``branches``."""
+        return assigning(self, _assertions=self._assertions | {line}, _denied=list(self._denied))
+
     def release(self) -> None:
         """Make the user's own tensors that steps have written to readable again."""
         self._kept.unmark()
@@ -148,19 +160,20 @@ class StepDigester:
         for name, field in fields.items():
             flow.name(field, f"field {name}")
             flow.note_result(field)
+        parameter_hooks = list_parameter_hooks(self._model)
         with ExitStack() as stack:
             stand_ins = stack.enter_context(self._standing_in(flow))
             inputs = _list_tensors(self._model)
             states = {name: (tensor._version, flow.find_digest(tensor)) for name, tensor in inputs.items()}
             hooks = stack.enter_context(_noting_hooks())
+            for name, hook in parameter_hooks:
+                inputs[name].register_hook(hook)  # type: ignore[no-untyped-call]
             self._tracing = _NotingReads(stand_ins, flow)
             stack.callback(setattr, self, "_tracing", None)
             with self._as_traced(assuming), self._tracing, flow:
                 loss = compute_loss(fields | dict(constants))
-                graph, has_python = _describe_graph(loss, flow)
-                results = [loss]
-                if has_python or hooks or any(layer._backward_hooks for layer in self._model.modules()):
-                    results += _compute_gradients(loss, list(inputs.values()))
+                graph, nodes = _describe_graph(loss, flow)
+                results = [loss, *_compute_gradients(loss, inputs, nodes, hooks, flow)]
             written = {
                 name: tensor
                 for name, tensor in _list_tensors(self._model).items()
@@ -266,30 +279,58 @@ def _noting_hooks() -> Iterator[list[Any]]:
             handle.remove()
 
 
-def _describe_graph(loss: Tensor, flow: Dataflow) -> tuple[list[Any], bool]:
-    """Describe the paths that gradients take, and return whether Python code runs on any of them.
-
-    If none does, the forward pass determines the backward pass, which then need not run.
-    """
+def _describe_graph(loss: Tensor, flow: Dataflow) -> tuple[list[Any], list[Node]]:
+    """Describe the paths that gradients take, and list their nodes."""
     with torch._C.DisableTorchFunction():
-        nodes: list[Any] = [loss.grad_fn] if loss.grad_fn else []
-        numbers = dict.fromkeys(nodes, 0)
-        description = []
+        nodes: list[Any] = []
+        numbers: dict[Any, int] = {}
+        of_layer_hooks: dict[Any, None] = {}
+
+        def describe_edge(node: Any, output: int) -> tuple[int | None, int]:
+            while type(node).__name__ == OF_LAYER_HOOKS:
+                of_layer_hooks[node] = None
+                node, output = node.next_functions[output]
+            if node is not None and node not in numbers:
+                numbers[node] = len(nodes)
+                nodes.append(node)
+            return numbers.get(node), output
+
+        description: list[Any] = [describe_edge(loss.grad_fn, loss.output_nr)]
         for node in nodes:  # which grows meanwhile
-            edges = []
-            for child, output in node.next_functions:
-                if child is not None and child not in numbers:
-                    numbers[child] = len(nodes)
-                    nodes.append(child)
-                edges.append((numbers.get(child), output))
             leaf = flow.find_digest(node.variable) if hasattr(node, "variable") else None
-            description.append((type(node).__name__, leaf, edges))
-    return description, any(isinstance(node, BackwardCFunction) for node in nodes)
+            description.append((type(node).__name__, leaf, [describe_edge(*edge) for edge in node.next_functions]))
+    return description, [*nodes, *of_layer_hooks]
 
 
-def _compute_gradients(loss: Tensor, tensors: list[Tensor]) -> list[Tensor]:
-    trained = [tensor for tensor in tensors if tensor.requires_grad]
+def _compute_gradients(
+    loss: Tensor, tensors: Mapping[str, Tensor], nodes: list[Node], tensor_hooks: list[Any], flow: Dataflow
+) -> list[Tensor]:
+    """Return the gradients of a loss; none if its forward pass determines them.
+
+    It does unless a custom function runs in the backward pass, or a hook that changes a gradient.
+    """
+    trained = [tensor for tensor in tensors.values() if tensor.requires_grad]
     if not trained or not loss.requires_grad:
         return []
-    gradients = torch.autograd.grad(loss.sum(), trained, allow_unused=True)
-    return [gradient for gradient in gradients if gradient is not None]
+
+    def differentiate() -> list[Tensor]:
+        gradients = torch.autograd.grad(loss.sum(), trained, allow_unused=True, retain_graph=True)
+        return [gradient for gradient in gradients if gradient is not None]
+
+    node_hooks = {node: tables for node in nodes if (tables := list_hook_tables(node))}
+    for node in node_hooks:
+        if hasattr(node, "variable"):  # only `backward` would call this hook
+            raise UnsupportedTrainer(GRADIENT_HOOK.format(name=flow.find_digest(node.variable)))
+    if any(isinstance(node, BackwardCFunction) and type(node).__name__ != OF_LAYER_HOOKS for node in nodes):
+        return differentiate()
+    if not node_hooks and not tensor_hooks:
+        return []
+
+    gradients = differentiate()
+    with_hooks = list(map(flow.describe, gradients))
+    for handle in tensor_hooks:
+        handle.remove()
+    for tables in node_hooks.values():
+        for table in tables:
+            table.clear()
+    return [] if list(map(flow.describe, differentiate())) == with_hooks else gradients

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable, Collection, Iterable, Mapping
+from types import FrameType
 from typing import Any
 
 import torch
 from torch import Tensor
 from torch.utils._pytree import tree_leaves, tree_map_only
 
-from solvent.ml.capture.frontends.trainers.callers import name_caller
+from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames, name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.metrics import Unlogged
 from solvent.ml.capture.trace.side_effects import UNREAD_NAN, UnreadItem
@@ -22,11 +23,18 @@ from solvent.ml.capture.trace.side_effects import UNREAD_NAN, UnreadItem
 DECISIONS = ("__bool__", "__int__", "__index__")
 SCALINGS = ("mul", "div")
 FINITENESS = ("isnan", "isinf", "isfinite")
-OF_AUTOGRAD = (Tensor.register_hook, Tensor.requires_grad.__get__)  # type: ignore[attr-defined]
+GRAPH_ENTRIES = (Tensor.register_hook, Tensor.grad_fn.__get__)  # type: ignore[union-attr]
+"""The functions by which code adds a hook to the backward pass."""
+IS_TRACKED = Tensor.requires_grad.__get__  # type: ignore[attr-defined]
+OF_AUTOGRAD = (*GRAPH_ENTRIES, IS_TRACKED, Tensor.backward)
 """These reach the loop's own loss, so that the guard sees what a hook does to its gradient."""
 DEPENDS = (
     "{caller} depends on a value or metric of the training step, but steps run on the network, and only their loss "
     "comes back, one for each update: compute the value in the evaluation"
+)
+KEPT_GRAPH = (
+    "{caller} uses the autograd graph of a tensor that the step has kept, but the backward pass runs on the network: "
+    "register the hook in the training step"
 )
 
 
@@ -38,6 +46,13 @@ class Unknown(Tensor):
         name = getattr(func, "__name__", "")
         if name in DECISIONS:
             raise UnsupportedTrainer(DEPENDS.format(caller=name_caller() or "a hook"))
+        if func in (*GRAPH_ENTRIES, IS_TRACKED) and is_users(get_module(_find_caller())):
+            with torch._C.DisableTorchFunctionSubclass():
+                is_tracked = args[0].requires_grad
+            if func == IS_TRACKED:
+                return is_tracked
+            if is_tracked:
+                raise UnsupportedTrainer(KEPT_GRAPH.format(caller=name_caller()))
         if name in ("ne", "__ne__") and args[0] is args[1]:  # as `json` and loggers ask for NaN
             return torch.tensor(True)
         if func is Tensor.item:
@@ -45,6 +60,10 @@ class Unknown(Tensor):
         with torch._C.DisableTorchFunctionSubclass():
             args, kwargs = tree_map_only(Unknown, _as_nan, (args, kwargs or {}))
             return tree_map_only(Tensor, lambda tensor: tensor.detach().as_subclass(Unknown), func(*args, **kwargs))
+
+
+def _find_caller() -> FrameType:
+    return next(frame for frame in list_frames(entry="") if not get_module(frame).startswith("torch."))
 
 
 def _as_nan(tensor: Tensor) -> Tensor:
@@ -107,6 +126,15 @@ class _PrintedAs(UnreadItem):
 
     def __repr__(self) -> str:
         return format(self, "")
+
+
+def reveal_loss(loss: Any, method: str) -> Any:
+    """Return the result of the user's ``method`` as the library's loop needs it, without a `BatchLoss`."""
+    if isinstance(loss, BatchLoss):
+        return loss.estimate
+    if isinstance(loss, Unknown):
+        raise UnsupportedTrainer(DEPENDS.format(caller=f"the result of {method}"))
+    return loss
 
 
 def _reveal(value: Any) -> Any:

@@ -11,7 +11,7 @@ import sys
 import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any
 
 import torch
@@ -22,6 +22,12 @@ from torch.overrides import TorchFunctionMode, _get_current_function_mode, _pop_
 
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames, name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import (
+    GRADIENT_HOOK,
+    list_hook_tables,
+    list_parameter_hooks,
+)
+from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.capture.trace.operation_digest import bytes_of
 
 WITHOUT_VALUES = frozenset(
@@ -39,7 +45,6 @@ CHANGED = (
     "a hook or callback changes, freezes or unfreezes {name}, which the network would not do: change it before "
     "training, or between two calls"
 )
-GRADIENT_HOOK = "{name} has a gradient hook, which a trainer's task cannot run; remove it"
 MID_PART = (
     "{caller} uses {name} in update {update}, in the middle of a task, where only the worker has it: use it at the end "
     "of an epoch or of an evaluation"
@@ -58,6 +63,8 @@ class WeightGuard(TorchFunctionMode, ABC):
         self.is_mid_part = False
         self.step_hook = ""
         """The running hook of a callback, if that is called for every batch or update."""
+        self.checked_hooks: list[tuple[str, Any]] = []
+        """The parameters' hooks that have been found not to change the gradients of the current batch."""
         self._model = model
         self._written = written
         self._optimizer: Optimizer | None = None
@@ -78,6 +85,11 @@ class WeightGuard(TorchFunctionMode, ABC):
     def is_mid_update(self) -> bool:
         """Whether a batch has begun that the optimizer has not stepped for."""
         return self._batches > 0
+
+    @property
+    def has_all_gradients(self) -> bool:
+        """Whether every trained parameter would have a gradient in the library's own loop."""
+        return len(self._with_gradient) == len(self._trained)
 
     # -- The events of the loop ---------------------------------------------------------------------------------------
 
@@ -100,6 +112,11 @@ class WeightGuard(TorchFunctionMode, ABC):
         if self._batches > 1:
             self._validate_gradients_kept()
         self._with_gradient = set(self._trained)
+        with self.paused():
+            self._validate_gradient_hooks()
+            for name, hook in list_parameter_hooks(self._model):
+                if (name, hook) not in self.checked_hooks:
+                    raise UnsupportedTrainer(GRADIENT_HOOK.format(name=name))
 
     def on_update(self) -> None:
         """Note that the optimizer has stepped. Raises `UnsupportedTrainer` as the other events do."""
@@ -120,6 +137,13 @@ class WeightGuard(TorchFunctionMode, ABC):
                 stack.enter_context(_pop_mode_temporarily())  # or it would still slow every function down
             yield
 
+    def rehearsing(self, caller: str, optimizer: Optimizer) -> AbstractContextManager[None]:
+        """Refuse in this block what would be refused in an update of a paid part, and forget what it does."""
+        trained = _find_groups(optimizer)
+        return assigning(
+            self, is_mid_part=True, step_hook=caller, _batches=1, _trained=trained, _with_gradient=set(trained)
+        )
+
     def _validate_structure(self, optimizer: Optimizer) -> None:
         tensors = _list_tensors(self._model)
         if added := [name for name in tensors if name not in self._tensors]:
@@ -127,15 +151,19 @@ class WeightGuard(TorchFunctionMode, ABC):
         for name, tensor in self._tensors.items():
             if tensors.get(name) is not tensor or tensor.requires_grad != self._requires_grad[name]:
                 raise UnsupportedTrainer(CHANGED.format(name=name))
-            if tensor._backward_hooks or tensor._post_accumulate_grad_hooks:
-                raise UnsupportedTrainer(GRADIENT_HOOK.format(name=name))
         if _find_groups(optimizer) != self._trained:
             raise UnsupportedTrainer(CHANGED.format(name="the parameters of the optimizer's groups"))
         if optimizer._optimizer_step_pre_hooks or len(optimizer._optimizer_step_post_hooks) > 1:  # one is Solvent's
             raise UnsupportedTrainer("a hook or callback gives the optimizer a step hook, which a task cannot run")
 
+    def _validate_gradient_hooks(self) -> None:
+        for name, tensor in self._tensors.items():
+            has_node_hook = tensor.requires_grad and list_hook_tables(get_gradient_edge(tensor).node)
+            if has_node_hook or tensor._post_accumulate_grad_hooks:
+                raise UnsupportedTrainer(GRADIENT_HOOK.format(name=name))
+
     def _validate_gradients_kept(self) -> None:
-        if len(self._with_gradient) < len(self._trained):
+        if not self.has_all_gradients:
             raise UnsupportedTrainer(
                 f"a hook discards gradients within update {self._updates + 1}, which the network would not do"
             )
@@ -287,8 +315,7 @@ class ReplayWeightGuard(WeightGuard):
                 # Before the first update, the loop is yet to discard what the script has left.
                 if self._updates and id(tensor) in self._trained and tensor.grad is not None:
                     raise UnsupportedTrainer(CHANGED.format(name=GRADIENT + name))
-                if id(tensor) in self._trained and _has_accumulator_hook(tensor):
-                    raise UnsupportedTrainer(GRADIENT_HOOK.format(name=name))
+            self._validate_gradient_hooks()
 
     def _list_with_state(self) -> dict[str, Tensor]:
         tensors = dict(self._tensors)
@@ -309,19 +336,6 @@ def _list_tensors(model: nn.Module) -> dict[str, Tensor]:
 def _find_groups(optimizer: Optimizer) -> dict[int, int]:
     groups = enumerate(optimizer.param_groups)
     return {id(tensor): number for number, group in groups for tensor in group["params"] if tensor.requires_grad}
-
-
-def _has_accumulator_hook(parameter: Tensor) -> bool:
-    """Return whether the autograd node that adds up a parameter's gradient has a hook, which the tensor does not list.
-
-    PyTorch shows a node's hooks only through the handle of another one.
-    """
-    node = get_gradient_edge(parameter).node
-    for register in (node.register_prehook, node.register_hook):
-        with register(lambda *_: None) as handle:
-            if len(handle.hooks_dict_ref() or ()) > 1:
-                return True
-    return False
 
 
 def _find_tensors(values: Any) -> Iterator[Tensor]:

@@ -20,15 +20,17 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
 from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.length_guard import Length, Limit, read_sizes
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_schedules
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
-    DEPENDS,
     BatchLoss,
     IncompleteLogs,
-    Unknown,
     UnknownMetric,
+    reveal_loss,
 )
+from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
     OF_THE_LOOP,
     list_early_stopping,
@@ -43,6 +45,7 @@ from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
     assigning,
     bind_late,
+    intercept_once,
     list_overridden,
     surrounding,
     without_scaling,
@@ -59,6 +62,10 @@ __getattr__ = forward(__name__)
 COUNT = "num_items_in_batch"
 ACCUMULATED = "current_gradient_accumulation_steps"
 RESUME = "resume_from_checkpoint"
+OF_THE_LOSS = ("compute_loss", "training_step")
+"""The methods through which the loss reaches the loop."""
+BEFORE_BATCH = ("on_step_begin", "on_substep_end")
+"""The events that directly precede a call of ``training_step``."""
 BY_METRIC = ("ReduceLROnPlateau", "GreedyLR")
 """The schedulers that follow the evaluation."""
 
@@ -76,6 +83,10 @@ class TransformersLoop(LibraryLoop):
         self._own_loss = bind_late(trainer, "compute_loss")
         self._running_model: nn.Module = trainer.model
         self._unlogged_names = {"grad_norm"}
+        self._epochs = 0
+        """The number of epochs, which the loop fixes before any callback runs."""
+        self._is_loss_hidden = False
+        """Whether the running ``training_step`` has a wrapper, which gets a `BatchLoss`."""
 
     def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
         processor = self.trainer.processing_class
@@ -124,11 +135,11 @@ class TransformersLoop(LibraryLoop):
                     f"lr_scheduler_type: {type(trainer.lr_scheduler).__name__} follows the evaluation, but learning "
                     'rates must be known in advance; use a schedule such as "cosine"'
                 )
-            self._validate_methods()
             self._state = trainer.state
             self._running_model = model
             batch = {**prepare_batch(trainer, inputs), COUNT: kwargs.get(COUNT)}
-            return step(batch, lambda: own_loss(model, inputs, **kwargs))
+            loss = self._take_step(step, batch, lambda: own_loss(model, inputs, **kwargs))
+            return BatchLoss.hide(loss) if self._is_loss_hidden else loss
 
         scaler = trainer.accelerator.scaler
         with ExitStack() as stack:
@@ -139,9 +150,8 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(without_scaling(scaler))
             if self._guard.is_watching:  # the comparison really clips
                 stack.enter_context(assigning(trainer.accelerator, clip_grad_norm_=nn.utils.clip_grad_norm_))
-                is_estimated = trainer.args.gradient_accumulation_steps > 1 or not self._has_batch_losses
-                if is_estimated and is_users_hook(trainer, "training_step"):
-                    stack.enter_context(_hiding_batch_losses(trainer))
+                if self._is_loss_estimated and is_users_hook(trainer, "training_step"):
+                    stack.enter_context(self._hiding_batch_losses())
             loader_config = trainer.accelerator.dataloader_config
             data_seed = self.order_seed if loader_config.data_seed is None else loader_config.data_seed
             stack.enter_context(assigning(loader_config, data_seed=data_seed))
@@ -151,7 +161,7 @@ class TransformersLoop(LibraryLoop):
                 trainer.optimizer = self._own_optimizer
             stack.enter_context(self._watching(_unwrap_optimizer(trainer.optimizer), is_quiet))
             stack.enter_context(assigning(trainer, compute_loss=compute_loss))
-            self._pin_methods(trainer, "compute_loss", "training_step")
+            stack.enter_context(self._wrappers.guarding(trainer, *OF_THE_LOSS))
             keywords = {name: value for name, value in self._keywords.items() if name != RESUME}
             if self.checkpoint is not None:
                 keywords[RESUME] = self.checkpoint
@@ -177,12 +187,77 @@ class TransformersLoop(LibraryLoop):
             handler = trainer.callback_handler
             stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
             stack.callback(self._make_history_plain)
+            stack.enter_context(self._following_wrappers())
             for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):
                     stack.enter_context(self._surround_hook(callback, hook))
             if is_users_hook(trainer, "log"):
                 stack.enter_context(self._surround_own_hook(trainer, "log"))
             yield
+
+    @property
+    def _is_loss_estimated(self) -> bool:
+        """Whether the dry run's and the replay's loss is not that of its batch."""
+        return self.trainer.args.gradient_accumulation_steps > 1 or not self._has_batch_losses
+
+    @contextmanager
+    def _hiding_batch_losses(self) -> Iterator[None]:
+        """Give the user's ``training_step`` a `BatchLoss` as the result of the library's, which it calls."""
+        trainer = self.trainer
+        base: Any = next(
+            kind for kind in type(trainer).__mro__ if not is_users(kind.__module__) and issubclass(kind, Trainer)
+        )
+        librarys_step = base.training_step
+        users_step = trainer.training_step
+
+        def inner_step(*args: Any, **kwargs: Any) -> Any:
+            loss = librarys_step(*args, **kwargs)
+            return loss if isinstance(loss, BatchLoss) else BatchLoss.hide(loss)
+
+        def outer_step(*args: Any, **kwargs: Any) -> Any:
+            loss = users_step(*args, **kwargs)
+            return loss if self._is_loss_hidden else reveal_loss(loss, f"{type(trainer).__name__}.training_step")
+
+        with mock.patch.object(base, "training_step", inner_step), assigning(trainer, training_step=outer_step):
+            yield
+
+    @contextmanager
+    def _following_wrappers(self) -> Iterator[None]:
+        """Check the methods that callbacks have replaced, after the last event before each batch."""
+        trainer = self.trainer
+        handler = trainer.callback_handler
+        get_batches = bind_late(trainer, "get_batch_samples")
+        fetched: list[Any] = []  # the batches of the current update, and their number of items
+
+        def get_batch_samples(*args: Any, **kwargs: Any) -> Any:
+            fetched[:] = get_batches(*args, **kwargs)
+            return tuple(fetched)
+
+        def run_update() -> Tensor:
+            batches, count = fetched
+            with assigning(trainer, log=UNLOGGED), assigning(trainer.accelerator.gradient_state, sync_gradients=True):
+                loss = self._call_wrapped_step(trainer.model_wrapped, copy.deepcopy(batches[0]), count)
+                trainer.optimizer.step()
+                trainer.lr_scheduler.step()
+            return loss
+
+        def call_event(event: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+            control = event(*args, **kwargs)
+            self._validate_wrappers(run_update)
+            if self._wrappers.is_replaced(*OF_THE_LOSS):
+                intercept_once(trainer, "training_step", self._call_wrapped_step)
+            return control
+
+        events = {name: functools.partial(call_event, getattr(handler, name)) for name in BEFORE_BATCH}
+        with assigning(trainer, get_batch_samples=get_batch_samples), assigning(handler, **events):
+            yield
+
+    def _call_wrapped_step(self, *args: Any, **kwargs: Any) -> Tensor:
+        """Call ``training_step``, whose wrappers may decide nothing by a loss that is not their batch's."""
+        name = f"{type(self.trainer).__name__}.training_step"
+        with assigning(self, _is_loss_hidden=self._is_loss_estimated), refusing_unknown_comparisons(name):
+            loss: Tensor = reveal_loss(self.trainer.training_step(*args, **kwargs), name)
+        return loss
 
     def _log(self, on_log: Callable[..., Any], arguments: Any, state: Any, control: Any, logs: dict[str, Any]) -> Any:
         """Let callbacks print the metrics that the logs of training lack, as NaN, but not stop because of one."""
@@ -309,6 +384,22 @@ class TransformersLoop(LibraryLoop):
             "should_training_stop": trainer.control.should_training_stop,
         }
 
+    def _read_length(self) -> Length:
+        state = self.trainer.state
+        self._epochs = self._epochs or state.num_train_epochs
+        ends_epoch = self.trainer.accelerator.gradient_state.end_of_dataloader
+        epochs = int(state.epoch) + 1 if ends_epoch else int(state.epoch)
+        limits = {
+            "state.max_steps": Limit(state.global_step + 1, state.max_steps),
+            "num_train_epochs": Limit(epochs, self._epochs),
+        }
+        return Length(limits, read_sizes(self._list_loaders()))
+
+    def _list_stepping_methods(self) -> Iterator[Method]:
+        for part in (self.trainer.optimizer, self.optimizer, self.trainer.lr_scheduler):
+            if part is not None:
+                yield part, "step"
+
     def _list_roots(self) -> list[Any]:
         trainer = self.trainer
         config = getattr(trainer.model, "config", None)
@@ -365,30 +456,6 @@ class TransformersLoop(LibraryLoop):
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss
-
-
-@contextmanager
-def _hiding_batch_losses(trainer: Any) -> Iterator[None]:
-    """Give the user's ``training_step`` a `BatchLoss` as the result of the library's, which it calls."""
-    base: Any = next(
-        kind for kind in type(trainer).__mro__ if not is_users(kind.__module__) and issubclass(kind, Trainer)
-    )
-    librarys_step = base.training_step
-    users_step = trainer.training_step
-
-    def inner_step(*args: Any, **kwargs: Any) -> Any:
-        return BatchLoss.hide(librarys_step(*args, **kwargs))
-
-    def outer_step(*args: Any, **kwargs: Any) -> Any:
-        loss = users_step(*args, **kwargs)
-        if isinstance(loss, BatchLoss):
-            return loss.estimate
-        if isinstance(loss, Unknown):
-            raise UnsupportedTrainer(DEPENDS.format(caller=f"the result of {type(trainer).__name__}.training_step"))
-        return loss
-
-    with mock.patch.object(base, "training_step", inner_step), assigning(trainer, training_step=outer_step):
-        yield
 
 
 def _unwrap_optimizer(optimizer: Any) -> Any:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import copy
 import io
 import logging
+import math
 import os
 import traceback
 import warnings
+from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, redirect_stdout
 from functools import partial
@@ -21,9 +23,12 @@ from torch.utils._pytree import tree_leaves, tree_map
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
 from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
+from solvent.ml.capture.frontends.trainers.guards.length_guard import Length, Limit, read_sizes
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_options, read_schedules
-from solvent.ml.capture.frontends.trainers.guards.unknown_values import BatchLoss, IncompleteLogs
+from solvent.ml.capture.frontends.trainers.guards.unknown_values import BatchLoss, IncompleteLogs, reveal_loss
+from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
 from solvent.ml.capture.frontends.trainers.libraries.lightning_support import (
     DECIDING,
@@ -147,15 +152,15 @@ class LightningLoop(LibraryLoop):
         module = self.module
         users_step = module.training_step
 
-        def training_step(batch: Any, *index: int) -> Tensor:
-            self._validate_methods()
+        def training_step(batch: Any, *args: int, **kwargs: int) -> Tensor:
+            index = (*args, *kwargs.values())
             self._step_arguments = {"batch_idx": index[0]} if index else {}
             if self._created is None and self._guard.is_watching:
                 self._created = self._copy_created()
-            loss = step(batch, lambda: _loss_in(users_step(batch, *index)))
-            if not is_quiet:
+            loss = self._take_step(step, batch, lambda: _loss_in(users_step(batch, *index)))
+            if not is_quiet and not self._wrappers.is_rehearsing:
                 self._metrics.replay(module, loss.detach(), self._has_batch_losses)
-            return loss
+            return self._hide_from_wrapper(loss, "training_step")
 
         training_step.__wrapped__ = users_step  # type: ignore[attr-defined]  # Lightning reads its signature
         with ExitStack() as stack:
@@ -175,7 +180,8 @@ class LightningLoop(LibraryLoop):
                 stack.enter_context(self._surround_batch_end(module, position=0))
             configure = self._configuring(stack, is_quiet)
             stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
-            self._pin_methods(module, "training_step", "optimizer_step", "backward")
+            stack.enter_context(self._wrappers.guarding(module, "training_step", "optimizer_step", "backward"))
+            stack.enter_context(self._following_wrappers())
             keywords = {name: value for name, value in self._keywords.items() if name != "ckpt_path"}
             if self.checkpoint is not None:
                 keywords["ckpt_path"] = self.checkpoint
@@ -214,6 +220,61 @@ class LightningLoop(LibraryLoop):
         """Whether the running loop's loss is not that of its batch. The comparison's always is."""
         is_accumulating = self._running.accumulate_grad_batches > 1
         return self._guard.is_watching and (is_accumulating or not self._has_batch_losses)
+
+    def _hide_from_wrapper(self, loss: Tensor, method: str) -> Tensor:
+        """Let a wrapper of the module's ``method`` decide nothing by a loss that is not its batch's."""
+        return BatchLoss.hide(loss) if self._is_loss_estimated and self._wrappers.is_replaced(method) else loss
+
+    @contextmanager
+    def _following_wrappers(self) -> Iterator[None]:
+        """Check the methods that hooks have replaced, after the last hook before each batch and while they run."""
+        strategy = self._running.strategy
+        own_batch_start = strategy.on_train_batch_start
+        own_step = strategy.training_step
+        own_backward = strategy.precision_plugin.backward
+        name = f"{type(self.module).__name__}.training_step"
+
+        def on_train_batch_start(batch: Any, index: int) -> Any:
+            self._validate_wrappers(partial(self._run_update, batch, index))
+            return own_batch_start(batch, index)
+
+        def training_step(*args: Any, **kwargs: Any) -> Any:
+            if not self._wrappers.is_replaced("training_step"):
+                return own_step(*args, **kwargs)
+            with refusing_unknown_comparisons(name):
+                output = own_step(*args, **kwargs)
+            loss = reveal_loss(_loss_in(output), name)
+            return {**output, "loss": loss} if isinstance(output, Mapping) else loss
+
+        def backward(loss: Tensor, *args: Any, **kwargs: Any) -> None:
+            own_backward(self._hide_from_wrapper(loss, "backward"), *args, **kwargs)
+
+        with (
+            assigning(strategy, on_train_batch_start=on_train_batch_start, training_step=training_step),
+            assigning(strategy.precision_plugin, backward=backward),
+        ):
+            yield
+
+    def _run_update(self, batch: Any, index: int) -> Tensor:
+        """Make one update of a copy of a batch, without hooks and logging, and return its loss."""
+        trainer = self._running
+        strategy = trainer.strategy
+        arguments = trainer.fit_loop.epoch_loop._build_kwargs(OrderedDict(), copy.deepcopy(batch), index)
+        losses = []
+
+        def closure() -> Tensor:
+            losses.append(_loss_in(strategy.training_step(*arguments.values())))
+            strategy.precision_plugin.backward(losses[-1] / trainer.accumulate_grad_batches, self.module, None)
+            return losses[-1]
+
+        def step_optimizer(optimizer: Any, closure: Callable[[], Tensor], **kwargs: Any) -> Any:
+            return optimizer.step(closure=closure, **kwargs)
+
+        with self._without_logging(), assigning(strategy, optimizer_step=step_optimizer):
+            self.module.optimizer_step(trainer.current_epoch, index, strategy._lightning_optimizers[0], closure)
+            for scheduler in self._list_schedulers():
+                self.module.lr_scheduler_step(scheduler, None)
+        return torch.tensor([loss.item() for loss in losses])
 
     def _surround_batch_end(self, owner: Any, position: int) -> AbstractContextManager[None]:
         """Give ``on_train_batch_end`` only the loss of the step's outputs, which are its argument at a ``position``."""
@@ -412,6 +473,22 @@ class LightningLoop(LibraryLoop):
             "should_stop": trainer.should_stop and trainer.fit_loop._can_stop_early,
         }
 
+    def _read_length(self) -> Length:
+        trainer = self._running
+        epochs = trainer.current_epoch + 1 if trainer.is_last_batch else trainer.current_epoch
+        limits = {
+            "max_steps": Limit(trainer.global_step + 1, _as_maximum(trainer.max_steps)),
+            "max_epochs": Limit(epochs, _as_maximum(trainer.max_epochs)),
+        }
+        sizes = read_sizes(self._list_loaders()) | {"the number of batches": trainer.num_training_batches}
+        return Length(limits, sizes)
+
+    def _list_stepping_methods(self) -> Iterator[Method]:
+        yield self.module, "lr_scheduler_step"
+        for part in (*tree_leaves(self._configured), *self._running.strategy._lightning_optimizers):
+            if hasattr(part, "step"):
+                yield part, "step"
+
     def _list_roots(self) -> list[Any]:
         return [self.module]
 
@@ -464,6 +541,10 @@ def _build_trainer(library: Any, steps: int | None, epochs: float | None) -> Any
             enable_progress_bar=False,
             enable_model_summary=False,
         )
+
+
+def _as_maximum(limit: int | None) -> float:
+    return math.inf if limit in (None, -1) else cast(int, limit)
 
 
 def _loss_in(output: Any) -> Tensor:

@@ -16,7 +16,7 @@ OF_GRADIENTS = ("backward", "on_before_backward", "on_after_backward", "on_befor
 """The module's hooks that need the gradients, which stay on the worker."""
 OF_THE_LOOP = ("GradientAccumulationScheduler",)
 """The callbacks that are part of the loop itself, and so stay in a quiet run."""
-REPORTING = ("ProgressBar", "ModelSummary", "LearningRateMonitor", "DeviceStatsMonitor")
+REPORTING = ("ProgressBar", "ModelSummary", "LearningRateMonitor", "DeviceStatsMonitor", "ThroughputMonitor", "Timer")
 """The classes of callbacks that never read weights."""
 DECIDING = ("ModelCheckpoint", "EarlyStopping")
 """The classes of callbacks that read the weights or the metrics at the end of an epoch or of a validation."""
@@ -64,8 +64,9 @@ def validate_trainer(library: Any, trainer: Any, module: Any) -> None:
 
 
 def _find_problem(library: Any, callback: Any) -> str | None:
-    if is_kind(library, callback, ["Timer"]) or getattr(callback, "_train_time_interval", None):
-        return "max_time, Timer and train_time_interval are not supported: count steps or epochs"
+    has_time_limit = is_kind(library, callback, ["Timer"]) and callback._duration is not None
+    if has_time_limit or getattr(callback, "_train_time_interval", None):
+        return "max_time, a Timer's duration and train_time_interval are not supported: count steps or epochs"
     step_hooks = _list_step_hooks(library, callback)
     library_hooks = [hook for hook in step_hooks if not is_users_hook(callback, hook)]
     if library_hooks:
