@@ -293,7 +293,7 @@ READ: dict[str, Change] = {
     "wrapper of the optimizer's rate": step_with_half_the_rate,
     "wrapper of the weights": step_and_shrink,
     "wrapper of the schedule": lambda script: wrap(script.scheduler, "step", lambda *_: None),
-    "length of the dataset": lambda script: setattr(script.points, "length", ROWS - 1),
+    "length of the dataset": lambda script: setattr(script.points, "length", ROWS - BATCH_SIZE),
     "length of training, shorter": lambda script: script.add_steps(-1),
     "length of training, longer": lambda script: script.add_steps(UPDATES_PER_EPOCH),
     "row of large data": lambda script: setitem(script.points.table[5], "offset", 2.0),

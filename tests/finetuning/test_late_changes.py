@@ -201,9 +201,19 @@ def limit_output(_: nn.Module, __: Any, output: Any) -> Any:
     return {"loss": output["loss"] / 2} if output["loss"] > 0.5 else output
 
 
-def test_a_branch_that_a_callback_adds_before_training_is_refused() -> None:
+def divide_by_size(_: nn.Module, __: Any, output: Any) -> Any:
+    return {"loss": output["loss"] * (1 / int(output["loss"]))} if output["loss"] > 1 else output  # int() is 0 here
+
+
+def count_large_losses(layer: Any, _: Any, output: Any) -> None:
+    if output["loss"] > 0.5:
+        layer.large_losses = 1
+
+
+@pytest.mark.parametrize("hook", [limit_output, divide_by_size, count_large_losses])
+def test_a_branch_that_a_callback_adds_before_training_is_refused(hook: Any) -> None:
     def add_hook(*_: Any, model: Any, **__: Any) -> None:
-        model.register_forward_hook(limit_output)
+        model.register_forward_hook(hook)
 
     trainer = build_transformers(callbacks=[make_callback(TrainerCallback, on_train_begin=add_hook)])
     assert_is_refused([trainer], r"test_late_changes\.py:\d+ branches on a tensor", [])

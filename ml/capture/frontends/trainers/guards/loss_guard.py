@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import linecache
 import re
 from collections.abc import Callable, Iterable, Mapping
@@ -10,12 +11,12 @@ from typing import Any
 
 from torch import nn
 
+from solvent.ml.capture.frontends.trainers.callers import get_module, is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.placeholders import Operation
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
 from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
-from solvent.runtime.errors import SolventError
 
 MAX_NAMED = 3
 TRACED_UPDATE = 2
@@ -89,7 +90,7 @@ class LossGuard:
             with self.digester.taking_branch(line):
                 return observe() == expected
         except UnsupportedTrainer as refusal:
-            return refusal.__cause__ is not None and not isinstance(refusal.__cause__, SolventError)
+            return _is_raised_by_user(refusal.__cause__)
 
     def validate_traced(
         self,
@@ -132,6 +133,17 @@ class LossGuard:
             elif repr(variable.value) != repr(self._variables[identity].value):
                 changed.append(variable)
         return changed, added
+
+
+def _is_raised_by_user(error: BaseException | None) -> bool:
+    """Return whether an error comes from the user's ``raise`` or ``assert``, and not from a lack of values."""
+    entry = error.__traceback__ if error else None
+    if entry is None:
+        return False
+    while entry.tb_next:
+        entry = entry.tb_next
+    instruction = dis.opname[entry.tb_frame.f_code.co_code[entry.tb_lasti]]
+    return instruction == "RAISE_VARARGS" and is_users(get_module(entry.tb_frame))
 
 
 def _read_source(operation: Operation) -> str:
