@@ -323,6 +323,7 @@ class Table(Dataset[Any]):
         self.encodings = BatchEncoding({"ids": [[0, 1] for _ in range(1200)]})
         self.tensor = torch.zeros(1200)
         self.visits = [0] * 1200
+        self.columns = [torch.zeros(rows, 2)[:, 0] for rows in range(3)] * 400
         self.scores = np.zeros(1200)
 
     def __len__(self) -> int:

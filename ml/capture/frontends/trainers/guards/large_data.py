@@ -113,5 +113,9 @@ def _is_same(container: Any, copy: Any) -> bool:
 
 
 def _compute_checksum(array: Any) -> int:
+    if not isinstance(array, Tensor):
+        return zlib.crc32(np.ascontiguousarray(array))
     with torch._C.DisableTorchFunction():
-        return zlib.crc32(bytes_of(array) if isinstance(array, Tensor) else np.ascontiguousarray(array))
+        if array.numel() <= 1:  # which counts as contiguous with any stride
+            array = array.clone(memory_format=torch.contiguous_format)
+        return zlib.crc32(bytes_of(array))
