@@ -12,7 +12,7 @@ from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 class Limit(NamedTuple):
     """A count of steps or epochs, at which the loop ends."""
 
-    count: float
+    reached: float
     """The count once the current update is done."""
     maximum: float
 
@@ -54,7 +54,7 @@ class LengthGuard:
     def _find_end(self, first_update: int, limits: Mapping[str, Limit]) -> int | None:
         """Return the recorded update that reaches one of the ``limits``; None if the loop would go beyond them all."""
         for update, length in self._last_batches.items():
-            is_reached = any(length.limits[name].count >= limit.maximum for name, limit in limits.items())
+            is_reached = any(length.limits[name].reached >= limit.maximum for name, limit in limits.items())
             if update >= first_update and is_reached:
                 return update
         return None

@@ -544,7 +544,7 @@ def _build_trainer(library: Any, steps: int | None, epochs: float | None) -> Any
 
 
 def _as_maximum(limit: int | None) -> float:
-    return math.inf if limit in (None, -1) else cast(int, limit)
+    return math.inf if limit is None or limit == -1 else limit
 
 
 def _loss_in(output: Any) -> Tensor:
