@@ -122,9 +122,10 @@ class ThreadedJobs:
 
     def rest(self, seconds: float) -> bool:
         """Sleep, at most until a job has done something, and return whether one has."""
-        is_news = self._news.wait(seconds)
+        if not self._news.wait(seconds):
+            return False  # without clearing: a ring may have come since the timeout
         self._news.clear()
-        return is_news
+        return True
 
     def ring(self) -> None:
         """End a `rest`, as a job's progress does. Any thread may call it."""

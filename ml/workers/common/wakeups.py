@@ -60,15 +60,19 @@ class WakeTimer:
         """The moment at which something that was put off is due, by the monotonic clock."""
         self.follows_blocks = False
         """Whether something waits for a height, and so for the next block."""
+        self._lock = threading.Lock()
 
     def begin(self) -> None:
         """Start a turn, which reads everything again."""
-        self.due = inf
+        with self._lock:
+            self.due = inf
         self.follows_blocks = False
 
     def within(self, seconds: float) -> None:
         """Request another turn within a number of seconds."""
-        self.due = min(self.due, time.monotonic() + seconds)
+        moment = time.monotonic() + seconds
+        with self._lock:
+            self.due = min(self.due, moment)
 
 
 class Notifications:

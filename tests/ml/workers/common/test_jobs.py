@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import io
+import random
+import sys
 import threading
+from types import FrameType, SimpleNamespace
+from typing import Any
 
 import pytest
 
 from solvent.client import NodeUnreachable
-from solvent.ml.workers.common import jobs
+from solvent.ml.workers.common import jobs, wakeups
 from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.runtime.errors import SolventError
@@ -71,6 +75,61 @@ def test_rest_ends_when_a_job_has_done_something(runner: ThreadedJobs) -> None:
     runner.rest(SECONDS)
     runner.stop()
     assert runner.heavy == 0
+
+
+def rest_with_a_ring(runner: ThreadedJobs, line: int) -> list[bool]:
+    """Rest three times, and ring before the ``line``-th line that `rest` executes, as another thread could.
+
+    Return what the rests that ended after the ring have returned.
+    """
+    lines = 0
+    results = []
+
+    def interrupt(frame: FrameType, event: str, _: object) -> Any:
+        nonlocal lines
+        if frame.f_code is not ThreadedJobs.rest.__code__:
+            return None
+        if event == "line":
+            lines += 1
+            if lines == line:
+                runner.ring()
+        return interrupt
+
+    tracer = sys.gettrace()
+    sys.settrace(interrupt)
+    try:
+        while len(results) < 3:
+            is_news = runner.rest(0)
+            if lines >= line:
+                results.append(is_news)
+    finally:
+        sys.settrace(tracer)
+    return results
+
+
+def test_no_ring_is_lost_wherever_it_interrupts_a_rest(runner: ThreadedJobs) -> None:
+    draw = random.Random(0)
+    for _ in range(300):
+        if draw.random() < 0.3:
+            runner.ring()
+        line = draw.randint(1, 12)
+        results = rest_with_a_ring(runner, line)
+        assert any(results), f"the ring before line {line} was lost"
+        assert not results[-1], "a ring is reported only once"
+
+
+def test_a_later_wake_time_does_not_replace_one_that_is_requested_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    timer = wakeups.WakeTimer()
+    other_threads = [lambda: timer.within(1)]
+
+    def read_clock() -> float:
+        if other_threads:
+            other_threads.pop()()
+        return 100.0
+
+    monkeypatch.setattr(wakeups, "time", SimpleNamespace(monotonic=read_clock))
+    timer.within(60)
+    assert timer.due == 101
 
 
 def failing(error: BaseException, begun: list[int]) -> bool:
