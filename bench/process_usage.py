@@ -1,4 +1,4 @@
-"""The benchmarks' meters of wall time, CPU time and memory, for this process and for others."""
+"""The benchmarks' meters of wall time, CPU time, memory and disk writes, for this process and for others."""
 
 from __future__ import annotations
 
@@ -114,6 +114,16 @@ def _read_memory(process: int, field: str) -> int:
         if line.startswith(field):
             return int(line.split()[1]) * 1024
     raise ProcessLookupError(f"process {process} has no {field}")
+
+
+def written_bytes_of(process: int) -> int:
+    """Return the bytes that a process has written to files on a disk; 0 if the system does not report it."""
+    try:
+        lines = Path(f"/proc/{process}/io").read_text(encoding="ascii").splitlines()
+    except OSError:
+        return 0
+    counters = dict(line.split(": ") for line in lines)
+    return int(counters["write_bytes"])
 
 
 def list_children(process: int) -> dict[int, list[str]]:

@@ -115,12 +115,16 @@ def large(quick: bool, as_json: bool, **options: Any) -> None:
     "lengths",
     multiple=True,
     type=click.IntRange(2),
-    help="Train this many steps; repeatable. Default: 100 and 10.",
+    help="Train this many steps, the encoder in each epoch; repeatable. Default: 100 and 10, and 30 for the encoder.",
 )
+@click.option("--only", type=click.Choice(["lora", "encoder"]), help="Run only this job. Default: both.")
+@option_with_default("--tokens", 16, click.IntRange(4, 128), "The median length of the encoder's texts.")
+@click.option("--load-best", "loads_best", is_flag=True, help="Train the encoder with load_best_model_at_end.")
 def finetune(quick: bool, as_json: bool, **options: Any) -> None:
-    """Fine-tune SmolLM2-135M-Instruct with a Trainer and LoRA: each role's CPU time, compared with PyTorch.
+    """Fine-tune with a Trainer: wall time, and each role's CPU time and disk writes, compared with PyTorch.
 
-    It needs the huggingface extra, downloads 270 MB for itself and for each worker, and takes about an hour.
+    The jobs are LoRA on SmolLM2-135M-Instruct, and all weights of the encoder all-MiniLM-L6-v2. It needs the
+    huggingface extra, downloads 360 MB for itself and 270 MB for each worker, and takes about an hour.
     """
     measure("training.finetune", quick, as_json, is_long=True, **options)
 

@@ -1,8 +1,9 @@
-"""``solvent bench finetune``: the CPU time of each role when a ``Trainer`` script runs on a development chain.
+"""``solvent bench finetune``: what each role uses when a ``Trainer`` script runs on a development chain.
 
-The script (`solvent.bench.training.smollm`) runs with ``trainer.train()``, and then with ``solvent.train(trainer)``.
-Both times include its imports and the loading of the model, which is downloaded beforehand. The workers start with
-empty caches, and fetch the base model from the hub.
+A script runs with ``trainer.train()``, and then with ``solvent.train(trainer)``. Both times include its imports and the
+loading of the model, which is downloaded beforehand. The workers start with empty caches. For LoRA
+(`solvent.bench.training.smollm`) they fetch the base model from the hub. The encoder's script
+(`solvent.bench.training.encoder`) is offline and uploads it, so that the hub's speed is no part of the wall time.
 """
 
 from __future__ import annotations
@@ -10,58 +11,114 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 from solvent.bench.report import Progress, Report, Table
-from solvent.bench.training.roles import PYTORCH, SUBMITTER, Case, require_libraries
+from solvent.bench.training import encoder
+from solvent.bench.training.roles import PYTORCH, SUBMITTER, Case, Usage, require_libraries
 from solvent.cli.url_options import ALLOWED_VARIABLE
 
 MODEL, LENGTHS = "HuggingFaceTB/SmolLM2-135M-Instruct", (100, 10)
 BATCH_SIZE, TOKENS = 8, 128
 SCRIPT = (sys.executable, "-m", "solvent.bench.training.smollm")
+ENCODER_SCRIPT = (sys.executable, "-m", "solvent.bench.training.encoder")
+LORA = "lora"
+ENCODER = "encoder"
+QUICK_STEPS = 2
 ALL = "all roles"
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
 """Threads that spin while they wait would add to PyTorch's CPU time."""
+NO_WRITES = "No writes were counted. If the temporary folder is in memory, set TMPDIR to a folder on a disk."
+
+Command = Callable[[str], Sequence[str]]
+"""Returns the command line of a script's job: ``download``, ``pytorch`` or ``solvent``."""
 
 
-def run(quick: bool, progress: Progress, lengths: Sequence[int] = (), model: str = MODEL) -> Report:
-    """Fine-tune a hub's ``model`` for each number of steps."""
+def run(  # noqa: PLR0913 - the options of the command
+    quick: bool,
+    progress: Progress,
+    lengths: Sequence[int] = (),
+    model: str = MODEL,
+    only: str | None = None,
+    tokens: int = encoder.TOKENS,
+    loads_best: bool = False,
+) -> Report:
+    """Fine-tune a hub's ``model`` with LoRA, and then the encoder, for each number of steps."""
     require_libraries("transformers", "peft", "accelerate")
-    figures = []
-    for steps in lengths or ((2,) if quick else LENGTHS):
+    if quick and not lengths:
+        lengths = (QUICK_STEPS,)
+    measurements: list[Callable[[Case], dict[str, Any]]] = []
+    if only != ENCODER:
+        for steps in lengths or LENGTHS:
+            measurements.append(partial(measure, model=model, steps=steps))
+    if only != LORA:
+        for steps in lengths or (encoder.STEPS,):
+            settings = encoder.Settings(steps=steps, tokens=tokens, loads_best=loads_best)
+            measurements.append(partial(measure_encoder, settings=settings))
+
+    cases = []
+    for measurement in measurements:
         with TemporaryDirectory(prefix="solvent-finetune-") as folder:
-            figures.append(measure(Case(Path(folder), progress, **ONE_THREAD), model, steps))
-        progress(_summarise(figures[-1]))
-    return Report("finetune", {"cases": figures}, tuple(map(_tabulate, figures)))
+            cases.append(measurement(Case(Path(folder), progress, **ONE_THREAD)))
+        progress(_summarise(cases[-1]))
+    has_writes = all(case["roles"][ALL]["written_bytes"] for case in cases)
+    return Report("finetune", {"cases": cases}, tuple(map(_tabulate, cases)), () if has_writes else (NO_WRITES,))
 
 
 def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
-    """Run the script with PyTorch and with Solvent."""
+    """Run the LoRA script with PyTorch and with Solvent."""
 
-    def run_script(role: str, job: str) -> tuple[dict[str, Any], float]:
-        case.progress(f"{steps} steps: {role}")
-        began, arguments = time.monotonic(), (job, model, str(steps), str(BATCH_SIZE), str(TOKENS), str(case.folder))
-        return json.loads(case.execute(role, (*SCRIPT, *arguments)).splitlines()[-1]), time.monotonic() - began
+    def command(job: str) -> Sequence[str]:
+        return (*SCRIPT, job, model, str(steps), str(BATCH_SIZE), str(TOKENS), str(case.folder))
 
-    prefix = run_script("download", "download")[0]["prefix"]  # which may be a mirror at a private address
+    title = f"LoRA, {steps} steps of {BATCH_SIZE} x {TOKENS} tokens"
+    case.progress(title)
+    downloaded, _ = _run_script(case, "download", command("download"))
+    case.environment[ALLOWED_VARIABLE] = downloaded["prefix"]  # which may be a mirror at a private address
+    return {"job": LORA, "title": title, "model": model, "steps": steps} | _compare(case, command)
+
+
+def measure_encoder(case: Case, settings: encoder.Settings) -> dict[str, Any]:
+    """Run the encoder's script with PyTorch and with Solvent."""
+
+    def command(job: str) -> Sequence[str]:
+        return (*ENCODER_SCRIPT, job, json.dumps(asdict(settings)), str(case.folder / job))
+
+    batch = f"{encoder.BATCH_SIZE} texts of about {settings.tokens} tokens"
+    title = f"Encoder, {encoder.EPOCHS} epochs of {settings.steps} steps of {batch}"
+    if settings.loads_best:
+        title += ", load_best_model_at_end"
+    case.progress(title)
+    _run_script(case, "download", command("download"))
+    case.environment["HF_HUB_OFFLINE"] = "1"
+    return {"job": ENCODER, "title": title} | asdict(settings) | _compare(case, command)
+
+
+def _run_script(case: Case, role: str, command: Sequence[str]) -> tuple[dict[str, Any], float]:
+    """Return the last line of a script's output, and its wall time in seconds."""
+    case.progress(f"  {role}")
+    began = time.monotonic()
+    output = case.execute(role, command)
+    return json.loads(output.splitlines()[-1]), time.monotonic() - began
+
+
+def _compare(case: Case, command: Command) -> dict[str, Any]:
+    """Train with PyTorch and with Solvent, and return what each role used."""
     case.usage.clear()
-    case.environment |= {"SOLVENT_URL": case.url, ALLOWED_VARIABLE: prefix}
-    theirs, their_seconds = run_script(PYTORCH, "pytorch")
+    case.environment["SOLVENT_URL"] = case.url
+    theirs, their_seconds = _run_script(case, PYTORCH, command("pytorch"))
     case.progress(f"  {case.usage[PYTORCH].cpu_seconds:,.0f} CPU seconds")
     with case.developing("--threads", "1"):
-        ours, seconds = run_script(SUBMITTER, "solvent")
+        ours, seconds = _run_script(case, SUBMITTER, command("solvent"))
     roles = {role: usage._asdict() for role, usage in case.usage.items()}
-    network = [usage for role, usage in case.usage.items() if role != PYTORCH]
-    roles[ALL] = {
-        "cpu_seconds": sum(sample[0] for sample in network),
-        "peak_bytes": sum(sample[1] for sample in network),
-    }
+    network = [usage for role, usage in roles.items() if role != PYTORCH]
+    roles[ALL] = {name: sum(usage[name] for usage in network) for name in Usage._fields}
     return {
-        "model": model,
-        "steps": steps,
         "roles": roles,
         "wall_seconds": seconds,
         "pytorch_wall_seconds": their_seconds,
@@ -77,19 +134,24 @@ def _summarise(case: dict[str, Any]) -> str:
 
 
 def _tabulate(case: dict[str, Any]) -> Table:
-    baseline = case["roles"][PYTORCH]["cpu_seconds"]
-    rows = [
-        (
-            role,
-            f"{usage['cpu_seconds']:,.0f}",
-            f"{usage['cpu_seconds'] / baseline:.2f}",
-            f"{usage['peak_bytes'] / 1e9:.2f}",
-        )
-        for role, usage in case["roles"].items()
-    ]
+    baseline = case["roles"][PYTORCH]
+    wall_seconds = {PYTORCH: case["pytorch_wall_seconds"], ALL: case["wall_seconds"]}
+    rows = []
+    for role, usage in case["roles"].items():
+        wall = ("", "")  # the roles run at the same time
+        if role in wall_seconds:
+            wall = (f"{wall_seconds[role]:,.0f}", _format_ratio(wall_seconds[role], wall_seconds[PYTORCH]))
+        cpu = (f"{usage['cpu_seconds']:,.0f}", _format_ratio(usage["cpu_seconds"], baseline["cpu_seconds"]))
+        written_bytes = usage["written_bytes"]
+        written = (f"{written_bytes / 1e9:.2f}", _format_ratio(written_bytes, baseline["written_bytes"]))
+        rows.append((role, *wall, *cpu, *written, f"{usage['peak_bytes'] / 1e9:.2f}"))
     title = (
-        f"{case['steps']} steps of {BATCH_SIZE} x {TOKENS} tokens: {case['wall_seconds']:,.0f} s to a last loss of "
-        f"{case['last_loss']:.4f}; PyTorch {case['pytorch_wall_seconds']:,.0f} s to {case['pytorch_last_loss']:.4f}. "
+        f"{case['title']}: a last loss of {case['last_loss']:.4f}; PyTorch {case['pytorch_last_loss']:.4f}. "
         f"{case['base_downloads']} workers fetched the base model from the hub"
     )
-    return Table(title, ("role", ">CPU seconds", ">x PyTorch", ">peak GB"), tuple(rows))
+    ratio = ">x PyTorch"
+    return Table(title, ("role", ">wall s", ratio, ">CPU s", ratio, ">written GB", ratio, ">peak GB"), tuple(rows))
+
+
+def _format_ratio(value: float, baseline: float) -> str:
+    return f"{value / baseline:,.2f}" if baseline else ""

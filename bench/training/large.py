@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from solvent.bench.report import Progress, Report, Table
-from solvent.bench.training.roles import PYTORCH, BenchFailed, Case, Usage, require_libraries
+from solvent.bench.training.roles import PYTORCH, BenchFailed, Case, require_libraries
 from solvent.cli.node.workers import worker_arguments
 from solvent.cli.processes import NODE, ChildProcesses
 from solvent.client import Client
@@ -107,7 +107,7 @@ def _footprint(case: Case, task: str) -> int:
 def _tabulate(case: dict[str, Any]) -> Table:
     baseline, rows = case["roles"].get(PYTORCH), []
     for role, usage in case["roles"].items():
-        ratios = [f"{usage[key] / baseline[key]:.2f}" if baseline else "" for key in Usage._fields]
+        ratios = [f"{usage[key] / baseline[key]:.2f}" if baseline else "" for key in ("cpu_seconds", "peak_bytes")]
         rows.append((role, f"{usage['cpu_seconds']:,.0f}", ratios[0], f"{usage['peak_bytes'] / 1e9:.2f}", ratios[1]))
     title = (
         f"{case['model']}, {case['steps']} steps of {case['tokens']:,} tokens: {case['outcome']} in "

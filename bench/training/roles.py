@@ -1,4 +1,4 @@
-"""Running a training's roles as processes on a development chain, and measuring each one's CPU time and peak memory."""
+"""Running a training's roles as processes on a development chain, and measuring what each one uses."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any, NamedTuple
 
-from solvent.bench.process_usage import list_children, peak_bytes_of, seconds_of
+from solvent.bench.process_usage import list_children, peak_bytes_of, seconds_of, written_bytes_of
 from solvent.bench.report import Progress
 from solvent.cli.node.workers import WORKERS
 from solvent.cli.ports import reserve_port
@@ -26,6 +26,8 @@ PYTORCH, SUBMITTER = "PyTorch", "submitter"
 LOGGERS = (NODE, *WORKERS)
 PATIENCE = 120.0
 """The seconds in which the node, and then the workers, must start."""
+BLOCK_BYTES = 512
+"""The unit in which the system counts the writes of a process that has exited."""
 
 
 class BenchFailed(SolventError):
@@ -33,10 +35,11 @@ class BenchFailed(SolventError):
 
 
 class Usage(NamedTuple):
-    """What a role took. A role of several commands has their total time and their highest peak."""
+    """What a role took. A role of several commands has their totals, and their highest peak."""
 
     cpu_seconds: float = 0.0
     peak_bytes: int = 0
+    written_bytes: int = 0
 
 
 class Case:
@@ -62,8 +65,12 @@ class Case:
             output.seek(0), errors.seek(0)
             if process.returncode:
                 raise BenchFailed(f"the {role} exited with {process.returncode}: {errors.read()[-2000:]}")
-            seconds, peak = self.usage.get(role, Usage())
-            self.usage[role] = Usage(seconds + used.ru_utime + used.ru_stime, max(peak, used.ru_maxrss * 1024))
+            before = self.usage.get(role, Usage())
+            self.usage[role] = Usage(
+                cpu_seconds=before.cpu_seconds + used.ru_utime + used.ru_stime,
+                peak_bytes=max(before.peak_bytes, used.ru_maxrss * 1024),
+                written_bytes=before.written_bytes + used.ru_oublock * BLOCK_BYTES,
+            )
             return output.read()
 
     def ask(self, *arguments: str) -> Any:
@@ -113,7 +120,8 @@ class Case:
 
     def note(self, processes: dict[str, int]) -> None:
         """Record the usage of processes that still run."""
-        self.usage |= {role: Usage(seconds_of(pid), peak_bytes_of(pid)) for role, pid in processes.items()}
+        for role, pid in processes.items():
+            self.usage[role] = Usage(seconds_of(pid), peak_bytes_of(pid), written_bytes_of(pid))
 
 
 def require_libraries(*names: str) -> None:
