@@ -41,7 +41,7 @@ from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.start_state import StartState, fetch_cached
 from solvent.ml.workers.common.tolerant_runner import TolerantRunner
 from solvent.runtime import codec
-from solvent.runtime.commitments import tensor_root
+from solvent.runtime.commitments import tensor_bytes, tensor_root
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job
@@ -51,6 +51,10 @@ from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.schedule import Schedule
+
+MIN_OMITTED_SHARE = 1 / 16
+"""Omitting less of a state saves little, and makes the solver hash each checkpoint again in its full form
+(`solvent.ml.training.checkpoints.full_checkpoints`)."""
 
 
 @dataclass(frozen=True)
@@ -87,7 +91,8 @@ class TaskInputs:
 
     @cached_property
     def left_out(self) -> Sequence[Elsewhere]:
-        """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes."""
+        """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes, if
+        they are at least `MIN_OMITTED_SHARE` of the state."""
         if self.start_state is None or not self.may_be_lean:
             return ()
         places = {tensor.name: tensor for tensor in self.start_state.places}
@@ -99,7 +104,9 @@ class TaskInputs:
                 tensor = codec.replace(places[sources[name]], name=name)
                 if is_worth_listing(tensor):
                     frozen.append(tensor)
-        return frozen
+        frozen_bytes = sum(tensor_bytes(tensor.dtype, tensor.shape) for tensor in frozen)
+        state_bytes = sum(tensor_bytes(*kind) for kind in self.layout.values())
+        return frozen if frozen_bytes >= MIN_OMITTED_SHARE * state_bytes else ()
 
     @property
     def layout(self) -> dict[str, tuple[str, tuple[int, ...]]]:
