@@ -13,16 +13,17 @@ are integer units, 10⁹ per SOLV.
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import httpx
 
+from solvent.connection.blob_batches import Outgoing, get_batches, put_batches
 from solvent.connection.blob_reupload import Uploads
-from solvent.connection.blobs import get_blob, put_blob, save_blob
+from solvent.connection.blobs import get_blob, put_blob, read_blob, save_blob
 from solvent.connection.heads import Heads
 from solvent.connection.inclusion import Blocks, is_unknown_block
 from solvent.connection.transport import RATE_PATIENCE, Transport
@@ -94,6 +95,8 @@ MAX_KEPT_EXTRINSICS = 256
 
 PAGE = 500
 MAX_ROOTS_PER_CALL = 1000
+_T = TypeVar("_T")
+
 MAX_BLOB_BYTES = 16 * 1024**3
 _SUPERSEDED = {1012, 1014}
 _NONCE_ATTEMPTS = 16
@@ -638,6 +641,26 @@ class Client:
         :raises OSError: The file cannot be written.
         """
         save_blob(self._transport, root, path, max_bytes)
+
+    def read_blob(self, root: bytes, max_bytes: int, read: Callable[[memoryview], _T]) -> _T:
+        """Download a blob **without verifying it**, for a ``read`` that verifies its content. Not public."""
+        return read_blob(self._transport, root, max_bytes, read)
+
+    def offer_blobs(self, blobs: Sequence[Outgoing], seed: bytes) -> set[bytes]:
+        """Store what batches can of these blobs, and return their roots. The others need `put_blob`. Not public."""
+        genesis_hash = self.genesis_hash()
+        node = self._transport.failover.current
+        stored = put_batches(node, genesis_hash, blobs, seed)
+        if len(self._transport.failover.nodes) > 1:
+            with suppress(OSError):
+                for blob in blobs:
+                    if blob.root in stored:
+                        self._uploads.add(blob.root, blob.read(), seed)
+        return stored if node is self._transport.failover.current else set()
+
+    def get_small_blobs(self, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the root and verified bytes of the ``wanted`` (root, size) that come in batches. Not public."""
+        return get_batches(self._transport.failover.current, wanted)
 
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
         """Return those of ``roots`` that were requested from the node and that it does not have.

@@ -10,6 +10,7 @@ from solvent.ml.lazy_imports import import_on_access
 
 if TYPE_CHECKING:
     from solvent.ml.training import (
+        atomic_files,
         bundle,
         hashing,
         large_arrays,
@@ -18,10 +19,12 @@ if TYPE_CHECKING:
         saved_models,
         tensor_files,
         tensors,
+        transfers,
         weights,
     )
 
     __all__ = [
+        "atomic_files",
         "bundle",
         "hashing",
         "large_arrays",
@@ -30,6 +33,7 @@ if TYPE_CHECKING:
         "saved_models",
         "tensor_files",
         "tensors",
+        "transfers",
         "weights",
     ]
 else:

@@ -13,15 +13,16 @@ from pathlib import Path
 PRIVATE = 0o600
 
 
-def write_atomically(path: Path, data: bytes, mode: int = 0o666) -> None:
+def write_atomically(path: Path, data: bytes, mode: int = 0o666, is_synced: bool = True) -> None:
     """Write a file atomically: a crash at any point leaves the old file or the new one.
 
-    With ``mode`` `PRIVATE`, only its owner can read it, from the first byte on.
+    With ``mode`` `PRIVATE`, only its owner can read it, from the first byte on. Unless it ``is_synced``, a power
+    failure may damage it, so its readers must check it.
     """
-    write_pieces(path, (data,), mode)
+    write_pieces(path, (data,), mode, is_synced)
 
 
-def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0o666) -> None:
+def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0o666, is_synced: bool = True) -> None:
     """Write a file atomically, one piece in memory at a time. A failure, such as a full disk, leaves nothing."""
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
@@ -30,7 +31,8 @@ def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0
             for piece in pieces:
                 file.write(piece)
             file.flush()
-            os.fsync(file.fileno())
+            if is_synced:
+                os.fsync(file.fileno())
         temporary.replace(path)
     except BaseException:
         temporary.unlink(missing_ok=True)

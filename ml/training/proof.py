@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
@@ -26,6 +27,7 @@ from solvent.ml.training.checkpoints.store import (
 )
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.training.transfers import read_blob
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
 
@@ -125,8 +127,8 @@ def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, check
 
 def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout, find: Find = refuse_omitted) -> Tensors:
     """Fetch one checkpoint's state and check it against its root. ``find`` gives what its file leaves out."""
-    data = blobs.get_blob(stored.blob, max_bytes=file_limit(layout))
-    return read_state(data, stored.root, find, layout)
+    read = partial(read_state, root=stored.root, find=find, layout=layout)
+    return read_blob(blobs, stored.blob, file_limit(layout), read)
 
 
 def fetch_hashed(
@@ -151,7 +153,7 @@ def _fetch_last(
     if manifest.task != task or last is None or last.root != final:
         raise ArtifactError(f"the manifest does not end in {final.hex()}, the final state of task {task.hex()}")
     most = last.size if layout is None else file_limit(layout)
-    return read_hashed(blobs.get_blob(last.blob, max_bytes=most), final, find, layout)
+    return read_blob(blobs, last.blob, most, partial(read_hashed, root=final, find=find, layout=layout))
 
 
 # The names in releases up to 0.4.0.

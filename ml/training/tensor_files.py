@@ -10,6 +10,7 @@ import mmap
 import struct
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any, NamedTuple
 
 import numpy as np
 import safetensors
@@ -31,6 +32,10 @@ PIECE_BYTES = 16 * 1024 * 1024
 """The bytes of a large file that are in memory at a time."""
 HEADER_ALLOWANCE = 1024 * 1024
 """Bytes that a safetensors header may take beyond the tensors themselves."""
+MAX_HEADER_BYTES = 16 * HEADER_ALLOWANCE
+"""The longest header of a state file that is parsed."""
+MAX_DIMENSIONS = 32
+"""The most dimensions that an array has in every version of NumPy."""
 
 
 def encode_tensors(tensors: Mapping[str, np.ndarray]) -> bytes:
@@ -140,6 +145,72 @@ def parse_tensors(data: bytes) -> Tensors:
     except (safetensors.SafetensorError, KeyError, ValueError, TypeError) as error:
         raise ArtifactError(f"not a safetensors file: {error}") from None
     return {name: np.require(tensors[name], requirements=("C", "A", "W")) for name in sorted(tensors)}
+
+
+def read_file(path: Path) -> memoryview:
+    """Read a file into a writable buffer, from which `view_tensors` need not copy."""
+    return np.fromfile(path, np.uint8).data
+
+
+def view_tensors(data: bytes | memoryview) -> Tensors:
+    """Return what `parse_tensors` does for a state file. Where ``data`` is writable, the arrays share its memory."""
+    content = memoryview(data)
+    tensors = {}
+    for name, (dtype, shape, offset) in sorted(locate_tensors(content, len(content)).items()):
+        try:
+            array = np.frombuffer(content, DTYPES[dtype], element_count(shape), offset).reshape(shape)
+        except ValueError as error:  # more dimensions, or larger ones, than NumPy has
+            raise ArtifactError(f"tensor {name} has an invalid shape: {error}") from None
+        tensors[name] = np.require(array, requirements=("A", "W"))
+    return tensors
+
+
+def locate_tensors(start: bytes | memoryview, file_size: int) -> dict[str, tuple[str, tuple[int, ...], int]]:
+    """Return each tensor's dtype, shape and offset in a state file, from a ``start`` that includes its header.
+
+    Raises `ArtifactError` unless the tensors fill the rest of the file exactly, as safetensors requires.
+    """
+    end = LENGTH_BYTES + int.from_bytes(start[:LENGTH_BYTES], "little")
+    if end > min(len(start), MAX_HEADER_BYTES):
+        raise ArtifactError(f"not a safetensors file: its header would have {end} bytes")
+    try:
+        header = json.loads(str(start[LENGTH_BYTES:end], "utf-8"))
+        header.pop("__metadata__", None)
+        entries = sorted((_read_entry(name, entry) for name, entry in header.items()), key=lambda entry: entry.span)
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise ArtifactError(f"not a safetensors file: {error!r}") from None
+    located = {}
+    header_end = end
+    for name, dtype, shape, span in entries:
+        size = tensor_bytes(dtype, shape)
+        if span != (end - header_end, end - header_end + size):
+            raise ArtifactError(f"not a safetensors file: tensor {name} is not where the one before it ends")
+        located[name] = (dtype, shape, end)
+        end += size
+    if end != file_size:
+        raise ArtifactError(f"not a safetensors file: its header describes {end} bytes, but it has {file_size}")
+    return located
+
+
+class _Entry(NamedTuple):
+    name: str
+    dtype: str
+    shape: tuple[int, ...]
+    span: tuple[int, ...]
+    """Where its bytes begin and end, counted from the end of the header."""
+
+
+def _read_entry(name: str, entry: Mapping[str, Any]) -> _Entry:
+    """Check a tensor's entry in an untrusted header. Raises `ArtifactError`, or what malformed JSON values do."""
+    name.encode()  # JSON can escape a lone surrogate, which no root could commit to
+    dtype = entry["dtype"].lower()
+    shape = tuple(entry["shape"])
+    span = tuple(entry["data_offsets"])
+    if len(shape) > MAX_DIMENSIONS or not all(type(number) is int and 0 <= number < 2**63 for number in shape + span):
+        raise ValueError(f"tensor {name} has an invalid shape or place")
+    if dtype not in DTYPES or entry["dtype"] != dtype.upper():
+        raise ArtifactError(f"dtype {dtype} is not supported; use one of {', '.join(DTYPES)}")
+    return _Entry(name, dtype, shape, span)
 
 
 def decode_state(data: bytes, layout: Layout, root: bytes) -> Tensors:

@@ -43,7 +43,8 @@ _STATUS_OF_ERROR = {
 }
 
 
-def _error(status: int, message: str, headers: dict[str, str] | None = None) -> Response:
+def error_response(status: int, message: str, headers: dict[str, str] | None = None) -> Response:
+    """Return a response whose JSON has the ``error``."""
     return JSONResponse({"error": message}, status, headers)
 
 
@@ -56,11 +57,11 @@ async def handle_blob(node: NodeView, request: Request) -> Response:
     """Answer any request under ``/blobs/``."""
     root = _root(request)
     if root is None:
-        return _error(400, "expected a blob's Merkle root as 64 hex digits")
+        return error_response(400, "expected a blob's Merkle root as 64 hex digits")
     return await _put(node, request, root) if request.method == "PUT" else await _get(node, request, root)
 
 
-class _BlobResponse(StreamingResponse):
+class BlobResponse(StreamingResponse):
     """A stream that is closed with its connection, and that closes it when the bytes stop coming."""
 
     async def stream_response(self, send: Send) -> None:
@@ -77,13 +78,13 @@ async def _get(node: NodeView, request: Request, root: bytes) -> Response:
     except SolventError as error:
         status = _STATUS_OF_ERROR.get(type(error).__name__, HTTPStatus.INTERNAL_SERVER_ERROR)
         status = HTTPStatus.SERVICE_UNAVAILABLE if status == HTTPStatus.CONFLICT else status
-        return _error(status, str(error), {"Upload-Offset": str(node.blobs.partial_size(root))})
+        return error_response(status, str(error), {"Upload-Offset": str(node.blobs.partial_size(root))})
     size = blob.size
     headers = {"Accept-Ranges": "bytes", "ETag": f'"{root.hex()}"', "Content-Type": "application/octet-stream"}
     asked = request.headers.get("range")
     span = _parse_range(asked, size) if asked else (0, size)
     if span is None:
-        return _error(416, f"the blob has {size} bytes", {"Content-Range": f"bytes */{size}"})
+        return error_response(416, f"the blob has {size} bytes", {"Content-Range": f"bytes */{size}"})
     start, end = span
     if asked:
         headers["Content-Range"] = f"bytes {start}-{end - 1}/{size}"
@@ -91,7 +92,7 @@ async def _get(node: NodeView, request: Request, root: bytes) -> Response:
     status = HTTPStatus.PARTIAL_CONTENT if asked else HTTPStatus.OK
     if request.method == "HEAD":
         return Response(None, status, headers)
-    return _BlobResponse(blob.read(start, end), status, headers)
+    return BlobResponse(blob.read(start, end), status, headers)
 
 
 def _parse_range(text: str, size: int) -> tuple[int, int] | None:
@@ -110,16 +111,16 @@ def _parse_range(text: str, size: int) -> tuple[int, int] | None:
 async def _put(node: NodeView, request: Request, root: bytes) -> Response:
     extent = _extent(request)
     if isinstance(extent, str):
-        return _error(411 if "content-length" not in request.headers else 400, extent)
+        return error_response(411 if "content-length" not in request.headers else 400, extent)
     offset, size = extent
     owner = _authorised_account(node, request, root, size)
     if owner is None:
-        return _error(
+        return error_response(
             401,
             "PUT must be signed by an account of this chain, with the header Authorization: Solvent ADDRESS SIGNATURE",
         )
     if not node.may_upload(from_ss58(owner)):
-        return _error(
+        return error_response(
             403,
             f"{owner} cannot store blobs on this node because it has no tokens on this chain; fund the account first",
         )
@@ -134,9 +135,9 @@ async def _put(node: NodeView, request: Request, root: bytes) -> Response:
     except SolventError as error:
         status = _STATUS_OF_ERROR.get(type(error).__name__, HTTPStatus.BAD_REQUEST)
         kept = node.blobs.partial_size(root)
-        return _error(status, str(error), {"Upload-Offset": str(kept)})
+        return error_response(status, str(error), {"Upload-Offset": str(kept)})
     except OSError as error:
-        return _error(
+        return error_response(
             HTTPStatus.INSUFFICIENT_STORAGE, f"the blob cannot be stored on the node's disk: {error.strerror}"
         )
 
@@ -149,10 +150,7 @@ async def _receive(request: Request, upload: UploadView, size: int) -> Response:
             async for piece in pieces:
                 upload.write(piece)
         if upload.offset == size:
-            for _ in upload.verify():
-                await trio.lowlevel.checkpoint()
-            await trio.to_thread.run_sync(upload.sync)
-            upload.finish()
+            await complete_upload(upload)
             done = True
             return Response(None, 201)
         return Response(None, 202, {"Upload-Offset": str(upload.offset)})
@@ -162,6 +160,14 @@ async def _receive(request: Request, upload: UploadView, size: int) -> Response:
         if not done:
             with contextlib.suppress(OSError):
                 upload.suspend()
+
+
+async def complete_upload(upload: UploadView) -> None:
+    """Check the bytes of an upload against its root, and store them durably. Raises `BlobMismatch` or ``OSError``."""
+    for _ in upload.verify():
+        await trio.lowlevel.checkpoint()
+    await trio.to_thread.run_sync(upload.sync)
+    upload.finish()
 
 
 def _extent(request: Request) -> tuple[int | None, int] | str:

@@ -13,11 +13,18 @@ from solvent.rpc.transport.connections import LAST_SECONDS
 
 STREAM = "stream"
 """Where a scope's state has the connection's `solvent.rpc.transport.connections.GuardedStream`."""
+PUT_BATCH = "/blobs/put"
+GET_BATCH = "/blobs/get"
 
 
 def is_call(scope: Scope) -> bool:
     """Return whether it is a call of JSON-RPC by ``POST``, whose body is collected whole."""
     return bool(scope["type"] == "http" and scope["method"] == "POST" and scope["path"] == "/")
+
+
+def _is_collected(scope: Scope) -> bool:
+    """Return whether a request's body stays in memory until it is answered."""
+    return is_call(scope) or (scope["type"] == "http" and scope["path"] in (PUT_BATCH, GET_BATCH))
 
 
 def drained(app: ASGIApp) -> ASGIApp:
@@ -30,7 +37,7 @@ def drained(app: ASGIApp) -> ASGIApp:
         async def receive_noting() -> Message:
             """Receive a message, and settle the earlier ones, which the application has stored or answered."""
             nonlocal is_whole
-            if not is_call(scope):
+            if not _is_collected(scope):
                 stream.settle()
             message = await receive()
             if message["type"].endswith(".disconnect"):

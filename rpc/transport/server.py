@@ -28,9 +28,10 @@ from starlette.websockets import WebSocket
 
 from solvent.rpc.methods.registry import TABLE
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.transport.blob_batches import get_batch, put_batch
 from solvent.rpc.transport.blobs import handle_blob
 from solvent.rpc.transport.connections import ConnectionLimiter, GuardedStream, serve_connections
-from solvent.rpc.transport.draining import STREAM, drained, is_call
+from solvent.rpc.transport.draining import GET_BATCH, PUT_BATCH, STREAM, drained, is_call
 from solvent.rpc.transport.forwarding import find_client, is_forwarded, rate_key
 from solvent.rpc.transport.health import check_health
 from solvent.rpc.transport.http import Connection
@@ -38,7 +39,7 @@ from solvent.rpc.transport.metrics import build_metrics_app
 from solvent.rpc.transport.origins import Origins, cors_headers
 from solvent.rpc.transport.page import serve_page
 from solvent.rpc.transport.protocol import Caller, answer, too_big
-from solvent.rpc.transport.rate_limit import DryRunLimiter, Validations
+from solvent.rpc.transport.rate_limit import DryRunLimiter, FailedCopies, Validations
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.rpc.transport.websocket import Session
 from solvent.runtime.errors import SolventError
@@ -82,6 +83,7 @@ class Server:
         self.gate = ConnectionLimiter(settings.limits, settings.trusted_proxies)
         self._rations = DryRunLimiter(trio.current_time)
         self._validations = Validations(trio.current_time)
+        self._failed_copies = FailedCopies(trio.current_time)
         self._origins = Origins(settings.origins)
 
     def build_app(self) -> ASGIApp:
@@ -90,6 +92,8 @@ class Server:
             WebSocketRoute("/", self._websocket),
             Route("/", serve_page, methods=["GET"]),
             Route("/health", self._health, methods=["GET"]),
+            Route(PUT_BATCH, self._put_batch, methods=["POST"]),
+            Route(GET_BATCH, self._get_batch, methods=["POST"]),
             Route("/blobs/{root}", self._blob, methods=["GET", "HEAD", "PUT"]),
             Route("/{name:path}", serve_page, methods=["GET"]),
         ]
@@ -166,6 +170,12 @@ class Server:
 
     async def _blob(self, request: Request) -> Response:
         return await handle_blob(self.node, request)
+
+    async def _put_batch(self, request: Request) -> Response:
+        return await put_batch(self.node, self._failed_copies, request)
+
+    async def _get_batch(self, request: Request) -> Response:
+        return await get_batch(self.node, request)
 
 
 async def serve_rpc(

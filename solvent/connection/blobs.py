@@ -21,6 +21,7 @@ from solvent.errors import BadAnswer, BlobFailed, RateLimited
 from solvent.runtime.blob_access import upload_message
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, tensor_root
 from solvent.runtime.crypto import public_key, sign, to_ss58
+from solvent.runtime.errors import SolventError
 from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.trees import FAN_LEVELS, climb, depth_of
 
@@ -174,6 +175,22 @@ def get_blob(transport: Transport, root: bytes, max_bytes: int) -> bytes:
     if tensor_root(data) != root:
         raise BadAnswer(f"the node sent {len(data)} bytes that are not blob {root.hex()}")
     return data
+
+
+def read_blob(transport: Transport, root: bytes, max_bytes: int, read: Callable[[memoryview], T]) -> T:
+    """Download a blob into a writable buffer, and return what ``read`` makes of it. That must verify the content.
+
+    The blob is hashed only if ``read`` fails, to tell a node that sent other bytes from a blob with the wrong content.
+    """
+    received = io.BytesIO()
+    _receive(transport, root, received, max_bytes)
+    content = received.getbuffer()
+    try:
+        return read(content)
+    except SolventError:
+        if tensor_root(content) != root:
+            raise BadAnswer(f"the node sent {len(content)} bytes that are not blob {root.hex()}") from None
+        raise
 
 
 def save_blob(transport: Transport, root: bytes, path: Path, max_bytes: int) -> None:

@@ -146,7 +146,7 @@ class Builder:
             # An offer is used once: a task that replaces this one needs a new salt, and so another id.
             quoted_offer = self._first_offers.pop(job, None)
         else:
-            start_state = self.read_end(predecessor).end
+            start_state = self.read_end(predecessor).view_end()
         request = self._build_request(job, predecessor)
         submission = prepare(self.client, bundle, request, start_state, quoted_offer, self.worker_snapshot)
         return bundle, submission, seed

@@ -20,6 +20,7 @@ from solvent.ml.submitter.inputs.key_rotation import KeyWatch
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, find_proxies, keep_keys, list_remaining_workers
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import locate
+from solvent.ml.submitter.outputs.results import locate_end
 from solvent.ml.submitter.pricing.costs import market_of, price
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
 from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot
@@ -280,9 +281,8 @@ def _upload_public(
         if spec.data_blob not in hosted_roots:
             client.put_blob(bundle.data_file, seed, spec.data_blob)
         _upload_scalars(client, seed, bundle, spec, hosted_roots)
-        for name, array in sorted(tensors_to_upload.items()):
-            client.put_blob(training.hashing.tensor_content(array), seed, tensor_roots[name])
-            training.large_arrays.page_out(array)
+        places = locate_end(client, spec.base) if spec.base else {}
+        training.transfers.put_tensors(client, seed, tensors_to_upload, tensor_roots, places)
         model_format = read_format(bundle.record.init)
         if model_format:
             upload_companions(client, seed, model_format, bundle.folder / training.bundle.COMPANIONS)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from solvent.certificates.records import list_bases
 from solvent.certificates.weights import name_model
-from solvent.client import Client
+from solvent.client import BlobFailed, Client
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format
 from solvent.machine.directories import data_path
 from solvent.ml import training
@@ -33,7 +33,9 @@ if TYPE_CHECKING:
 
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Layout, Tensors
+    from solvent.ml.training.transfers import Place
 
+T = TypeVar("T")
 Module = TypeVar("Module", bound="torch.nn.Module")
 MODEL = "model."
 """The prefix of the model's tensors in a training state."""
@@ -253,6 +255,10 @@ class Base(NamedTuple):
     end: Tensors
     roots: Mapping[str, bytes]
 
+    def view_end(self) -> Tensors:
+        """Return read-only views of the final state, which are not hashed again."""
+        return {name: training.hashing.note_root(array.view(), self.roots[name]) for name, array in self.end.items()}
+
 
 def find_end(client: Client, task_id: bytes) -> End | None:
     """Return the end of a task's current proof, settled or not; None if it has no proof."""
@@ -289,13 +295,34 @@ def fetch_end(
     blobs = _CachedBlobs(client, task_id, stores_downloads=not end.is_settled)
     find_frozen = partial(fetch_omitted, blobs, encrypted_start, read_local_tensors)
     with suppress(OSError, training.tensors.ArtifactError):
-        return read_hashed(_state_file(task_id, end.root).read_bytes(), end.root, find_frozen, layout)
+        content = training.tensor_files.read_file(_state_file(task_id, end.root))
+        return read_hashed(content, end.root, find_frozen, layout)
 
     if layout is None and not end.is_settled:
         layout = read_layout(client, client.read(tasks.TASKS, task_id).spec)
     with transferring("downloading the trained state"):
         decrypted_blobs = readable_blobs(client, task_id, blobs)
         return training.proof.fetch_hashed(decrypted_blobs, end.manifest, task_id, end.root, find_frozen, layout)
+
+
+def locate_end(client: Client, task_id: bytes) -> dict[str, Place]:
+    """Return where a public task's final tensors are in its final state's blob, if this machine keeps that."""
+    end = find_end(client, task_id)
+    if end is None or client.read(groups.READERS, task_id) is not None:
+        return {}
+    folder = kept_folder() / task_id.hex()
+    if not (folder / end.manifest.hex()).exists():
+        return {}
+    blobs = _CachedBlobs(client, task_id, stores_downloads=False)
+    try:
+        manifest = training.proof.find_partial_manifest(blobs, training.proof.read_manifest(blobs, end.manifest))
+        blob = manifest.states[-1].blob
+        with (folder / blob.hex()).open("rb") as file:
+            start = file.read(training.tensor_files.HEADER_ALLOWANCE)
+        located = training.tensor_files.locate_tensors(start, (folder / blob.hex()).stat().st_size)
+    except (OSError, IndexError, BlobFailed, training.tensors.ArtifactError):
+        return {}
+    return {name: (blob, offset) for name, (_, _, offset) in located.items()}
 
 
 def read_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
@@ -341,6 +368,22 @@ class _CachedBlobs:
             with suppress(OSError):  # a full disk must not keep the model from a program that holds it in memory
                 return fetch_cached(self.client, root, max_bytes, folder)
         return self.client.get_blob(root, max_bytes)
+
+    def read_blob(self, root: bytes, max_bytes: int, read: Callable[[bytes | memoryview], T]) -> T:
+        """Read a state file as `transfers.read_blob` does, from its local copy if that is intact."""
+        path = kept_folder() / self.task_id.hex() / root.hex()
+        with suppress(OSError, training.tensors.ArtifactError):
+            if path.stat().st_size <= max_bytes:
+                return read(training.tensor_files.read_file(path))
+
+        def read_and_keep(content: bytes | memoryview) -> T:
+            state = read(content)
+            if self.stores_downloads or path.exists():
+                with suppress(OSError):  # as in `get_blob`
+                    training.atomic_files.write_pieces(path, [content])
+            return state
+
+        return training.transfers.read_blob(self.client, root, max_bytes, read_and_keep)
 
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = None) -> bytes:
         return self.client.put_blob(data, seed, root)

@@ -17,7 +17,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, Find,
 from solvent.ml.training.checkpoints.store import Manifest, checkpoint_name
 from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.proof import PARTIAL_PREFIX, Blobs
-from solvent.ml.training.tensor_files import FILE_ORDER, encode_header, parse_tensors
+from solvent.ml.training.tensor_files import FILE_ORDER, encode_header, read_file, view_tensors
 from solvent.ml.training.tensors import Layout, Tensors, layout_of
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, tensor_bytes
@@ -33,7 +33,7 @@ class WholeFile:
     """The full form of a partial checkpoint file."""
 
     def __init__(self, lean: Path, find: Find) -> None:
-        self._own, left_out = split_listing(parse_tensors(lean.read_bytes()))
+        self._own, left_out = split_listing(view_tensors(read_file(lean)))
         self._frozen, self._find = _in_order(left_out), find
         own = dict(sorted(layout_of(self._own).items(), key=lambda item: FILE_ORDER.index(item[1][0])))
         layout: Layout = {entry.name: (entry.dtype, entry.shape) for entry in self._frozen} | own

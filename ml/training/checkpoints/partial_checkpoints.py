@@ -17,7 +17,7 @@ import safetensors
 from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import hash_tensors, note_root, require_root
 from solvent.ml.training.large_arrays import read_in_pieces
-from solvent.ml.training.tensor_files import HEADER_ALLOWANCE, parse_tensors
+from solvent.ml.training.tensor_files import HEADER_ALLOWANCE, read_file, view_tensors
 from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_kinds
 from solvent.runtime.codec import U63, Hash, Record, decode, encode
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, element_count, state_tree, tensor_bytes
@@ -91,13 +91,15 @@ def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
     return {name: array for name, array in stored.items() if name != LISTING}, listing.tensors
 
 
-def read_hashed(data: bytes, root: bytes, find: Find, layout: Layout | None) -> tuple[Tensors, dict[str, bytes]]:
+def read_hashed(
+    data: bytes | memoryview, root: bytes, find: Find, layout: Layout | None
+) -> tuple[Tensors, dict[str, bytes]]:
     """Read all tensors of a full or partial file, sorted by name, with their roots.
 
     ``find`` is called only after the file is checked against ``root`` and, if given, ``layout``. Raises
     `ArtifactError`, and what ``find`` raises.
     """
-    own, left_out = split_listing(parse_tensors(data))
+    own, left_out = split_listing(view_tensors(data))
     kinds = layout_of(own) | {entry.name: (entry.dtype, entry.shape) for entry in left_out}
     if layout is not None:
         require_kinds(kinds, layout)
@@ -106,7 +108,7 @@ def read_hashed(data: bytes, root: bytes, find: Find, layout: Layout | None) -> 
     return dict(sorted((own | find(left_out)).items())) if left_out else own, roots
 
 
-def read_state(data: bytes, root: bytes, find: Find, layout: Layout) -> Tensors:
+def read_state(data: bytes | memoryview, root: bytes, find: Find, layout: Layout) -> Tensors:
     """Read a state as `read_hashed` does, without the roots."""
     return read_hashed(data, root, find, layout)[0]
 
@@ -146,7 +148,7 @@ class PartialCheckpointStore(CheckpointStore):
         """One checkpoint, checked against its root."""
         if not is_partial(self.path(step, root)):
             return super().load(step, root)
-        return read_state(self.read(step, root), root, self._find, self.layout)
+        return read_state(read_file(self.path(step, root)), root, self._find, self.layout)
 
 
 def is_partial(path: Path) -> bool:

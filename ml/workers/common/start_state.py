@@ -21,6 +21,7 @@ from solvent.ml.training.hashing import check_state
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.tensor_files import file_limit, parse_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, require_layout
+from solvent.ml.training.transfers import get_small_blobs, put_files
 from solvent.ml.training.weights.mapped_blobs import checked_in, describe_check, map_blob
 from solvent.ml.workers.common.base_models import BaseModel
 from solvent.ml.workers.common.hosted_data import HostedBlobs
@@ -90,19 +91,30 @@ class StartState:
 
     def _find(self, wanted: Sequence[Elsewhere]) -> Tensors:
         by_blob = dict[tuple[bytes, bytes], list[Elsewhere]]()
-        for tensor in self._locate(wanted):
+        located = list(self._locate(wanted))
+        self._download_small(located)
+        for tensor in located:
             by_blob.setdefault((tensor.blob, tensor.key), []).append(tensor)
         arrays: Tensors = {}
         for tensors in by_blob.values():
             arrays.update(self._read_blob(tensors))
         return arrays
 
+    def _download_small(self, tensors: Sequence[Elsewhere]) -> None:
+        """Download in batches what is not on disk. `_read_blob` fetches what they leave out."""
+        missing = {tensor.blob: tensor for tensor in tensors if not tensor.key and not self._path(tensor.blob).exists()}
+        wanted = [(blob, tensor.size) for blob, tensor in missing.items()]
+        for blob, content in get_small_blobs(self._session.chain, wanted):
+            path = self._path(blob)
+            # Not synced, as no download is: a file that a crash has damaged fails its check, and is fetched again.
+            write_atomically(path, content, is_synced=False)
+            checked_in(path).add(describe_check(missing[blob]))
+
     def share(self, wanted: Sequence[Elsewhere]) -> None:
         """Make sure that the node has the blobs of some of these tensors, uploading only the missing ones."""
         shared = {tensor.blob: tensor for tensor in self._locate(wanted)}.values()
         self.find([tensor for tensor in shared if not self._path(tensor.blob).exists()])
-        for tensor in shared:
-            self._session.chain.put_blob(self._path(tensor.blob), self._session.seed, tensor.blob)
+        put_files(self._session.chain, self._session.seed, {tensor.blob: self._path(tensor.blob) for tensor in shared})
 
     def _locate(self, wanted: Sequence[Elsewhere]) -> Iterator[Elsewhere]:
         """Return where tensors are read from. Locations that a file names are ignored, or its author could make a

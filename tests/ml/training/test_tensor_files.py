@@ -1,9 +1,13 @@
 """State files and manifests: what is written reads back, and what is not promised is refused."""
 
+import json
+import random
+from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
 import pytest
+import safetensors.numpy
 
 from solvent.ml.training import hashing, tensor_files
 from solvent.ml.training.checkpoints.store import (
@@ -115,3 +119,43 @@ def test_the_last_undamaged_checkpoint_is_found_after_a_crash(tmp_path: Path) ->
     assert found is not None
     assert found[:2] == (0, first)
     assert store.roots() == {0: first}
+
+
+def test_tensors_are_views_of_a_writable_file_and_copies_of_any_other() -> None:
+    file = encode_tensors(STATE | {"none": np.zeros((0, 3), np.int32)})
+    buffer = memoryview(bytearray(file))
+    for data in (file, buffer):
+        tensors = tensor_files.view_tensors(data)
+        assert encode_tensors(tensors) == file
+        assert tensors["weight"].flags.writeable
+        assert np.shares_memory(tensors["weight"], np.frombuffer(data, np.uint8)) == (data is buffer)
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        None,
+        {"dtype": "F32", "shape": [1]},
+        {"dtype": "F16", "shape": [2], "data_offsets": [0, 4]},
+        {"dtype": "F32", "shape": [-1, -1], "data_offsets": [0, 4]},
+        {"dtype": "F32", "shape": [1.0], "data_offsets": [0, 4]},
+        {"dtype": "F32", "shape": [1] * 100, "data_offsets": [0, 4]},
+        {"dtype": "F32", "shape": [2], "data_offsets": [0, 8]},
+        {"dtype": "U8", "shape": [3], "data_offsets": [1, 4]},
+        {"dtype": "U8", "shape": [3], "data_offsets": [0, 3]},
+    ],
+)
+def test_a_header_that_does_not_describe_its_file_is_refused(entry: object) -> None:
+    header = json.dumps({"t": entry}).encode()
+    with pytest.raises(ArtifactError):
+        tensor_files.view_tensors(len(header).to_bytes(8, "little") + header + bytes(4))
+
+
+def test_a_damaged_file_is_refused_or_read_as_safetensors_reads_it() -> None:
+    draw = random.Random(0)
+    for _ in range(1000):
+        file = bytearray(encode_tensors(STATE))
+        file[draw.randrange(len(file))] = draw.choice(b'0123456789",:[]{}-. Ff\\\xff')
+        with suppress(ArtifactError):
+            viewed = tensor_files.view_tensors(bytes(file))
+            assert encode_tensors(viewed) == encode_tensors(safetensors.numpy.load(bytes(file)))

@@ -1,0 +1,187 @@
+"""Many blobs in few requests, with the checks of single transfers, which also stand in where a node has no batches."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import httpx
+import numpy as np
+import pytest
+
+from solvent.client import BadAnswer, BlobFailed, Client
+from solvent.connection import blob_batches
+from solvent.ml.training.hashing import hash_tensors
+from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.training.transfers import get_small_blobs, put_tensors
+from solvent.node.service import Node
+from solvent.rpc.transport import server
+from solvent.rpc.transport.blob_batches import MAX_BLOBS, MAX_BODY_BYTES, Offered
+from solvent.rpc.transport.rate_limit import FailedCopies
+from solvent.runtime.blob_access import upload_message
+from solvent.runtime.codec import encode
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.crypto import derive_seed, public_key, sign, to_ss58
+from tests.support.node import running_node
+
+pytestmark = pytest.mark.extended
+
+ALICE = derive_seed("//Alice")
+ADDRESS = to_ss58(public_key(ALICE))
+QUOTA = 1_000_000
+
+
+def make_tensors(count: int, elements: int = 1000) -> Tensors:
+    return {f"t{number:03}": np.full(elements, number, np.int32) for number in range(count)}
+
+
+TENSORS = make_tensors(12)
+ROOTS = hash_tensors(TENSORS)
+CONTENTS = {ROOTS[name]: array.tobytes() for name, array in TENSORS.items()}
+WANTED = [(root, len(content)) for root, content in CONTENTS.items()]
+
+
+@pytest.fixture
+def both(tmp_path: Path) -> Iterator[tuple[Node, Client]]:
+    with running_node(tmp_path, blob_account_capacity=QUOTA) as running:
+        yield running
+
+
+@pytest.fixture
+def sent(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The length of the body of each request about blobs."""
+    lengths = []
+    send = httpx.Client.send
+
+    def count(self: httpx.Client, request: httpx.Request, **options: Any) -> httpx.Response:
+        if request.url.path.startswith("/blobs/"):
+            lengths.append(int(request.headers.get("Content-Length", "0")))
+        return send(self, request, **options)
+
+    monkeypatch.setattr(httpx.Client, "send", count)
+    return lengths
+
+
+def test_many_small_tensors_travel_in_few_requests(both: tuple[Node, Client], sent: list[int]) -> None:
+    node, client = both
+    tensors = make_tensors(MAX_BLOBS + 1, 100) | {"empty": np.zeros(0, np.float32)}
+    roots = hash_tensors(tensors)
+    put_tensors(client, ALICE, tensors, roots, {})
+    assert len(sent) == 4
+    assert node.blobs.used(ADDRESS) == sum(array.nbytes for array in tensors.values())
+
+    sent.clear()
+    wanted = [(bytes(32), 400), *((roots[name], array.nbytes) for name, array in tensors.items())]
+    assert dict(get_small_blobs(client, wanted)) == {roots[name]: array.tobytes() for name, array in tensors.items()}
+    assert len(sent) == 2
+
+
+def test_tensors_that_the_node_has_within_a_blob_are_not_sent(both: tuple[Node, Client], sent: list[int]) -> None:
+    _, client = both
+    source = client.put_blob(b"header" + b"".join(CONTENTS.values()), ALICE)
+    places = {name: (source, 6 + 4000 * number) for number, name in enumerate(TENSORS)}
+    for known_places in (places, {}):  # the second time it has them as blobs
+        sent.clear()
+        put_tensors(client, ALICE, TENSORS, ROOTS, known_places)
+        assert len(sent) == 1
+        assert sent[0] < 4000
+    assert {root: client.get_blob(root) for root in CONTENTS} == CONTENTS
+
+
+@pytest.mark.parametrize("offset", [0, 10**9])
+@pytest.mark.parametrize("small_bytes", [0, 4000])
+def test_tensors_that_are_not_in_their_places_are_uploaded(
+    both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch, offset: int, small_bytes: int
+) -> None:
+    _, client = both
+    monkeypatch.setattr(blob_batches, "SMALL_BYTES", small_bytes)
+    source = client.put_blob(b"other bytes" * 1000, ALICE)
+    put_tensors(client, ALICE, TENSORS, ROOTS, dict.fromkeys(TENSORS, (source, offset)))
+    assert {root: client.get_blob(root) for root in CONTENTS} == CONTENTS
+
+
+def test_a_node_without_batches_gets_single_uploads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "PUT_BATCH", "/unused/put")
+    monkeypatch.setattr(server, "GET_BATCH", "/unused/get")
+    with running_node(tmp_path) as (_, client):
+        put_tensors(client, ALICE, TENSORS, ROOTS, {})
+        assert {root: client.get_blob(root) for root in CONTENTS} == CONTENTS
+        assert not list(get_small_blobs(client, WANTED))
+
+
+def test_a_batch_stores_nothing_under_a_wrong_root_or_beyond_the_quota(both: tuple[Node, Client]) -> None:
+    node, client = both
+    with pytest.raises(BlobFailed, match="hash to"):
+        put_tensors(client, ALICE, {"t": TENSORS["t000"]}, {"t": ROOTS["t001"]}, {})
+    assert node.blobs.used() == 0
+    large = make_tensors(3, QUOTA // 10)
+    with pytest.raises(BlobFailed, match="quota"):
+        put_tensors(client, ALICE, large, hash_tensors(large), {})
+    assert node.blobs.used(ADDRESS) <= QUOTA
+
+
+def test_a_batch_that_is_unsigned_unfunded_or_too_long_is_refused(both: tuple[Node, Client]) -> None:
+    node, client = both
+
+    def offer(seed: bytes) -> Offered:
+        root = tensor_root(b"data")
+        return Offered(root, 4, sign(seed, upload_message(client.genesis_hash(), root, 4)), b"data", None, 0)
+
+    def post(body: bytes, address: str = ADDRESS) -> int:
+        headers = {"Authorization": f"Solvent {address}"}
+        return httpx.post(f"{client.url}/blobs/put", content=body, headers=headers, trust_env=False).status_code
+
+    unfunded = derive_seed("//Unfunded")
+    assert post(encode((offer(ALICE),)), address="nobody") == 401
+    assert post(encode((offer(ALICE), offer(unfunded)))) == 401
+    assert post(encode((offer(unfunded),)), to_ss58(public_key(unfunded))) == 403
+    assert post(encode((offer(ALICE),) * (MAX_BLOBS + 1))) == 400
+    assert post(bytes(MAX_BODY_BYTES + 1)) == 400
+    assert post(b"not a list") == 400
+    assert node.blobs.used() == 0
+    assert post(encode((offer(ALICE),))) == 200
+    assert node.blobs.used() == 4
+
+
+def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch) -> None:
+    node, client = both
+    put_tensors(client, ALICE, TENSORS, ROOTS, {})
+
+    def refuse(content: memoryview) -> None:
+        raise ArtifactError("not the state")
+
+    with pytest.raises(ArtifactError):
+        client.read_blob(ROOTS["t000"], 4000, refuse)
+
+    async def read(start: int, end: int) -> AsyncGenerator[bytes, None]:
+        yield b"x" * (end - start)
+
+    async def find(root: bytes) -> SimpleNamespace:
+        return SimpleNamespace(size=4000, read=read)
+
+    monkeypatch.setattr(node, "find_blob", find)
+    assert not list(get_small_blobs(client, WANTED))
+    with pytest.raises(BadAnswer):  # the node is at fault now, not the state's author
+        client.read_blob(ROOTS["t000"], 4000, refuse)
+
+
+def test_only_copies_that_fail_use_up_their_callers_time() -> None:
+    clock = SimpleNamespace(now=0.0)
+    copies = FailedCopies(lambda: clock.now)
+
+    def copy(fails: bool) -> None:
+        with copies.charging("caller"):
+            clock.now += 2
+            if fails:
+                raise OSError
+
+    copy(fails=False)
+    assert copies.allows("caller")
+    with pytest.raises(OSError):  # noqa: PT011
+        copy(fails=True)
+    assert not copies.allows("caller")
+    assert copies.allows("another")
+    clock.now += 80
+    assert copies.allows("caller")
