@@ -36,6 +36,7 @@ from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.lazy_upload import LazyUploader
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.metrics import TaskProgress
+from solvent.ml.workers.common.own_start import find_own_start, link_start
 from solvent.ml.workers.common.private_tasks import blobs_of, find_readers, naming_of
 from solvent.ml.workers.common.publishing import Heartbeats, Publisher
 from solvent.ml.workers.common.session import CallFailed, Session
@@ -165,9 +166,23 @@ class Solver(HasStrategy):
             task_inputs = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
             # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
             may_be_lean = task_inputs.may_be_lean or self.shelf.takes(task_inputs)
-            self._materials[task_id] = replace(task_inputs, may_be_lean=may_be_lean)
+            task_inputs = replace(task_inputs, may_be_lean=may_be_lean)
+            if not is_taken:
+                self._take_own_start(task_inputs)
+            self._materials[task_id] = task_inputs
             self.auditor.adopt(self._materials[task_id])
         return self._materials[task_id]
+
+    def _take_own_start(self, task_inputs: TaskInputs) -> None:
+        """Begin with this solver's own file of the start state, if it has one. Raises if something is unavailable."""
+        own_start = find_own_start(self.session, task_inputs.task, task_inputs.spec)
+        if own_start is None:
+            return
+        first_checkpoint = task_inputs.store.path(task_inputs.spec.first_step, task_inputs.spec.start)
+        if link_start(own_start, first_checkpoint, task_inputs.left_out):
+            task_inputs.find(task_inputs.left_out)
+        else:
+            task_inputs.start()
 
     def _find_frozen(self, task_id: bytes, wanted: Sequence[Elsewhere]) -> Tensors:
         return self.materials(task_id, self.session.chain.read(tasks.TASKS, task_id)).find(wanted)

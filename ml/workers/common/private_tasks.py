@@ -13,6 +13,9 @@ from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import groups
 
+KEY_FILE = "keys"
+"""The file in a private task's folder that has its keys."""
+
 
 def find_readers(session: Session, task_id: bytes) -> groups.Readers | None:
     """Return a private task's readers; None for a public task."""
@@ -52,7 +55,7 @@ def find_keys(session: Session, task_id: bytes) -> Keys:
     readers = find_readers(session, task_id)
     if readers is None:
         return ()
-    key_file = session.folder / task_id.hex() / "keys"
+    key_file = session.folder / task_id.hex() / KEY_FILE
     try:
         keys = open_keys(readers, session.seed)
     except ArtifactError:

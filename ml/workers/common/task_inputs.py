@@ -36,6 +36,7 @@ from solvent.ml.workers.common.activations import choose_schedule
 from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.hosted_data import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
+from solvent.ml.workers.common.own_start import find_own_start
 from solvent.ml.workers.common.private_tasks import blobs_of
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.start_state import StartState, fetch_cached
@@ -229,7 +230,8 @@ def fetch_task_inputs(
     inputs = fetch_inputs(blobs_of(session, task_id, hosted), spec, session.folder / BLOBS)
     threads = max(1, min(session.threads, count_cores()))
     replays = 0 if distance_program is None else count_replays(program, distance_program)
-    if start and not is_taken and (trains or init_program is not None):
+    needs_start = find_own_start(session, task_id, spec) is None if trains else init_program is not None
+    if start and needs_start and not is_taken:
         start.read()  # do not accept a task whose start state is unavailable
     allocation = session.compute.allocation(task_id)
     allocation.memory = need.memory

@@ -55,7 +55,10 @@ class Trainer:
             state = initial_state(self.materials)
         else:
             step, _, state = last
-            self.journal.event("resumed", step=step, steps=self.materials.spec.steps)
+            spec = self.materials.spec
+            is_inherited = spec.base and step == spec.first_step  # see `solvent.ml.workers.common.own_start`
+            if not is_inherited:
+                self.journal.event("resumed", step=step, steps=spec.steps)
         saver.begin(state)
         if last is None:
             saver.save(step, self._on_saved)

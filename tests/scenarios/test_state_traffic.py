@@ -1,0 +1,168 @@
+"""What states cost a task and its continuation, counted in bytes and files."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+import httpx
+import numpy as np
+import pytest
+
+from solvent.bench.market.shard_faults import REQUEST
+from solvent.client import Client
+from solvent.ml.submitter.engine.submission import prepare, submit_bundle
+from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
+from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.outputs import results
+from solvent.ml.submitter.outputs.results import Base, End, fetch_end, kept_folder, locate_end
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.checkpoints.store import Manifest, StoredState
+from solvent.ml.training.hashing import compute_state_root, hash_tensors
+from solvent.ml.training.proof import fetch_state, upload_manifest
+from solvent.ml.training.tensor_files import encode_tensors
+from solvent.ml.training.tensors import ArtifactError, layout_of
+from solvent.ml.training.transfers import put_tensors
+from solvent.ml.workers.common.own_start import find_own_start
+from solvent.ml.workers.common.private_tasks import KEY_FILE
+from solvent.runtime import commitments
+from solvent.runtime.crypto import derive_seed
+from tests.scenarios.market import SUBMITTER, Market
+from tests.scenarios.test_frozen import FOR_SOME, submit
+from tests.scenarios.test_frozen import SOURCE as FROZEN_SOURCE
+from tests.support.chain import seed
+from tests.support.node import running_node
+
+pytestmark = pytest.mark.extended
+
+ALICE = derive_seed("//Alice")
+TASK = b"t" * 32
+STATE = {f"t{number}": np.full(50_000, number, np.float32) for number in range(5)}
+STATE_BYTES = 1_000_000
+ROOT = compute_state_root(STATE)
+SOURCE = FROZEN_SOURCE.replace("model[0].requires_grad_", "model[2].weight.requires_grad_").replace(
+    "model[2].parameters()", "[model[0].weight, model[2].bias]"
+)
+"""Of its state of 400 kB, 2 kB are frozen."""
+
+
+@pytest.fixture
+def counted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Counter[str]:
+    """The bytes that this process has ``hashed``, and those of blobs that it has ``sent`` and ``received``."""
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    counts = Counter[str]()
+    hash_rows = commitments.hash_rows
+    send = httpx.Client.send
+
+    def count_hashed(tag: bytes, data: Any, row: int) -> bytes:
+        counts["hashed"] += memoryview(data).nbytes
+        return hash_rows(tag, data, row)
+
+    def count_sent(self: httpx.Client, request: httpx.Request, **options: Any) -> httpx.Response:
+        response = send(self, request, **options)
+        if request.url.path.startswith("/blobs/"):
+            counts["sent"] += int(request.headers.get("Content-Length", "0"))
+            counts["received"] += int(response.headers.get("Content-Length", "0"))
+        return response
+
+    monkeypatch.setattr(commitments, "hash_rows", count_hashed)
+    monkeypatch.setattr(httpx.Client, "send", count_sent)
+    return counts
+
+
+def take_states(counted: Counter[str]) -> dict[str, float]:
+    """Return what was counted since the last call, in states."""
+    states = {name: round(count / STATE_BYTES, 1) for name, count in counted.items()}
+    counted.clear()
+    return {name: count for name, count in states.items() if count}
+
+
+def test_a_result_is_hashed_once_and_not_uploaded_again(
+    tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with running_node(tmp_path / "node") as (node, client):
+        file = encode_tensors(STATE)
+        stored = StoredState(6, ROOT, client.put_blob(file, ALICE), len(file))
+        end = End(upload_manifest(client, ALICE, Manifest(TASK, (stored,), "")), ROOT, is_settled=False)
+        monkeypatch.setattr(results, "find_end", lambda *_: end)
+        counted.clear()
+
+        fetch_state(client, stored, layout_of(STATE))
+        assert take_states(counted) == {"received": 1, "hashed": 1}, "by a verifier"
+        state, roots = fetch_end(client, TASK, end, {}, layout_of(STATE))
+        assert take_states(counted) == {"received": 1, "hashed": 1}, "by the submitter"
+        assert all(array.flags.writeable for array in state.values())
+        fetch_end(client, TASK, end, {}, layout_of(STATE))
+        assert take_states(counted) == {"hashed": 1}, "from the disk"
+
+        start = Base(TASK, state, roots).view_end()
+        put_tensors(client, ALICE, start, hash_tensors(start), locate_end(client, TASK))
+        assert take_states(counted) == {"hashed": 1}, "by the node"
+        assert all(node.blobs.size(root) for root in roots.values())
+
+        kept = kept_folder() / TASK.hex() / stored.blob.hex()
+        kept.write_bytes(file[:-1] + b"x")
+        assert fetch_end(client, TASK, end, {}, layout_of(STATE))[1] == roots
+        assert kept.read_bytes() == file
+
+        other = encode_tensors(STATE | {"t0": STATE["t1"]})
+        with pytest.raises(ArtifactError, match="holds state"):
+            fetch_state(client, StoredState(6, ROOT, client.put_blob(other, ALICE), len(other)), layout_of(STATE))
+
+
+@pytest.fixture(scope="module")
+def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
+    folder = tmp_path_factory.mktemp("traffic")
+    (folder / "model.py").write_text(SOURCE)
+    return capture(folder / "model.py", folder / "out")
+
+
+def submit_continuation(market: Market, bundle: Bundle, base: bytes, readers: tuple[str, ...] = ()) -> bytes:
+    client = cast(Client, market.chain)
+    offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=base), readers=readers))
+    allowlist = resolve_allowlist(client, readers)
+    return submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state, allowlist)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_solver_continues_from_its_own_file_and_omits_no_trifles(
+    bundle: Bundle, tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch, is_damaged: bool
+) -> None:
+    market = Market(tmp_path)
+    solver = market.solver("//Solver1")
+    market.verifier("//Verifier1").demander.grace = 60.0
+    solver.shelf.at_once = 0
+    first = submit(market, bundle)
+    market.run_until(first, "settled")
+    own_file = max((solver.session.folder / first.hex()).glob("step-*"))
+    if is_damaged:
+        own_file.write_bytes(own_file.read_bytes()[:-1] + b"x")
+    downloads_before = set((solver.session.folder / "blobs").iterdir())
+
+    second = submit_continuation(market, bundle, first)
+    task_inputs = solver.materials(second, market.run_until(second, "proved"))
+    assert not task_inputs.left_out
+    downloads = set((solver.session.folder / "blobs").iterdir()) - downloads_before
+    assert bool(downloads) == is_damaged
+    assert min(task_inputs.folder.glob("step-*")).samefile(own_file) != is_damaged
+    assert "resumed" not in solver.session.journal.names()
+    assert market.run_until(second, "settled").attempt == market.task(first).attempt
+
+
+def test_a_solver_does_not_reuse_a_private_state(bundle: Bundle, tmp_path: Path, counted: Counter[str]) -> None:
+    market = Market(tmp_path)
+    session = market.solver("//Solver1").session
+    market.verifier("//Verifier1")
+    first = submit(market, bundle, FOR_SOME)
+    market.run_until(first, "settled")
+    second = submit_continuation(market, bundle, first, FOR_SOME)
+    spec = market.task(second).spec
+    assert list((session.folder / first.hex()).glob(f"*{spec.start.hex()}*"))
+    public_task = bytes(32)
+    assert find_own_start(session, second, spec) is None
+    assert find_own_start(session, public_task, spec) is None
+    (session.folder / first.hex() / KEY_FILE).unlink()
+    assert find_own_start(session, public_task, spec) is None
