@@ -39,7 +39,7 @@ Command = Callable[[str], Sequence[str]]
 """Returns the command line of a script's job: ``download``, ``pytorch`` or ``solvent``."""
 
 
-def run(  # noqa: PLR0913 - the options of the command
+def run(
     quick: bool,
     progress: Progress,
     lengths: Sequence[int] = (),
