@@ -384,7 +384,7 @@ def test_a_lean_file_can_be_read_with_as_many_and_as_long_names_as_a_program_may
     tensors = [(name, value, None) for value, name in enumerate(state)]
     places = [lean.Elsewhere(name, *layout[name], root, root, 2**40, 2**40, bytes(32)) for name in state]
     program, start = SimpleNamespace(state=tensors, start_state=tensors), SimpleNamespace(places=places)
-    given: Any = SimpleNamespace(start_state=start, may_be_lean=True, program=program, init_program=None)
+    given: Any = SimpleNamespace(start_state=start, may_be_lean=True, layout=layout, program=program, init_program=None)
     picture = saving.FileImage(layout, state, TaskInputs.left_out.func(given))
     picture.take(state)
     data = bytes(picture.content)
