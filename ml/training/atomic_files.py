@@ -9,8 +9,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 PRIVATE = 0o600
+_HOLE = bytes(32 * 1024)
+"""The shortest run of zeros that is not written. Shorter holes would fragment a file."""
 
 
 def write_atomically(path: Path, data: bytes, mode: int = 0o666, is_synced: bool = True) -> None:
@@ -29,7 +32,8 @@ def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0
     try:
         with open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
             for piece in pieces:
-                file.write(piece)
+                _write_sparsely(file, memoryview(piece).cast("B"))
+            file.truncate()  # the file may end in a hole
             file.flush()
             if is_synced:
                 os.fsync(file.fileno())
@@ -37,6 +41,18 @@ def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
+
+
+def _write_sparsely(file: BinaryIO, piece: memoryview) -> None:
+    """Append bytes, but leave holes for blocks of zeros, such as an optimizer's moments of tokens that never occur."""
+    done = 0
+    first_block = -file.tell() % len(_HOLE)
+    for block in range(first_block, len(piece) - len(_HOLE) + 1, len(_HOLE)):
+        if _HOLE.startswith(piece[block : block + len(_HOLE)]):  # unlike ==, this is a memcmp
+            file.write(piece[done:block])
+            file.seek(len(_HOLE), os.SEEK_CUR)
+            done = block + len(_HOLE)
+    file.write(piece[done:])
 
 
 def write_secret(path: Path, data: bytes) -> None:
