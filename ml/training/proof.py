@@ -153,7 +153,13 @@ def _fetch_last(
     if manifest.task != task or last is None or last.root != final:
         raise ArtifactError(f"the manifest does not end in {final.hex()}, the final state of task {task.hex()}")
     most = last.size if layout is None else file_limit(layout)
-    return read_blob(blobs, last.blob, most, partial(read_hashed, root=final, find=find, layout=layout))
+
+    def read_writable(content: bytes | memoryview) -> tuple[Tensors, dict[str, bytes]]:
+        # Users get these arrays, and may change them.
+        buffer = content if isinstance(content, memoryview) else memoryview(bytearray(content))
+        return read_hashed(buffer, final, find, layout)
+
+    return read_blob(blobs, last.blob, most, read_writable)
 
 
 # The names in releases up to 0.4.0.

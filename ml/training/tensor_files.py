@@ -148,12 +148,12 @@ def parse_tensors(data: bytes) -> Tensors:
 
 
 def read_file(path: Path) -> memoryview:
-    """Read a file into a writable buffer, from which `view_tensors` need not copy."""
+    """Read a file into a writable buffer, so that `view_tensors` gives writable arrays."""
     return np.fromfile(path, np.uint8).data
 
 
 def view_tensors(data: bytes | memoryview) -> Tensors:
-    """Return what `parse_tensors` does for a state file. Where ``data`` is writable, the arrays share its memory."""
+    """Return what `parse_tensors` does for a state file, as views of ``data`` wherever they are aligned."""
     content = memoryview(data)
     tensors = {}
     for name, (dtype, shape, offset) in sorted(locate_tensors(content, len(content)).items()):
@@ -161,7 +161,7 @@ def view_tensors(data: bytes | memoryview) -> Tensors:
             array = np.frombuffer(content, DTYPES[dtype], element_count(shape), offset).reshape(shape)
         except ValueError as error:  # more dimensions, or larger ones, than NumPy has
             raise ArtifactError(f"tensor {name} has an invalid shape: {error}") from None
-        tensors[name] = np.require(array, requirements=("A", "W"))
+        tensors[name] = np.require(array, requirements="A")
     return tensors
 
 

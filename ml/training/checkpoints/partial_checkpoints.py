@@ -94,7 +94,7 @@ def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
 def read_hashed(
     data: bytes | memoryview, root: bytes, find: Find, layout: Layout | None
 ) -> tuple[Tensors, dict[str, bytes]]:
-    """Read all tensors of a full or partial file, sorted by name, with their roots.
+    """Read all tensors of a full or partial file, sorted by name, with their roots. Its own are views of ``data``.
 
     ``find`` is called only after the file is checked against ``root`` and, if given, ``layout``. Raises
     `ArtifactError`, and what ``find`` raises.

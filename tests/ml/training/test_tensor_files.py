@@ -121,14 +121,14 @@ def test_the_last_undamaged_checkpoint_is_found_after_a_crash(tmp_path: Path) ->
     assert store.roots() == {0: first}
 
 
-def test_tensors_are_views_of_a_writable_file_and_copies_of_any_other() -> None:
+def test_tensors_are_views_of_their_file() -> None:
     file = encode_tensors(STATE | {"none": np.zeros((0, 3), np.int32)})
     buffer = memoryview(bytearray(file))
     for data in (file, buffer):
         tensors = tensor_files.view_tensors(data)
         assert encode_tensors(tensors) == file
-        assert tensors["weight"].flags.writeable
-        assert np.shares_memory(tensors["weight"], np.frombuffer(data, np.uint8)) == (data is buffer)
+        assert tensors["weight"].flags.writeable == (data is buffer)
+        assert np.shares_memory(tensors["weight"], np.frombuffer(data, np.uint8))
 
 
 @pytest.mark.parametrize(
