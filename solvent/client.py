@@ -642,26 +642,6 @@ class Client:
         """
         save_blob(self._transport, root, path, max_bytes)
 
-    def read_blob(self, root: bytes, max_bytes: int, read: Callable[[memoryview], _T]) -> _T:
-        """Download a blob **without verifying it**, for a ``read`` that verifies its content. Not public."""
-        return read_blob(self._transport, root, max_bytes, read)
-
-    def offer_blobs(self, blobs: Sequence[Outgoing], seed: bytes) -> set[bytes]:
-        """Store what batches can of these blobs, and return their roots. The others need `put_blob`. Not public."""
-        genesis_hash = self.genesis_hash()
-        node = self._transport.failover.current
-        stored = put_batches(node, genesis_hash, blobs, seed)
-        if len(self._transport.failover.nodes) > 1:
-            with suppress(OSError):
-                for blob in blobs:
-                    if blob.root in stored:
-                        self._uploads.add(blob.root, blob.read(), seed)
-        return stored if node is self._transport.failover.current else set()
-
-    def get_small_blobs(self, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the root and verified bytes of the ``wanted`` (root, size) that come in batches. Not public."""
-        return get_batches(self._transport.failover.current, wanted)
-
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
         """Return those of ``roots`` that were requested from the node and that it does not have.
 
@@ -684,6 +664,33 @@ class Client:
                 )
             self._known_facts = _ChainFacts(bytes_of_hex(hash_), version["specVersion"])
         return self._known_facts
+
+
+# --- Shortcuts for the transfer of states. They are no methods, since every method of `Client` is public.
+
+
+def download_unverified(client: Client, root: bytes, max_bytes: int, read: Callable[[memoryview], _T]) -> _T:
+    """Download a blob without hashing it, and return what ``read`` makes of it. That must verify the content."""
+    return read_blob(client._transport, root, max_bytes, read)
+
+
+def download_batches(client: Client, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the root and the verified bytes of those ``wanted`` (root, size) that come in batches."""
+    return get_batches(client._transport.failover.current, wanted)
+
+
+def upload_batches(client: Client, blobs: Sequence[Outgoing], seed: bytes) -> set[bytes]:
+    """Store what batches can of these blobs, and return their roots. The others need `Client.put_blob`."""
+    genesis_hash = client.genesis_hash()
+    failover = client._transport.failover
+    node = failover.current
+    stored = put_batches(node, genesis_hash, blobs, seed)
+    if len(failover.nodes) > 1:
+        with suppress(OSError):  # as in `Client.put_blob`
+            for blob in blobs:
+                if blob.root in stored:
+                    client._uploads.add(blob.root, blob.read(), seed)
+    return stored if node is failover.current else set()
 
 
 def _decode_entry(descriptor: Value[Any] | Map[Any, Any], data: bytes | None) -> Any:

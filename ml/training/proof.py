@@ -12,7 +12,6 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Protocol
 
 from solvent.connection.blobs import root_of_file
 from solvent.errors import BlobFailed
@@ -27,17 +26,10 @@ from solvent.ml.training.checkpoints.store import (
 )
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.training.transfers import Blobs as Blobs
 from solvent.ml.training.transfers import read_blob
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
-
-
-class Blobs(Protocol):
-    """The part of ``solvent.Client`` that moves artifacts."""
-
-    def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = ...) -> bytes: ...
-    def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
-
 
 PARTIAL_PREFIX = "lean:"
 """In a manifest's ``url``, the prefix of the root of a second manifest, which lists partial checkpoints."""

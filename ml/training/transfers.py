@@ -8,30 +8,38 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
+from typing import Protocol, TypeVar, runtime_checkable
 
 import numpy as np
 
-from solvent.client import Client
+from solvent.client import Client, download_batches, download_unverified, upload_batches
 from solvent.connection.blob_batches import Outgoing
 from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.large_arrays import page_out
-
-if TYPE_CHECKING:
-    from solvent.ml.training.proof import Blobs
 
 T = TypeVar("T")
 Place = tuple[bytes, int]
 """The root of a blob, and an offset in it."""
 
 
+class Blobs(Protocol):
+    """The part of ``solvent.Client`` that moves artifacts."""
+
+    def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = ...) -> bytes: ...
+    def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
+
+
 @runtime_checkable
 class _ReadsBlobs(Protocol):
+    """A store that has its own `read_blob`, such as a cache in front of a client."""
+
     def read_blob(self, root: bytes, max_bytes: int, read: Callable[[bytes | memoryview], T]) -> T: ...
 
 
 def read_blob(blobs: Blobs, root: bytes, max_bytes: int, read: Callable[[bytes | memoryview], T]) -> T:
     """Download a state file, and return what ``read`` makes of it. That must verify it against the state's root."""
+    if isinstance(blobs, Client):
+        return download_unverified(blobs, root, max_bytes, read)
     if isinstance(blobs, _ReadsBlobs):
         return blobs.read_blob(root, max_bytes, read)
     return read(blobs.get_blob(root, max_bytes=max_bytes))
@@ -49,7 +57,7 @@ def put_tensors(
     for name, array in sorted(tensors.items()):
         source, offset = places.get(name, (None, 0))
         outgoing[roots[name]] = Outgoing(roots[name], array.nbytes, partial(_read_tensor, array), source, offset)
-    stored = blobs.offer_blobs(list(outgoing.values()), seed) if isinstance(blobs, Client) else set()
+    stored = upload_batches(blobs, list(outgoing.values()), seed) if isinstance(blobs, Client) else set()
     for root, blob in outgoing.items():
         if root not in stored:
             blobs.put_blob(blob.read(), seed, root)
@@ -64,7 +72,7 @@ def _read_tensor(array: np.ndarray) -> bytes:
 def put_files(blobs: Blobs, seed: bytes, paths: Mapping[bytes, Path]) -> None:
     """Make sure that the node stores these files, by their blob roots."""
     outgoing = [Outgoing(root, path.stat().st_size, path.read_bytes) for root, path in paths.items()]
-    stored = blobs.offer_blobs(outgoing, seed) if isinstance(blobs, Client) else set()
+    stored = upload_batches(blobs, outgoing, seed) if isinstance(blobs, Client) else set()
     for root, path in paths.items():
         if root not in stored:
             blobs.put_blob(path, seed, root)
@@ -73,4 +81,4 @@ def put_files(blobs: Blobs, seed: bytes, paths: Mapping[bytes, Path]) -> None:
 def get_small_blobs(blobs: Blobs, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
     """Yield the root and the verified bytes of those ``wanted`` (root, size) that come in batches; maybe of none."""
     if isinstance(blobs, Client):
-        yield from blobs.get_small_blobs(wanted)
+        yield from download_batches(blobs, wanted)

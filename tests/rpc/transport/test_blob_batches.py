@@ -15,7 +15,7 @@ from solvent.client import BadAnswer, BlobFailed, Client
 from solvent.connection import blob_batches
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.training.transfers import get_small_blobs, put_tensors
+from solvent.ml.training.transfers import get_small_blobs, put_tensors, read_blob
 from solvent.node.service import Node
 from solvent.rpc.transport import server
 from solvent.rpc.transport.blob_batches import MAX_BLOBS, MAX_BODY_BYTES, Offered
@@ -153,7 +153,7 @@ def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkey
         raise ArtifactError("not the state")
 
     with pytest.raises(ArtifactError):
-        client.read_blob(ROOTS["t000"], 4000, refuse)
+        read_blob(client, ROOTS["t000"], 4000, refuse)
 
     async def read(start: int, end: int) -> AsyncGenerator[bytes, None]:
         yield b"x" * (end - start)
@@ -164,7 +164,7 @@ def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkey
     monkeypatch.setattr(node, "find_blob", find)
     assert not list(get_small_blobs(client, WANTED))
     with pytest.raises(BadAnswer):  # the node is at fault now, not the state's author
-        client.read_blob(ROOTS["t000"], 4000, refuse)
+        read_blob(client, ROOTS["t000"], 4000, refuse)
 
 
 def test_only_copies_that_fail_use_up_their_callers_time() -> None:
