@@ -6,11 +6,14 @@ import sys
 from pathlib import Path
 from random import Random
 
+import numpy as np
 import pytest
 
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
+from solvent.ml.training.hashing import hash_tensors
+from solvent.ml.training.transfers import get_small_blobs, put_tensors
 from solvent.runtime.block import slot_of
 from solvent.runtime.crypto import derive_seed
 from tests.support.sealed import COMMITS, unpack_release
@@ -43,6 +46,11 @@ def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path
         for seed, (holder, fetcher) in enumerate([(old, new), (new, old)]):
             data = Random(seed).randbytes(12_000_000)
             assert fetcher.get_blob(holder.put_blob(data, derive_seed("//Charlie"))) == data
+        tensors = {f"t{number}": np.full(100, number, np.int32) for number in range(3)}
+        roots = hash_tensors(tensors)
+        put_tensors(old, derive_seed("//Charlie"), tensors, roots, {})  # a release has no batches
+        assert not list(get_small_blobs(old, [(root, 400) for root in roots.values()]))
+        assert all(old.get_blob(roots[tensor]) == array.tobytes() for tensor, array in tensors.items())
         authors: dict[Client, set[bytes]] = {old: set(), new: set()}
 
         def have_both_authors() -> bool:
