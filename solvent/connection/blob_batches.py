@@ -56,7 +56,8 @@ def put_batches(node: Endpoint, genesis_hash: bytes, blobs: Sequence[Outgoing], 
         headers = {"Authorization": f"Solvent {to_ss58(public_key(seed))}"}
         answer = node.http.post("/blobs/put", content=encode(tuple(offers)), headers=headers, timeout=longer)
         answer.raise_for_status()
-        for blob, is_stored in zip(batch, decode(answer.content, tuple[bool, ...]), strict=False):
+        results: tuple[bool, ...] = decode(answer.content, tuple[bool, ...])
+        for blob, is_stored in zip(batch, results, strict=False):
             if is_stored:
                 stored.add(blob.root)
                 ON_TRANSFER.get()(blob.size)
