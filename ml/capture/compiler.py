@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import traceback
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -30,6 +31,7 @@ from solvent.ml.capture.passes.int8 import check_int8, describe_saving, with_int
 from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
+from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.capture.reloading import check_reloading
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
@@ -42,7 +44,7 @@ from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
 from solvent.ml.capture.trace.step_arguments import find_parts
 from solvent.ml.capture.trace.wrappers import disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
-from solvent.ml.capture.validate.comparison import Compared, compare_training, comparing_once
+from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training, comparing_once
 from solvent.ml.capture.validate.model_checks import describe_dropped, find_suspicious_settings, validate_built
 from solvent.ml.capture.validate.reference_loop import compare_recording
 from solvent.ml.capture.validate.reference_step import ReferenceStep
@@ -55,11 +57,14 @@ from solvent.ml.training.bundle import (
     Bundle,
     BundleRecord,
     ModelTensor,
+    ProgramForms,
+    list_held_out_rows,
     narrow_record,
     save_bundle,
     save_comparison,
     save_data_note,
     save_format,
+    save_forms,
     save_hyperparameters,
     save_local_tensors,
     save_repository,
@@ -68,6 +73,7 @@ from solvent.ml.training.datasets.data import Dataset, data_root_of
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED, WEIGHT
 from solvent.ml.training.weights.start_weights import find_untouched
+from solvent.runtime import codec
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program
@@ -123,13 +129,20 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             require_fresh(init, capture.home)
             halves = choose_halves(captured, training.tensors, seen.halves)
             final = with_int8(captured) if config.int8 else captured
+            unpadded = capture.unpad(captured, train, test)
         record = build_record(final, train, test, capture.batch_size, len(captured.scalars), evaluation_batch)
-        record, scalars = narrow_record(record, formats_of(halves)), captured.scalars.astype("<f4").tobytes()
+        forms = ProgramForms(record.train, encode(unpadded.train)) if unpadded else None
+        cheapest = narrow_record(codec.replace(record, train=forms.unpadded) if forms else record, formats_of(halves))
+        scalars = captured.scalars.astype("<f4").tobytes()
         start = build_start(captured, training.tensors, halves) if has_weights else {}
         compared = Compared(0, "" if has_weights else ON_META)
         if config.compare and has_weights:
-            compare = partial(capture.compare, captured, training, train, halves)
-            compared = comparing_once(record, scalars, start, config.source_file, compare)
+            compare = partial(capture.compare, captured, unpadded, training, train, halves)
+            compared = comparing_once(cheapest, scalars, start, config.source_file, compare)
+        record = narrow_record(record, formats_of(halves)) if unpadded and not compared.is_unpadded else cheapest
+        if unpadded and compared.is_unpadded:
+            gas_share = check_program(unpadded.train).gas / step.gas
+            padding, batches = describe_batches(config.arrangement, config.train, gas_share)
         notes = [
             batches,
             *find_suspicious_settings(training, train, config.arrangement.recording if config.arrangement else None),
@@ -148,6 +161,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         notes.append(warning)
         record = save_format(folder, record, model_format)
         save_hyperparameters(folder, describe_hyperparameters(config, training) if shards == 1 else {})
+        save_forms(folder, forms)
         save_bundle(folder, record, train.fields, test.fields, scalars, start)
         if capture.local:
             save_local_tensors(folder, capture.home)
@@ -293,9 +307,35 @@ class _Capture:
             evaluation = evaluation_program(loop, train.layout, self.evaluation_batch)
         return training, replace(split, evaluation=evaluation), train, test
 
-    def compare(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
-        """Compare the float32 program with PyTorch, and the int8 program, if there is one, with it."""
-        steps, note = self._compare_float32(captured, training, train, halves)
+    def unpad(self, captured: CapturedTask, train: Dataset, test: Dataset) -> CapturedTask | None:
+        """Return the task that skips padding, if there is one. Only a recording's batches are all known beforehand."""
+        arranged = self.config.arrangement
+        # int8 quantizes blocks of tokens together, so it would round the remaining ones differently.
+        if arranged is None or self.config.int8 or isinstance(self.config.trainer, CustomStep):
+            return None
+
+        def read_batches() -> Iterator[Tensors]:
+            for rows in arranged.order.reshape(-1, self.batch_size):
+                yield {name: array[rows] for name, array in train.fields.items()}
+            for rows in list_held_out_rows(len(test), self.batch_size):
+                yield {name: array[rows] for name, array in test.fields.items()}
+
+        program = unpad_program(captured.train, read_batches)
+        return None if program is None else replace(captured, train=program)
+
+    def compare(
+        self, captured: CapturedTask, unpadded: CapturedTask | None, training: Trainable, train: Dataset, halves: Halves
+    ) -> Compared:
+        """Compare the float32 program with PyTorch, and the int8 program, if there is one, with it.
+
+        The ``unpadded`` program comes first. Only the user's own loop can confirm it: other batches may not fit.
+        """
+        if unpadded is not None:
+            with suppress(DifferentTraining):  # the padded program's comparison reports it, if it differs too
+                own = compare_recording(self.config, unpadded, training, train, halves)
+                if own.steps:
+                    return own._replace(is_unpadded=True)
+        steps, note, _ = self._compare_float32(captured, training, train, halves)
         error = check_int8(captured, training, train, halves) if self.config.int8 else ""
         return Compared(steps, f"{note} {error}".strip())
 

@@ -66,7 +66,7 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
     halves = find_halves({**layout_of(_map_model(verified)), **omitted})
     if source.is_dir():
-        return open_task(source, scratch).with_halves(halves)
+        return open_task(source, scratch).with_halves(halves).with_program(last.spec.program)
     if last.origins:
         return _take_drawn_scalars(verified, open_task(source, scratch).with_halves(halves), source, scratch)
     bundle = _compile_closest(source, scratch, last.spec, halves)
@@ -121,7 +121,7 @@ def _compile_closest(file: Path, scratch: Path, spec: TaskSpec, halves: Formats,
     for compiled in _compile_variants(
         partial(capture, file, as_script=as_script, for_verification=True), scratch, spec
     ):
-        bundle = compiled.with_halves(halves)
+        bundle = compiled.with_halves(halves).with_program(spec.program)
         if _is_same_training(bundle, spec) and bundle.record.data_root == spec.data.root:
             return bundle
         bundles.append(bundle)

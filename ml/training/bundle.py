@@ -63,6 +63,7 @@ LOCAL_PARTS = {
 COMPARISON_FILE, NOTE_FILE, START_FILE = "comparison.json", "data.txt", "start.safetensors"
 REPOSITORY_FILE = "repository.txt"
 HYPERPARAMETERS_FILE = "hyperparameters.json"
+FORMS_FILE = "forms.bin"
 COMPANIONS = "companions"
 """The folder of the files that are saved beside the model, such as a tokenizer's."""
 
@@ -89,6 +90,13 @@ class BundleRecord(Record):
     steps: U63
     scalar_names: tuple[str, ...]
     model_tensors: tuple[ModelTensor, ...]
+
+
+class ProgramForms(Record):
+    """An encoder's float32 training program with and without padding (`solvent.ml.capture.passes.unpadding`)."""
+
+    padded: bytes
+    unpadded: bytes
 
 
 class Terms(Record):
@@ -222,6 +230,31 @@ class Bundle:
     def matching(self, state: Mapping[str, np.ndarray]) -> Bundle:
         """Return the bundle that keeps the same weights in half precision as a state does."""
         return self.with_halves(find_halves(layout_of(state)))
+
+    @property
+    def padded(self) -> Bundle:
+        """Return the bundle whose training program computes padding, as every release up to 0.4.0 compiled it."""
+        return self._list_forms()[0]
+
+    def with_program(self, root: bytes) -> Bundle:
+        """Return the form of the bundle, padded or not, whose training program has this root; else this bundle."""
+        for form in self._list_forms():
+            if any(check_bytes(bundle.record.train).root == root for bundle in (form, form.with_halves({}))):
+                return form
+        return self
+
+    def _list_forms(self) -> list[Bundle]:
+        path = self.folder / FORMS_FILE
+        if not path.is_file():
+            return [self]
+        stored = decode(path.read_bytes(), ProgramForms)
+        programs = [stored.padded, stored.unpadded]
+        if self.halves:
+            programs = [encode(narrow_program(check_bytes(program), self.halves)) for program in programs]
+        if self.record.train not in programs:  # the file belongs to another record
+            return [self]
+        records = [replace(self.record, train=program) for program in programs]
+        return [self if record == self.record else dataclasses.replace(self, record=record) for record in records]
 
     @property
     def compared_steps(self) -> int:
@@ -387,8 +420,8 @@ class Bundle:
         executor, job = Executor(train, threads), standalone_job(train, record.scalar_names)
         scalars = np.frombuffer(self.scalars, "<f4", len(record.scalar_names))  # of the update, which is thrown away
         losses = []
-        for first in range(0, max(1, count - size + 1), size)[:batches]:
-            batch = {name: array[np.arange(first, first + size) % count] for name, array in test.items()}
+        for rows in list_held_out_rows(count, size)[:batches]:
+            batch = {name: array[rows] for name, array in test.items()}
             losses.append(executor.run_step(state, job, 0, batch, scalars).metrics["loss"])
         return float(np.mean([loss for loss in losses if not np.isnan(loss)] or losses, dtype=np.float64))
 
@@ -401,6 +434,12 @@ class Bundle:
         record = self.record
         layout = {field.name: (field.dtype, (record.test_samples, *field.shape)) for field in record.fields}
         return map_tensors(self.folder / TEST_FILE, layout)
+
+
+def list_held_out_rows(count: int, size: int) -> list[np.ndarray]:
+    """Return the batches in which the training program reads ``count`` test samples. An unpadded one needs these."""
+    starts = range(0, max(1, count - size + 1), size) if count else ()
+    return [np.arange(first, first + size) % count for first in starts]
 
 
 def narrow_record(record: BundleRecord, formats: Formats) -> BundleRecord:
@@ -452,6 +491,13 @@ def save_format(folder: Path, record: BundleRecord, model_format: ModelFormat | 
         return record
     write_atomically(folder / FORMAT_FILE, model_format.encode().encode())
     return replace(record, init=with_format(record.init, model_format))
+
+
+def save_forms(folder: Path, forms: ProgramForms | None) -> None:
+    """Save what `Bundle.with_program` chooses from."""
+    (folder / FORMS_FILE).unlink(missing_ok=True)
+    if forms is not None:
+        write_atomically(folder / FORMS_FILE, encode(forms))
 
 
 def save_repository(folder: Path, repository: str | None) -> None:

@@ -43,6 +43,7 @@ OUTLIERS = (
     "Every row is as long as the longest sequence, which costs about {ratio:.1f} times as much as your batches: a "
     "max_length of {advised:,} would cut at most {share:.0%} of them."
 )
+UNPADDED = "Only attention computes the padding, which saves {:.0%} of the gas."
 PADDED = (
     "{names} padded to the longest of all batches, which {effect}: make the model ignore padding, as with an attention "
     "mask, or pad all batches to one length."
@@ -255,8 +256,11 @@ def _choose_fillings(
     return {kind: choose_filling(fields, full, probe, may_weigh) for kind, fields in short.items()}
 
 
-def describe_batches(arranged: Arrangement | None, data: Dataset) -> tuple[float, str]:
-    """Return the share of padding in a training's samples, and the note about them that goes with its price."""
+def describe_batches(arranged: Arrangement | None, data: Dataset, gas_share: float | None = None) -> tuple[float, str]:
+    """Return the share of padding in a training's samples, and the note about them that goes with its price.
+
+    :param gas_share: if the program skips padding, its gas relative to the one that does not.
+    """
     if arranged is None:
         used, stored = measure_tokens(data.fields, {})
         share = 1 - used / stored
@@ -272,7 +276,11 @@ def describe_batches(arranged: Arrangement | None, data: Dataset) -> tuple[float
     note += f": {upload} to upload, {arranged.padding:.0%} padding."
     if steps > updates:
         note += f" Its {updates:,} updates take {steps:,} steps of the program."
-    return arranged.padding, " ".join([note, *arranged.notes])
+    notes = list(arranged.notes)
+    if gas_share is not None:  # long outliers then cost little
+        about_outliers = OUTLIERS.partition("{")[0]
+        notes = [UNPADDED.format(1 - gas_share), *(line for line in notes if not line.startswith(about_outliers))]
+    return arranged.padding, " ".join([note, *notes])
 
 
 def measure_tokens(fields: Fields, shapes: Mapping[str, Shape]) -> tuple[int, int]:

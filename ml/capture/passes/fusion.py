@@ -162,7 +162,7 @@ def fuse(draft: Draft) -> None:
     producers = {value: index for index in range(len(nodes)) for value in draft.outputs(index)}
     lines: dict[int, FusedKernel] = {}
     for index, node in enumerate(nodes):
-        line = None if node is None else _line_of(node, draft.types)
+        line = None if node is None else line_of(node, draft.types)
         if node is None or line is None:
             continue
         result, drawn, filled = draft.types[draft.firsts[index]], 0, 0
@@ -188,7 +188,7 @@ def fuse(draft: Draft) -> None:
     draft.keep_only(draft.wanted)
 
 
-def _line_of(node: Node, types: Sequence[TensorType]) -> FusedKernel | None:
+def line_of(node: Node, types: Sequence[TensorType]) -> FusedKernel | None:
     """A node as a line, or None where it is not element-wise or has several outputs."""
     kinds = [types[value].dtype for value in node.inputs]
     if node.op == "map":

@@ -475,6 +475,8 @@ class Compared(NamedTuple):
 
     steps: int
     note: str = ""
+    is_unpadded: bool = False
+    """Whether it is the program without padding that matches."""
 
 
 def comparing_once(
@@ -492,12 +494,13 @@ def comparing_once(
         digest.update(hashlib.blake2b(part).digest())
     latest = data_path("compared") / hashlib.blake2b(os.fsencode(Path(file).resolve()), digest_size=16).hexdigest()
     with suppress(OSError, ValueError):
-        known, steps, note = latest.read_text("utf-8").split(" ", 2)
+        known, steps, is_unpadded, note = latest.read_text("utf-8").split(" ", 3)
         if known == digest.hexdigest():
-            return Compared(int(steps), note)
+            return Compared(int(steps), note, bool(int(is_unpadded)))
     compared = compare()
     with suppress(OSError):
-        write_atomically(latest, f"{digest.hexdigest()} {compared.steps} {compared.note}".encode())
+        entry = f"{digest.hexdigest()} {compared.steps} {compared.is_unpadded:d} {compared.note}"
+        write_atomically(latest, entry.encode())
     return compared
 
 

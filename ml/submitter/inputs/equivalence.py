@@ -57,6 +57,9 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
     their first losses do.
     """
     new = new.with_halves(old.halves)
+    if new.record.train != old.record.train:  # leaving out padding changes the order of sums
+        old = old.padded
+        new = new.padded
     try:
         return _compare_by_running(old, new, spec)
     except (OSError, ArtifactError):  # a file of the old one was deleted

@@ -75,6 +75,7 @@ def choose_steps(schedule_steps: int, start: Start) -> tuple[int, int]:
 
 def has_same_steps(bundle: Bundle, base: TaskSpec) -> bool:
     """Return whether a bundle defines every step as the task ``base`` did: its program, samples and scalars."""
+    bundle = bundle.with_program(base.program)
     record = bundle.record
     if check_bytes(record.train).root != base.program:  # that task may have had its weights in float32
         record = bundle.with_halves({}).record

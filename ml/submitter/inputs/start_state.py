@@ -83,7 +83,10 @@ def choose_start(client: Client, bundle: Bundle, start: Start) -> Bundle:
     base_id = start.base
     if base_id is None:
         return bundle
-    require_same_map(bundle, base_id, take_snapshot(client, base_id).task.spec)
+    base = take_snapshot(client, base_id).task.spec
+    require_same_map(bundle, base_id, base)
+    if start.continues is not None:  # the parts of a schedule have one program
+        bundle = bundle.with_program(base.program)
     layout = _read_final_layout(client, base_id, bundle)
     fitted = fit_to_state(bundle, start, layout, f"the state of task 0x{base_id.hex()}")
     if start.continues is not None:

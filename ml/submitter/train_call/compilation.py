@@ -50,8 +50,7 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
 
     # The optimizer has a state that no task can provide: upload it with the weights.
     if call.carried:
-        _compare_with_pytorch(call, uploading)
-        bundle = _compile_with_state(call, uploading, call.carried)
+        bundle = _compare_with_pytorch(call, uploading, _compile_with_state(call, uploading, call.carried))
         return CompiledTraining(bundle, requested_start, optimizer_digest)
 
     # A task has the weights: take them from there.
@@ -74,10 +73,10 @@ def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start
         fitted = choose_start(client, bundle, start)
         previous_program = client.read(tasks.TASKS, base_id).spec.program
         if check_bytes(fitted.record.train).root != previous_program:  # the same program is not compared again
-            _compare_with_pytorch(call, objects)
+            return _compare_with_pytorch(call, objects, bundle)
     except IncompatibleStart:
         return None
-    return bundle
+    return bundle.with_program(previous_program)
 
 
 def _compile_with_state(call: TrainingCall, objects: UserObjects, carried: Mapping[str, ParameterState]) -> Bundle:
@@ -85,8 +84,13 @@ def _compile_with_state(call: TrainingCall, objects: UserObjects, carried: Mappi
         return objects.compile_quietly(call.folder)
 
 
-def _compare_with_pytorch(call: TrainingCall, objects: UserObjects) -> None:
-    """Compare the program with PyTorch from a fresh optimizer. Carried state changes only the program's inputs."""
-    if objects.config.compare:
-        with without_state(objects.trainer.optimizer):
-            objects.compile(call.folder / "compared")
+def _compare_with_pytorch(call: TrainingCall, objects: UserObjects, bundle: Bundle) -> Bundle:
+    """Compare the program with PyTorch from a fresh optimizer, and return the form of the bundle that was compared.
+
+    Carried state changes only the program's inputs.
+    """
+    if not objects.config.compare:
+        return bundle
+    with without_state(objects.trainer.optimizer):
+        compared = objects.compile(call.folder / "compared")
+    return bundle.with_program(check_bytes(compared.record.train).root)

@@ -225,7 +225,7 @@ def _gather_uncovered(certified: Certified, model_format: ModelFormat, bundle: B
 def _is_bundle_of(certified: Certified, bundle: Bundle, state: Tensors) -> bool:
     """Return whether a bundle has the program, the data and the schedule that the certified task ran."""
     spec = certified.last.spec
-    record = bundle.matching(state).record
+    record = bundle.matching(state).with_program(spec.program).record
     own = (hash_program(record.train), record.data_root, tensor_root(bundle.scalars))
     return own == (spec.program, spec.data.root, spec.scalars_root)
 
