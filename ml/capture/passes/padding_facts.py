@@ -24,13 +24,15 @@ class Unproven(Exception):
 
 
 class Unknown(Enum):
-    """Elements that are not one known number. They are taken to be finite, and far below `HUGE`."""
+    """Elements that are not one known number. Activations are taken to be finite, and far below `HUGE`."""
 
     KEPT = "as in the padded program"
+    UNBOUNDED = "as in the padded program, but perhaps huge, as in a causal mask or that of another text"
     CHANGED = "may differ once padding is not computed"
 
 
 KEPT = Unknown.KEPT
+UNBOUNDED = Unknown.UNBOUNDED
 CHANGED = Unknown.CHANGED
 
 Cell = float | Unknown
@@ -69,6 +71,10 @@ class Facts:
         )
         return cls(needed, {padded: cells[padded] for padded in list_kinds(needed)})
 
+    @classmethod
+    def everywhere(cls, cell: Cell) -> Facts:
+        return cls(frozenset(), {REAL: cell})
+
     def at(self, padded: Padded) -> Cell:
         return self.cells[padded & self.axes]
 
@@ -84,12 +90,13 @@ class Facts:
         """Return what holds for every element. Raises `Unproven` if padding would spread to real positions."""
         if not self.axes:
             return self
-        if combine(self.cells.values()) is CHANGED:
+        cell = combine(self.cells.values())
+        if cell is CHANGED:
             raise Unproven
-        return ALL_KEPT
+        return Facts.everywhere(cell)
 
 
-ALL_KEPT = Facts(frozenset(), {REAL: KEPT})
+ALL_KEPT = Facts.everywhere(KEPT)
 
 
 def list_kinds(axes: frozenset[int]) -> list[Padded]:
@@ -98,15 +105,18 @@ def list_kinds(axes: frozenset[int]) -> list[Padded]:
 
 
 def is_huge(cell: Cell) -> bool:
-    return not isinstance(cell, Unknown) and not abs(cell) < HUGE
+    """Return whether elements may be `HUGE`, or NaN."""
+    return cell is UNBOUNDED if isinstance(cell, Unknown) else not abs(cell) < HUGE
 
 
 def combine(cells: Iterable[Cell]) -> Unknown:
-    """Return the cell of any finite function of these. Raises `Unproven` if one of them is huge."""
+    """Return the cell of any function of these that keeps activations finite. Raises `Unproven`."""
     operands = list(cells)
-    if any(map(is_huge, operands)):
+    if not any(map(is_huge, operands)):
+        return CHANGED if CHANGED in operands else KEPT
+    if CHANGED in operands:
         raise Unproven
-    return CHANGED if CHANGED in operands else KEPT
+    return UNBOUNDED
 
 
 class _Dimension(NamedTuple):

@@ -11,17 +11,24 @@ from typing import NamedTuple
 import numpy as np
 
 from solvent.ml.capture.passes.fusion import Draft
-from solvent.ml.capture.passes.padding_facts import HUGE, KEPT, Cell, Facts, Padded, Tokens, Unproven, list_kinds
+from solvent.ml.capture.passes.padding_facts import KEPT, Cell, Facts, Padded, Tokens, Unproven, combine, list_kinds
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.views import contiguous_strides
 from solvent.ml.training.job import standalone_job
 from solvent.runtime.vm.check import CheckedProgram, check_program
-from solvent.runtime.vm.program import Named, Program
+from solvent.runtime.vm.program import Named, Node, Program
 from solvent.runtime.vm.types import TensorType
 
 Batch = Mapping[str, np.ndarray]
 LARGEST_EXACT = 2**24
 """Integers up to this size are exact in float32."""
+
+
+class Lookup(NamedTuple):
+    """A value that indexes a table, and the number of the table's rows."""
+
+    indices: int
+    rows: int
 
 
 class Measured(NamedTuple):
@@ -34,6 +41,8 @@ class Measured(NamedTuple):
     """Of the values without weights that the rest of the program reads."""
     small: frozenset[int]
     """Those of them whose elements are at most `LARGEST_EXACT`."""
+    real_lookups: frozenset[Lookup]
+    """The lookups that reach only real tokens, if their table is split evenly among the positions."""
 
 
 def list_outputs(checked: CheckedProgram) -> list[range]:
@@ -51,11 +60,21 @@ def find_weightless(checked: CheckedProgram) -> set[int]:
     return values
 
 
+def find_lookup(checked: CheckedProgram, node: Node) -> Lookup | None:
+    """Return the rows that a node reads or adds to, if it does so by an index."""
+    if node.op == "take_rows":
+        return Lookup(node.inputs[1], checked.values[node.inputs[0]].shape[0])
+    if node.op == "scatter_rows":
+        return Lookup(node.inputs[1], node.attributes[0])
+    return None
+
+
 def measure_batches(checked: CheckedProgram, mask: str, batches: Iterable[Batch]) -> Measured:
     """Measure the facts at the positions that the field ``mask`` marks with 0. Raises `Unproven`."""
     ranges: dict[int, dict[Padded, tuple[float, float]]] = {}
     counts = []
     always_real: np.ndarray | bool = True
+    real_lookups = {lookup for node in checked.program.nodes if (lookup := find_lookup(checked, node))}
     for batch, tensors in _run_weightless(checked, batches):
         is_real = batch[mask].reshape(-1, batch[mask].shape[-1]) != 0
         if is_real.all():  # no position can be left out
@@ -64,6 +83,11 @@ def measure_batches(checked: CheckedProgram, mask: str, batches: Iterable[Batch]
             raise Unproven
         counts.append(int(is_real.sum()))
         always_real &= is_real.all(axis=0)
+        real_lookups = {
+            lookup
+            for lookup in real_lookups
+            if lookup.indices in tensors and _reaches_only_real(tensors[lookup.indices], lookup.rows, is_real)
+        }
         for value, tensor in tensors.items():
             known = ranges.setdefault(value, {})
             for padded, elements in _split_by_kind(tensor, checked.values[value], is_real):
@@ -77,7 +101,14 @@ def measure_batches(checked: CheckedProgram, mask: str, batches: Iterable[Batch]
     tokens = Tokens(samples, length, frozenset(np.flatnonzero(always_real).tolist()))
     facts = {value: _summarize(known) for value, known in ranges.items()}
     small = frozenset(value for value, known in ranges.items() if np.abs([*known.values()]).max() <= LARGEST_EXACT)
-    return Measured(tokens, max(counts), facts, small)
+    return Measured(tokens, max(counts), facts, small, frozenset(real_lookups))
+
+
+def _reaches_only_real(indices: np.ndarray, rows: int, is_real: np.ndarray) -> bool:
+    rows_per_token, remainder = divmod(rows, is_real.size)
+    if remainder or indices.min() < 0 or indices.max() >= rows:
+        return False
+    return bool(is_real.reshape(-1)[indices // rows_per_token].all())
 
 
 def _run_weightless(checked: CheckedProgram, batches: Iterable[Batch]) -> Iterator[tuple[Batch, dict[int, np.ndarray]]]:
@@ -133,8 +164,6 @@ def _summarize(ranges: Mapping[Padded, tuple[float, float]]) -> Facts:
         least, most = ranges[padded]
         if least == most:
             return least
-        if max(-least, most) >= HUGE:  # a mask that also hides real tokens, as a causal one does
-            raise Unproven
-        return KEPT
+        return combine([least, most])
 
     return Facts.build(frozenset().union(*ranges), cell_at)

@@ -22,6 +22,7 @@ from solvent.ml.capture.passes.padding_facts import (
     CHANGED,
     KEPT,
     REAL,
+    UNBOUNDED,
     Cell,
     Facts,
     Padded,
@@ -32,7 +33,7 @@ from solvent.ml.capture.passes.padding_facts import (
     follow_view,
     is_huge,
 )
-from solvent.ml.capture.passes.padding_masks import Measured, find_weightless, list_outputs
+from solvent.ml.capture.passes.padding_masks import Measured, find_lookup, find_weightless, list_outputs
 from solvent.ml.exact.views import View
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.opcodes import Opcode
@@ -45,7 +46,6 @@ COMPARISONS = (Opcode.EQUAL_F32, Opcode.LESS_F32, Opcode.LESS_EQUAL_F32)
 STAYING_FINITE = frozenset(
     {
         *SELECTS,
-        *COMPARISONS,
         *(Opcode.ADD_F32, Opcode.SUB_F32, Opcode.MUL_F32, Opcode.MAX_F32, Opcode.MIN_F32, Opcode.NEG_F32),
         *(Opcode.ABS_F32, Opcode.TANH_F32, Opcode.SIGMOID_F32, Opcode.ERF_F32, Opcode.I32_TO_F32),
         *(Opcode.GELU_F32, Opcode.GELU_SLOPE_F32, Opcode.QUICK_GELU_F32, Opcode.QUICK_GELU_SLOPE_F32),
@@ -114,7 +114,12 @@ def prove(checked: CheckedProgram, token_ids: int, measured: Measured) -> Proof:
             measured.tokens,
         )
         is_embedding = node.op == "take_rows" and node.inputs[0] < len(program.inputs) and node.inputs[1] in of_ids
-        results = _embed(call) if is_embedding else _apply_rule(call, checked.values)
+        if is_embedding:
+            results = _embed(call)
+        elif find_lookup(checked, node) in measured.real_lookups:
+            results = _look_up_real_tokens(call)
+        else:
+            results = _apply_rule(call, checked.values)
         for value, result in zip(outputs, results, strict=True):
             if result.at(REAL) is CHANGED:
                 raise Unproven
@@ -144,7 +149,7 @@ def _apply_rule(call: _Call, types: Sequence[TensorType]) -> list[Facts]:
     node = call.node
     if node.op in _MOVES:
         return _MOVES[node.op](call)
-    if not any(facts.axes for facts in call.facts):
+    if not any(facts.axes or facts.at(REAL) is UNBOUNDED for facts in call.facts):
         return _apply_unknown(call)
     if line := as_map(node, types):
         places = [node.inputs.index(value) for value in line.inputs]
@@ -157,9 +162,8 @@ def _apply_rule(call: _Call, types: Sequence[TensorType]) -> list[Facts]:
 
 def _apply_unknown(call: _Call) -> list[Facts]:
     """Any operator gives the same outputs for the same inputs."""
-    for facts in call.facts:
-        facts.without_axes()
-    return [ALL_KEPT] * len(call.outputs)
+    cells = [facts.without_axes().at(REAL) for facts in call.facts]
+    return [Facts.everywhere(UNBOUNDED if UNBOUNDED in cells else KEPT)] * len(call.outputs)
 
 
 def _embed(call: _Call) -> list[Facts]:
@@ -168,6 +172,19 @@ def _embed(call: _Call) -> list[Facts]:
     if index.elements != call.tokens.positions:
         return [result]
     return [Facts.build([table.shape[1]], lambda padded: CHANGED if padded else KEPT)]
+
+
+def _look_up_real_tokens(call: _Call) -> list[Facts]:
+    """A gather of real tokens, such as each text's first, or its gradient."""
+    is_gather = call.node.op == "take_rows"
+    table = call.inputs[0] if is_gather else call.outputs[0]
+    axis = table.elements // call.tokens.positions
+    if is_gather and call.facts[0].axes == {axis}:
+        return [Facts.everywhere(call.facts[0].at(REAL))]
+    (result,) = _apply_unknown(call)
+    if is_gather:
+        return [result]
+    return [Facts.build([axis], lambda padded: 0.0 if padded else result.at(REAL))]
 
 
 # -- Scalar operations ------------------------------------------------------------------------------------------------
@@ -184,6 +201,10 @@ def _compute(opcode: Opcode, *cells: Cell) -> Cell:
             return chosen if condition else other
         if len(numbers) == 2 and chosen == other:
             return chosen
+    if opcode in COMPARISONS:
+        return CHANGED if CHANGED in cells else KEPT
+    if UNBOUNDED in cells:
+        return combine(cells)
     if opcode is Opcode.MUL_F32 and 0 in numbers:
         return 0.0
     if opcode is Opcode.DIV_F32 and cells[1] is not CHANGED and cells[1] != 0:
@@ -192,8 +213,6 @@ def _compute(opcode: Opcode, *cells: Cell) -> Cell:
         return numbers[0]
     if CHANGED in cells and opcode not in STAYING_FINITE:
         raise Unproven
-    if opcode in COMPARISONS:
-        return CHANGED if CHANGED in cells else KEPT
     return combine(cells)
 
 
@@ -254,16 +273,14 @@ def _widen(of_rows: Facts, width: int) -> Facts:
 def _apply_by_rows(call: _Call, operator: RowOperator) -> list[Facts]:
     is_label = call.node.op == "nll_backward"
     rows = math.prod((call.outputs[0] if is_label else call.inputs[0]).shape[:-1])
-    operands = []
-    for place, (facts, kind) in enumerate(zip(call.facts, call.inputs, strict=True)):
-        if place in operator.places:
-            operands.append(_by_row(facts, kind.elements // rows))
-        else:
-            facts.without_axes()
+    operands = [_by_row(call.facts[place], call.inputs[place].elements // rows) for place in operator.places]
+    operands += [facts.without_axes() for place, facts in enumerate(call.facts) if place not in operator.places]
 
     def cell_at(padded: Padded) -> Cell:
         cells = [facts.at(padded) for facts in operands]
         result = combine(cells)
+        if result is UNBOUNDED:
+            return result
         first = cells[0]
         is_ignored = is_label and not isinstance(first, Unknown) and first < 0
         return 0.0 if is_ignored or (operator.is_linear and first == 0) else result
@@ -282,8 +299,10 @@ def _has_rows_of_keys(call: _Call) -> bool:
 def _apply_softmax(call: _Call) -> list[Facts]:
     """Every row has a real key, so masked keys get a probability of exactly 0."""
     (scores,) = call.facts
+    if CHANGED not in scores.cells.values():  # the attention of another text, or a softmax over something else
+        return [*_apply_unknown(call)[:2], ALL_KEPT]
     if not _has_rows_of_keys(call) or call.node.attributes != (float_bits(1.0), 0):
-        return _apply_by_rows(call, RowOperator((0,))) if not call.node.attributes[1] else _apply_unknown(call)
+        raise Unproven
 
     def is_masked(padded: Padded) -> bool:
         score = scores.at(padded | {1})
@@ -291,7 +310,10 @@ def _apply_softmax(call: _Call) -> list[Facts]:
 
     def row_at(padded: Padded) -> Cell:
         keys = [padded - {1}] if is_masked(padded) else [padded - {1}, padded | {1}]
-        return combine(map(scores.at, keys))
+        cell = combine(map(scores.at, keys))
+        if cell is UNBOUNDED:  # the real keys may be masked too
+            raise Unproven
+        return cell
 
     statistic = _by_row(Facts.build(scores.axes - {1}, row_at), call.tokens.length)
     probabilities = Facts.build(
@@ -302,7 +324,7 @@ def _apply_softmax(call: _Call) -> list[Facts]:
 
 def _apply_softmax_backward(call: _Call) -> list[Facts]:
     if not _has_rows_of_keys(call):
-        return _apply_by_rows(call, RowOperator((0, 1), is_linear=True))
+        return _apply_unknown(call)
     gradient, probabilities = call.facts
     axes = _join_axes(call.facts)
 
@@ -325,7 +347,7 @@ def _apply_transposed_matmul(call: _Call) -> list[Facts]:
         return _apply_unknown(call)
     left, right = (_by_row(facts, kind.shape[1]) for facts, kind in zip(call.facts, call.inputs, strict=True))
     kinds = Facts.build(_join_axes([left, right]), lambda padded: _sum_products([(left.at(padded), right.at(padded))]))
-    return [Facts(REAL, {REAL: combine(kinds.cells.values())})]
+    return [Facts.everywhere(combine(kinds.cells.values()))]
 
 
 def _apply_batch_matmul(call: _Call) -> list[Facts]:
@@ -376,7 +398,12 @@ def _apply_pad(call: _Call) -> list[Facts]:
     shape = call.outputs[0].shape
     tokens = call.tokens
     for dimension, size in enumerate(shape):
-        if filler == 0 and size == tokens.length and math.prod(shape[:dimension]) == tokens.samples:
+        if (
+            filler == 0
+            and result == ALL_KEPT
+            and size == tokens.length
+            and math.prod(shape[:dimension]) == tokens.samples
+        ):
             before, after, _ = amounts[3 * dimension : 3 * dimension + 3]
             if tokens.always_real.issuperset(range(before, size - after)):
                 return [Facts.build([math.prod(shape[dimension + 1 :])], lambda padded: 0.0 if padded else KEPT)]

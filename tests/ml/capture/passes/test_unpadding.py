@@ -34,9 +34,10 @@ LENGTHS = [[3, 12, 2, 4], [5, 1, 6, 2], [2, 2, 9, 7]]
 class Encoder(nn.Module):
     """One layer. ``mixing`` is what else it does across positions, behind a gate that starts closed."""
 
-    def __init__(self, head="first", mixing=None, dropout=0.0, masked=-math.inf, heads=2):
+    def __init__(self, head="first", mixing=None, dropout=0.0, masked=-math.inf, heads=2, window=None):
         super().__init__()
         self.head, self.mixing, self.dropout, self.masked, self.heads = head, mixing, dropout, masked, heads
+        self.window = window
         self.embedding = nn.Embedding(20, WIDTH)
         self.projections = nn.ModuleList(nn.Linear(WIDTH, WIDTH) for _ in range(3))
         self.norm = nn.LayerNorm(WIDTH)
@@ -48,6 +49,9 @@ class Encoder(nn.Module):
         x = self.embedding(input_ids)
         query, key, value = (layer(x).unflatten(2, (self.heads, -1)).transpose(1, 2) for layer in self.projections)
         bias = torch.where(attention_mask[:, None, None] == 0, self.masked, 0.0)
+        if self.window:
+            distances = (torch.arange(LENGTH) - torch.arange(LENGTH)[:, None]).abs()
+            bias = torch.where(distances > self.window, self.masked, bias)
         weights = functional.dropout((query @ key.mT / 4 + bias).softmax(-1), self.dropout, self.training)
         x = self.norm(x + (weights @ value).transpose(1, 2).flatten(2))
         if self.mixing:
@@ -56,7 +60,13 @@ class Encoder(nn.Module):
         if self.head == "tokens":
             return functional.cross_entropy(self.classifier(x).flatten(0, 1), labels.flatten())
         mask = attention_mask[..., None].float()
-        pooled = {"first": x[:, 0], "mean": (x * mask).sum(1) / mask.sum(1), "unmasked": x.mean(1)}[self.head]
+        last = attention_mask.sum(1) - 1
+        pooled = {
+            "first": x[:, 0],
+            "last": x.gather(1, last[:, None, None].expand(-1, 1, WIDTH))[:, 0],
+            "mean": (x * mask).sum(1) / mask.sum(1),
+            "unmasked": x.mean(1),
+        }[self.head]
         return functional.cross_entropy(self.classifier(pooled), labels[:, 0].clamp(min=0))
 
 
@@ -87,6 +97,7 @@ def is_unpadded(bundle):
     ("options", "is_left"),
     [
         ({"head": "first"}, False),
+        ({"head": "last"}, False),
         ({"head": "mean", "masked": torch.finfo(torch.float32).min}, True),
         ({"head": "tokens", "heads": 1}, False),
         ({"head": "tokens", "heads": LENGTH}, True),
@@ -128,7 +139,9 @@ def label_padding(batch):
         ({"mixing": lambda x: x.flip(1)}, None),
         ({"mixing": lambda x: x.mean(1, keepdim=True)}, None),
         ({"mixing": lambda x: x.flip(0), "head": "tokens"}, None),
+        ({"masked": torch.finfo(torch.float32).min, "window": 1}, None),
         ({"head": "tokens"}, label_padding(build_batch([2, 3, 4, 5]))),
+        ({"head": "last"}, build_batch([2, 3, 4, 5], is_left=True)),
         ({"head": "first"}, build_batch([2, 3, 4, 5], is_left=True)),
         ({"masked": torch.finfo(torch.float32).min, "head": "tokens"}, build_batch([2, 0, 4, 5])),
         ({}, build_batch([LENGTH] * 4)),
