@@ -77,6 +77,7 @@ from solvent.runtime import codec
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.program import Program
 
 NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
 ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
@@ -131,7 +132,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             final = with_int8(captured) if config.int8 else captured
             unpadded = capture.unpad(captured, train, test)
         record = build_record(final, train, test, capture.batch_size, len(captured.scalars), evaluation_batch)
-        forms = ProgramForms(record.train, encode(unpadded.train)) if unpadded else None
+        forms = ProgramForms(record.train, encode(unpadded)) if unpadded else None
         cheapest = narrow_record(codec.replace(record, train=forms.unpadded) if forms else record, formats_of(halves))
         scalars = captured.scalars.astype("<f4").tobytes()
         start = build_start(captured, training.tensors, halves) if has_weights else {}
@@ -141,7 +142,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             compared = comparing_once(cheapest, scalars, start, config.source_file, compare)
         record = narrow_record(record, formats_of(halves)) if unpadded and not compared.is_unpadded else cheapest
         if unpadded and compared.is_unpadded:
-            gas_share = check_program(unpadded.train).gas / step.gas
+            gas_share = check_program(unpadded).gas / step.gas
             padding, batches = describe_batches(config.arrangement, config.train, gas_share)
         notes = [
             batches,
@@ -307,8 +308,8 @@ class _Capture:
             evaluation = evaluation_program(loop, train.layout, self.evaluation_batch)
         return training, replace(split, evaluation=evaluation), train, test
 
-    def unpad(self, captured: CapturedTask, train: Dataset, test: Dataset) -> CapturedTask | None:
-        """Return the task that skips padding, if there is one. Only a recording's batches are all known beforehand."""
+    def unpad(self, captured: CapturedTask, train: Dataset, test: Dataset) -> Program | None:
+        """Return the training program without padding, if any. Only a recording's batches are known beforehand."""
         arranged = self.config.arrangement
         # int8 quantizes blocks of tokens together, so it would round the remaining ones differently.
         if arranged is None or self.config.int8 or isinstance(self.config.trainer, CustomStep):
@@ -320,11 +321,10 @@ class _Capture:
             for rows in list_held_out_rows(len(test), self.batch_size):
                 yield {name: array[rows] for name, array in test.fields.items()}
 
-        program = unpad_program(captured.train, read_batches)
-        return None if program is None else replace(captured, train=program)
+        return unpad_program(captured.train, read_batches)
 
     def compare(
-        self, captured: CapturedTask, unpadded: CapturedTask | None, training: Trainable, train: Dataset, halves: Halves
+        self, captured: CapturedTask, unpadded: Program | None, training: Trainable, train: Dataset, halves: Halves
     ) -> Compared:
         """Compare the float32 program with PyTorch, and the int8 program, if there is one, with it.
 
@@ -332,9 +332,9 @@ class _Capture:
         """
         if unpadded is not None:
             with suppress(DifferentTraining):  # the padded program's comparison reports it, if it differs too
-                own = compare_recording(self.config, unpadded, training, train, halves)
+                own = compare_recording(self.config, captured, training, train, halves, unpadded)
                 if own.steps:
-                    return own._replace(is_unpadded=True)
+                    return own
         steps, note, _ = self._compare_float32(captured, training, train, halves)
         error = check_int8(captured, training, train, halves) if self.config.int8 else ""
         return Compared(steps, f"{note} {error}".strip())

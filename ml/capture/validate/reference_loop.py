@@ -54,6 +54,7 @@ from solvent.runtime import codec
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.job import DataSource
+from solvent.runtime.vm.program import Program
 
 MAX_OPERATIONS = 1e13
 """The scalar operations of the updates above which the loop is not run: they would take many minutes."""
@@ -66,10 +67,16 @@ UNKNOWN = "the cause is unknown"
 
 
 def compare_recording(
-    config: TrainingConfig, captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves
+    config: TrainingConfig,
+    captured: CapturedTask,
+    training: Trainable,
+    data: Dataset,
+    halves: Halves,
+    unpadded: Program | None = None,
 ) -> Compared:
     """Compare a recorded training with the user's loop. If that cannot run, return 0 steps and the reason.
 
+    :param unpadded: runs in place of the captured program, for as many updates: PyTorch's side is no cheaper.
     :raises DifferentTraining: if they differ, or a trainer's own loop fails.
     """
     arranged = config.arrangement
@@ -82,7 +89,10 @@ def compare_recording(
         return Compared(0, NOT_RUN.format(obstacle))
     try:
         loop = trainer_loop or _build_plain_loop(config, training, arranged.recording, updates)
-        return Compared(_compare(captured, training, data, halves, loop, updates))
+        is_long = _is_long(captured, arranged)
+        compared = captured if unpadded is None else replace(captured, train=unpadded)
+        steps = _compare(compared, training, data, halves, loop, updates, is_long)
+        return Compared(steps, is_unpadded=unpadded is not None)
     except CapturedTensorsLeaked:
         return Compared(0)
     except PyTorchFails as error:
@@ -93,12 +103,15 @@ def compare_recording(
         return Compared(0, NOT_RUN.format("a plain call of model and loss fails without Solvent's conversions"))
 
 
+def _is_long(captured: CapturedTask, arranged: Arrangement) -> bool:
+    return step_time(check_program(captured.train)) * len(arranged.steps.steps_of(0)) > LONG_STEP
+
+
 def _count_updates(captured: CapturedTask, training: Trainable, arranged: Arrangement) -> int:
     """Return how many updates to compare. They reach past a warm-up's rate of 0, and end before any inexact one."""
     total = len(arranged.recording.updates)
-    update_time = step_time(check_program(captured.train)) * len(arranged.steps.steps_of(0))
     count = FIRST_STEPS + STEPS_AT_THE_TOP
-    if update_time > LONG_STEP:
+    if _is_long(captured, arranged):
         rates = training.rates or [1.0]
         can_afford_two = total >= 2 * SHARE_OF_TRAINING
         count = 2 if can_afford_two or not np.any(rates[0]) else 1
@@ -127,7 +140,13 @@ def _measure_largest(train: CheckedProgram) -> int:
 
 
 def _compare(
-    captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves, loop: OwnLoop, updates: int
+    captured: CapturedTask,
+    training: Trainable,
+    data: Dataset,
+    halves: Halves,
+    loop: OwnLoop,
+    updates: int,
+    is_long: bool,
 ) -> int:
     """Compare the first ``updates`` of a loop with the program, and return their number. Raises `DifferentTraining`."""
     batch_size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
@@ -139,7 +158,6 @@ def _compare(
     update_ends = find_update_ends(captured.scalar_names, captured.scalars.astype("<f4").tobytes())[:updates]
     steps = [(step, inputs.batch(step), step + 1 in update_ends) for step in range(update_ends[-1])]
     with_constant_rng = replace(captured, train=with_constant_draws(captured.train))
-    is_long = step_time(checked) * update_ends[0] > LONG_STEP
     sides = ComparedRuns(
         training,
         captured,
