@@ -26,7 +26,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as replace_fields
 from functools import cache, partial
-from itertools import islice
+from itertools import islice, starmap
 from pathlib import Path
 from typing import NamedTuple
 
@@ -87,6 +87,9 @@ NEAR = {"loss": 1e-5, "model": 1e-2, "": 1e-3}
 Adam turns the rounding of a gradient near 0 into a whole step, so weights differ more than gradients. Each long update
 therefore starts from PyTorch's weights: or such steps would change the next update's gradients.
 """
+
+CHUNK = 2**17
+"""The elements that are compared at a time, so that temporary tensors stay in the CPU's cache."""
 
 State = Mapping[str, Tensor]
 Observe = Callable[[State], None]
@@ -159,9 +162,9 @@ class Reference:
 def _distance(first: Tensor, other: Tensor) -> float:
     """Return the largest difference of an element; infinite where only one of them is a number."""
     if first.dtype == other.dtype == torch.float32 and first.numel():
-        largest = _largest_element(first - other)
-        if math.isfinite(largest):  # as nearly always, and soon found
-            return largest
+        largest = [_largest_element(chunk) for chunk in _subtract(first, other)]
+        if all(map(math.isfinite, largest)):  # as nearly always, and soon found
+            return max(largest)
     if torch.equal(first, other):
         return 0.0
     apart = (first.double() - other.double()).abs()
@@ -261,21 +264,50 @@ def find_difference(sides: ComparedRuns, validate: Callable[[], None]) -> str | 
 
 
 def _is_near(start: State, wanted: State, actual: State) -> bool:
-    """Return whether every tensor is within `NEAR` of its change in PyTorch, by the Euclidean norm.
+    """Return whether every tensor is within `NEAR` of its change in PyTorch, or else within `FLOOR`.
+
+    A gradient that is zero except for rounding, as that of attention's key bias, is never near by its own size.
+    """
+    far = [name for name in wanted if name in actual and not _has_changed_alike(name, start, wanted, actual)]
+    sizes = _sizes(wanted) if far else {}
+    return all(_distance(wanted[name], actual[name]) <= FLOOR * sizes[name] < math.inf for name in far)
+
+
+def _has_changed_alike(name: str, start: State, wanted: State, actual: State) -> bool:
+    """Return whether a tensor is within `NEAR` of its change in PyTorch, by the Euclidean norm.
 
     Where rounding decides an element of Adam's first moment, the weight may have taken its step in either direction.
     """
+    kind, _, own = name.partition(".")
+    tensor = wanted[name]
+    change = _subtract(tensor, start[name]) if kind == "model" else (part.float() for (part,) in _split(tensor))
+    allowed = NEAR.get(kind, NEAR[""]) * _norm(change)
+    if _norm(_subtract(tensor, actual[name])) <= allowed:
+        return True
+    mean = f"mean.{own}"
+    if kind != "model" or mean not in wanted or mean not in actual:
+        return False
+    largest_step = _distance(tensor, start[name])
 
-    def is_near(name: str, tensor: Tensor) -> bool:
-        kind, _, own = name.partition(".")
-        change = tensor.float() - start[name].float() if kind == "model" else tensor.float()
-        apart = (tensor.float() - actual[name].float()).abs()
-        if kind == "model" and tensor.numel() and (mean := f"mean.{own}") in wanted and mean in actual:
-            is_rounding = (wanted[mean] - actual[mean]).abs() > NEAR[kind] * wanted[mean].abs()
-            apart = apart.masked_fill(is_rounding & (apart <= 2 * _largest_element(change)), 0)
-        return bool(apart.norm() <= NEAR.get(kind, NEAR[""]) * change.norm())
+    def unexplained(weight: Tensor, our_weight: Tensor, moment: Tensor, our_moment: Tensor) -> Tensor:
+        apart = (weight.float() - our_weight.float()).abs_()
+        is_rounding = (moment - our_moment).abs_() > NEAR[kind] * moment.abs()
+        return apart.masked_fill_(is_rounding & (apart <= 2 * largest_step), 0)
 
-    return all(is_near(name, tensor) for name, tensor in wanted.items() if name in actual)
+    return _norm(starmap(unexplained, _split(tensor, actual[name], wanted[mean], actual[mean]))) <= allowed
+
+
+def _split(*tensors: Tensor) -> Iterator[tuple[Tensor, ...]]:
+    """Yield the same `CHUNK` elements of tensors of one shape."""
+    return zip(*(tensor.detach().reshape(-1).split(CHUNK) for tensor in tensors), strict=True)
+
+
+def _subtract(first: Tensor, other: Tensor) -> Iterator[Tensor]:
+    return (ours.float() - theirs.float() for ours, theirs in _split(first, other))
+
+
+def _norm(chunks: Iterable[Tensor]) -> float:
+    return math.hypot(*(float(chunk.norm()) for chunk in chunks))
 
 
 class CapturedTensorsLeaked(Exception):

@@ -15,7 +15,9 @@ from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
 MAX_KEPT_BYTES = 32 * 2**20
-"""The bytes of a forward pass's saved tensors that stay in memory."""
+"""The bytes of a forward pass's saved tensors that stay in memory, at least."""
+KEPT_PER_TRAINED_BYTE = 2
+"""More stay if many weights are trained: the program's side will need that memory for their copies and gradients."""
 MIN_MOVED_BYTES = 2**16
 """The bytes from which a tensor is worth moving."""
 RELEASED_EVERY = 128 * 2**20
@@ -50,7 +52,10 @@ class Offloader:
 
     def __init__(self, weights: Iterable[Tensor], is_large: bool) -> None:
         self._is_large = is_large  # hooks rule out `torch.func`, so small models go without
-        self._weights = {weight.untyped_storage()._cdata for weight in weights if weight.layout == torch.strided}
+        dense = [weight for weight in weights if weight.layout == torch.strided]
+        self._weights = {weight.untyped_storage()._cdata for weight in dense}
+        trained_bytes = sum(weight.nbytes for weight in dense if weight.requires_grad)
+        self._max_kept = max(MAX_KEPT_BYTES, KEPT_PER_TRAINED_BYTE * trained_bytes)
         self._file = tempfile.TemporaryFile(prefix="solvent-")  # noqa: SIM115 - __exit__ closes it
         self._kept = self._end = 0
 
@@ -62,7 +67,7 @@ class Offloader:
 
     @contextmanager
     def saving(self) -> Iterator[None]:
-        """Move what autograd saves in this block to the file, except the first `MAX_KEPT_BYTES`. Raises `TooLarge`."""
+        """Move what autograd saves in this block to the file, except what may stay in memory. Raises `TooLarge`."""
         self._kept = self._end = 0
         hooks = torch.autograd.graph.saved_tensors_hooks(self._pack, lambda read: read())
         with hooks if self._is_large else nullcontext(), _Bounded():  # type: ignore[no-untyped-call]
@@ -73,7 +78,7 @@ class Offloader:
         is_plain = type(tensor) is Tensor and tensor.layout == torch.strided and tensor.dtype == torch.float32
         if is_plain and tensor.nbytes >= MIN_MOVED_BYTES and tensor.untyped_storage()._cdata not in self._weights:
             self._kept += tensor.nbytes
-            if self._kept > MAX_KEPT_BYTES:
+            if self._kept > self._max_kept:
                 start = self._file.seek(self._end)
                 self._end += self._file.write(tensor.contiguous().numpy().data)
                 if self._end // RELEASED_EVERY > start // RELEASED_EVERY:

@@ -136,6 +136,7 @@ def long_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     for module in (comparison, reference_loop):
         monkeypatch.setattr(module, "LONG_STEP", 0)
     monkeypatch.setattr(offloading, "MAX_KEPT_BYTES", 0)
+    monkeypatch.setattr(offloading, "KEPT_PER_TRAINED_BYTE", 0)
     monkeypatch.setattr(offloading, "MIN_MOVED_BYTES", 8)
     monkeypatch.setattr(reference_loop, "_run_loop", lambda *given: runs.append(given[-2]) or run(*given))  # type: ignore[func-returns-value]
     return runs
@@ -160,6 +161,38 @@ def test_only_a_gradient_near_zero_excuses_a_step_in_the_other_direction() -> No
 
     assert is_near(0, 1, -1e-4)
     assert [is_near(0, 1, 1e-4), is_near(0, 2, -1e-4), is_near(1, 1, -1), is_near(1, 1, 1)] == [False] * 4
+
+
+def test_a_gradient_that_is_only_rounding_needs_no_perturbed_run() -> None:
+    wanted = {"mean.weight": torch.ones(4), "mean.key_bias": torch.full((4,), 1e-9)}
+
+    def is_near(key_bias: float) -> bool:
+        return comparison._is_near({}, wanted, wanted | {"mean.key_bias": torch.full((4,), key_bias)})
+
+    assert [is_near(-1e-9), is_near(2 * comparison.FLOOR), is_near(float("nan"))] == [True, False, False]
+
+
+@pytest.mark.parametrize("wrong", [1.5, float("nan"), float("inf")])
+def test_a_difference_in_the_last_chunk_is_found(wrong: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(comparison, "CHUNK", 4)
+    wanted = torch.ones(2, 5)
+    actual = wanted.clone()
+    actual[-1, -1] = wrong
+    assert comparison._distance(wanted, actual) >= 0.5
+    assert not comparison._is_near({"model.w": 0 * wanted}, {"model.w": wanted}, {"model.w": actual})
+
+
+def test_activations_stay_in_memory_up_to_twice_the_trained_weights(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(offloading, "MAX_KEPT_BYTES", 0)
+    monkeypatch.setattr(offloading, "MIN_MOVED_BYTES", 8)
+
+    def count_moved(weight: Tensor) -> int:
+        with offloading.Offloader([weight], is_large=True) as offloader, offloader.saving():
+            torch.ones(8, requires_grad=True).exp().exp().exp()
+            return offloader._end
+
+    assert count_moved(torch.ones(8, requires_grad=True)) == 32
+    assert count_moved(torch.ones(8)) == 3 * 32
 
 
 def test_a_large_models_wrong_rate_is_refused(
