@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from solvent.ml.training.tensors import Tensors
 
 SALT_BYTES = 32
-SALT_MARK_BYTES = 8
-"""The start of a salt can carry marks for workers, such as that the task is interim. The rest is random."""
+SALT_MARK_BYTES = 16
+"""The start of a salt can carry marks, such as that the task is interim or its format outdated. The rest is random."""
 
 
 class Submission(NamedTuple):
@@ -133,7 +133,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         if has_holders:
             _place_data(client, sender, seed, task_id, bundle, is_private=allowlist is not None)
     if allowlist is not None:
-        KeyWatch(client, allowlist.group, account, seed, sender).look()
+        KeyWatch(client, allowlist.group, account, seed, sender).rotate_exposed()
     return task_id
 
 
