@@ -69,6 +69,8 @@ class Job:
     """Which of the plan's `Plan.variants` it trains."""
     is_interim: bool = False
     """Whether the next round may start from its proof before that settles. If the task is lost, it is replaced once."""
+    checkpoints: tuple[int, ...] = ()
+    """Earlier steps whose states are downloaded too. The request's ``checkpoint_interval`` must divide them."""
 
 
 @dataclass(frozen=True)
@@ -188,6 +190,16 @@ class Stops(Plan):
         if len(done) >= len(self.steps):
             return []
         return [Job(until=self.steps[len(done)])]
+
+
+@dataclass(frozen=True)
+class CheckpointStops(Stops):
+    """Train in one exact task, and keep its checkpoints at the ``steps``. The caller looks at them when it settles."""
+
+    def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
+        if done:
+            return []
+        return [Job(until=self.steps[-1], checkpoints=self.steps[:-1])]
 
 
 @dataclass(frozen=True)

@@ -72,6 +72,7 @@ from solvent.runtime.pallets.tasks import TaskSpec
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
     from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.training.tensors import Tensors
 
 URL_VARIABLE = "SOLVENT_URL"
 DEFAULT_URL = "http://127.0.0.1:9944"
@@ -234,6 +235,16 @@ class Run:
         with stage("pricing"):
             return patiently(self.client, partial(self.builder.quote, paid_rounds))
 
+    def replan(self, plan: Plan, request: Request) -> None:
+        """Before `start`, divide the same compiled training in another way, or on other terms."""
+        bundles = iter(self.builder.bundles.values())
+        self.builder = make_builder(plan, self.client, self.folder, request, lambda *_: next(bundles))
+        self.plan = self.builder.plan
+        self.request = request
+        self.journal.plan = describe_plan(self.plan)
+        self.journal.request = describe_request(request)
+        vars(self).pop("quote", None)
+
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
         """Before `start`, make a task that was sent without this journal the run's first, so that it is not paid again.
 
@@ -376,6 +387,14 @@ class Run:
             bundle = keep_bundle(self.builder.bundles[finished.job.variant], finished.task)
         final_state = patiently(self.client, partial(self.builder.read_end, finished)).end
         return Trained(finished.task, final_state, bundle)
+
+    def read_checkpoint(self, finished: Finished, step: int) -> Trained:
+        """Return the model of a finished task after one of the steps in its `Job.checkpoints`."""
+
+        def read() -> Tensors:
+            return self.builder.open_checkpoints(self.builder.read_end(finished)).read(step)
+
+        return replace(self.trained(finished), state=patiently(self.client, read))
 
     # --- Changing a run that has started
 

@@ -117,9 +117,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
     returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with
-    ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task up to each
-    evaluation or checkpoint. They take the library's own keywords too, such as ``resume_from_checkpoint``,
-    ``datamodule`` and ``ckpt_path``.
+    ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task or, if a
+    callback may stop or change the training, one up to each evaluation or checkpoint. They take the library's own
+    keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``.
 
     :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
@@ -130,8 +130,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
     :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and
         holders' pay. Without it, you are asked.
-    :param limit: the older cap, in SOLV. For a training in one task it bounds only the escrow, and transaction fees
-        come on top. For one in several parts it is the same as ``budget``.
+    :param limit: the older cap, in SOLV. It bounds only the escrow, and transaction fees come on top. For a trainer
+        that evaluates or saves before its end, it is the same as ``budget``.
     :param name: the task's name, which is public on chain. The id of an earlier task (``0x...``) confirms that it is
         this training, where Solvent cannot tell.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development

@@ -214,7 +214,7 @@ def test_lightning_validates_between_parts_and_an_interrupted_call_pays_once(not
     for train in (train_twice, solvent.train):
         ours, theirs = fit(train, **notebook.terms), fit(lightning.Trainer.fit)
         torch.testing.assert_close(ours, theirs, rtol=1e-3, atol=1e-5)
-        assert len(notebook.tasks) == 2
+        assert len(notebook.tasks) == 1
 
 
 def test_the_folder_of_dpo_has_no_reference_model(notebook: Notebook, tmp_path: Path) -> None:

@@ -199,7 +199,7 @@ def test_subclasses_that_load_their_own_way_resume_locally_made_and_own_checkpoi
         trainer = build(tmp_path / "ours")
         solvent.train(trainer, resume_from_checkpoint=resumed, **notebook.terms)
         torch.testing.assert_close(trainer.model.state_dict(), plain.model.state_dict(), rtol=0, atol=1e-5)
-        assert len(notebook.tasks) == 2
+        assert len(notebook.tasks) == 1
 
 
 def test_loaders_are_taken_by_name(tmp_path: Path) -> None:

@@ -8,14 +8,18 @@ from typing import Any, cast
 
 import pytest
 
+from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.in_process import SUBMITTER
+from solvent.bench.market.harness.market import BOND
 from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.client import Client
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.engine import retry
 from solvent.ml.submitter.engine.task_names import read_note
-from solvent.runtime.pallets import tasks
-from tests.solvent.certificates.chains import start_development
+from solvent.runtime.pallets import balances, tasks
+from tests.solvent.certificates.chains import SOLVER, start_development
+
+HONEST_SOLVER = "//Honest"
 
 
 class _WithProofs(TurnTakingClient):
@@ -38,6 +42,7 @@ class Notebook:
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch, version: int = 0) -> None:
         self.folder, self._monkeypatch = folder, monkeypatch
         monkeypatch.setattr(retry, "FIRST_PAUSE", 0.0)
+        self._has_corrupt_solver = False
         self.move_to("home")
         self.site = start_development(folder / "market", version)
         connection = self.site.market.connection(SUBMITTER)
@@ -47,8 +52,23 @@ class Notebook:
         """The keywords of `solvent.train` for this market."""
 
     def _turn(self) -> None:
+        if self._has_corrupt_solver:
+            self._replace_slashed_solver()
         if not any([worker.turn() for worker in self.site.market.workers.values()]):  # noqa: C419 - all take a turn
             self.site.market.pass_block()
+
+    def corrupt_solver(self, step: int) -> None:
+        """Make the only solver err at a step of each task. An honest one takes its place once it is slashed."""
+        market = self.site.market
+        market.session(SOLVER, "solver").call("balances", balances.Transfer(account(HONEST_SOLVER), 2 * BOND))
+        market.solver(SOLVER, "corrupt", step=step)
+        self._has_corrupt_solver = True
+
+    def _replace_slashed_solver(self) -> None:
+        market = self.site.market
+        if SOLVER in market.workers and any(task.slashes for _, task in self.client.items(tasks.TASKS)):
+            market.leave(SOLVER)
+            market.solver(HONEST_SOLVER)
 
     def move_to(self, machine: str) -> None:
         """Continue on the machine of this name, which has only its own files."""

@@ -15,9 +15,20 @@ from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part
-from solvent.ml.submitter.inputs.start_state import Start, with_init
+from solvent.ml.submitter.inputs.start_state import Start, choose_start, with_init
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end, find_end
-from solvent.ml.submitter.plan import ONLY_JOB, UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
+from solvent.ml.submitter.plan import (
+    ONLY_JOB,
+    UNSCORED,
+    CheckpointStops,
+    Finished,
+    Job,
+    Plan,
+    Round,
+    Schedules,
+    Score,
+    Single,
+)
 from solvent.ml.submitter.pricing.offer import Offer, make_offer, offer_for
 from solvent.ml.submitter.pricing.task_terms import spec_of
 from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, read_worker_snapshot, take_worker_snapshot
@@ -26,6 +37,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 
 if TYPE_CHECKING:
+    from solvent.ml.submitter.outputs.checkpoints import TaskCheckpoints
     from solvent.ml.training.bundle import Bundle
 
 Compile = Callable[[Path, int, Sequence[str]], "Bundle"]
@@ -70,7 +82,7 @@ class Builder:
 
     def name(self, job: Job, number: int) -> str:
         """Return the suffix that a job's task adds to the run's name."""
-        if isinstance(self.plan, Single):
+        if isinstance(self.plan, Single | CheckpointStops):
             return ""
         if job.key == ONLY_JOB:
             return f".{number + 1}"
@@ -186,6 +198,13 @@ class Builder:
         if end is None:
             raise NoResult(f"the chain no longer records the location of the model of task 0x{finished.task.hex()}")
         return self.fetch(finished.task, end)
+
+    def open_checkpoints(self, final: Base) -> TaskCheckpoints:
+        """Return the checkpoints of the run's first task, given its final state."""
+        from solvent.ml.submitter.outputs.checkpoints import TaskCheckpoints  # it imports NumPy, which is slow
+
+        bundle = choose_start(self.client, self.bundle, self.request.start)
+        return TaskCheckpoints(self.client, final.task, bundle, final.end)
 
     def score(self, arrived: Mapping[str, Finished], threads: int) -> Round:
         """Score the models of a round. The round's own score is that of the best."""

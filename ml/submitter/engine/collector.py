@@ -54,6 +54,8 @@ class Collector:
         self._reports: dict[bytes, _Report] = {}
         self._missed_polls = Counter[tuple[bytes, bytes]]()
         """By task id and final state root: the polls at which that state was missing."""
+        self._checkpoint_polls = Counter[tuple[bytes, int]]()
+        """By task id and attempt: the polls since its final state has arrived."""
         self._replaced: set[tuple[int, str]] = set()
         """The round and key of each job whose lost task this process has replaced."""
         self.restart_clock()
@@ -124,6 +126,8 @@ class Collector:
 
             # Only an interim task counts before it settles, and only with its state: the solver may withhold that.
             is_delivered = yield from context.delivery.secure(entry.task)
+            if job.checkpoints and is_delivered:
+                self._download_checkpoints(context, job, entry, snapshot.task.attempt)
             is_usable = snapshot.over or (job.is_interim and is_delivered)
             end = None
             if snapshot.task.status in PROVEN and is_usable:
@@ -157,6 +161,16 @@ class Collector:
                 return True
         self._missed_polls[entry.task, end.root] += 1
         return False
+
+    def _download_checkpoints(self, context: RunContext, job: Job, entry: Entry, attempt: int) -> None:
+        """Download a job's checkpoints while its solver still serves them. The first try asks it to upload them."""
+        self._checkpoint_polls[entry.task, attempt] += 1
+        if not _is_power_of_two(self._checkpoint_polls[entry.task, attempt]):
+            return
+        end = find_end(context.client, entry.task)
+        if end is not None:
+            final = context.builder.fetch(entry.task, end)
+            context.builder.open_checkpoints(final).download(job.checkpoints)
 
     def _replace_lost_tasks(
         self, context: RunContext, tally: _Tally, entries: Mapping[str, Entry]

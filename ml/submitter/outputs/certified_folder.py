@@ -32,7 +32,10 @@ from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
 
-UNCERTIFIABLE = "no settled task has the weights that it ends with; a callback may have changed them"
+UNCERTIFIABLE = (
+    "no settled task has the weights that it ends with; a callback may have changed them, or they are from the middle "
+    "of a task"
+)
 
 
 @dataclass

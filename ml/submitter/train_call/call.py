@@ -33,7 +33,9 @@ from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
     RecordingSeed,
+    StateDigests,
     remember_advanced,
+    remember_checkpoint,
     remember_optimizer_state,
     remember_result,
 )
@@ -44,7 +46,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.moved import forward
 
 __getattr__ = forward(__name__)
@@ -122,6 +124,14 @@ class TrainingCall:
             with without_state(optimizer):  # `compile_training` adds the state
                 return UserObjects.of(*arguments, seed=self.seed.value, **settings)
         return UserObjects.of(*arguments, seed=self.seed.value, **settings)
+
+    def load_checkpoint(self, checkpoint: Trained, step: int, optimizer: Optimizer, updates: int) -> None:
+        """Load the state after a ``step`` in the middle of a task, as `load` does with a result."""
+        model = checkpoint.load_into(unwrap(self.model))
+        load_optimizer(optimizer, model, checkpoint, self.carried, updates)
+        optimizer_digest = digest_optimizer_state(read_optimizer_state(model, optimizer))
+        # By these digests a call that resumes from what the trainer saves now finds its run.
+        remember_checkpoint(checkpoint.name, step, StateDigests(digest_weights(self.model), optimizer_digest))
 
     def load(self, trained: Trained, optimizer: Optimizer, updates: int) -> None:
         """Load the result of ``updates`` updates into the model and, if the call advances, into the optimizer."""

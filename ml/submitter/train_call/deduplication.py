@@ -21,7 +21,7 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.compilation import CompiledTraining
 from solvent.ml.submitter.train_call.fingerprint import SINGLE_TASK, read_fingerprint, take_fingerprint
-from solvent.ml.submitter.train_call.identity import TrainingIdentity
+from solvent.ml.submitter.train_call.identity import TrainingIdentity, decode_spec
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.moved import forward
 from solvent.runtime.pallets import tasks
@@ -36,7 +36,7 @@ LOST = ("failed", "cancelled", "expired")
 def identify_training(
     call: TrainingCall, objects: UserObjects, compiled: CompiledTraining, default_name: str, stops: Sequence[int] = ()
 ) -> RequestedTraining:
-    """Fingerprint a compiled training. It has a task up to each of the ``stops``, in updates, and one for the rest."""
+    """Fingerprint a compiled training. Its weights are read after each of the ``stops``, in updates, and at its end."""
     payer = call.payer
     account = account_of(payer.seed)
     updates = objects.config.steps
@@ -82,6 +82,8 @@ class RequestedTraining:
     name: str
     is_named: bool
     """Whether the user gave the name; otherwise it is a suggestion."""
+    may_intervene: bool = False
+    """Whether a trainer may stop or change the training where it reads the weights."""
 
     @cached_property
     def earlier_task(self) -> EarlierTask | None:
@@ -160,12 +162,18 @@ def read_live_task(client: Client, task_id: bytes) -> Task | None:
     return task
 
 
+def is_first_part(note: Note) -> bool:
+    """Return whether the first task of a trainer's loop ends before the loop does."""
+    spec = decode_spec(note)
+    return spec.first_step + spec.steps < spec.scalar_rows
+
+
 def _name_after_run(task_id: bytes, note: Note) -> Note:
     """Return the note of a training's first part, such as ``mnist.1``, under the name of the whole training."""
     if not note.training or not note.name.endswith(".1"):
         return note
     fingerprint = read_fingerprint(task_id)
-    if fingerprint is None or fingerprint.stops == SINGLE_TASK:
+    if fingerprint is None or fingerprint.stops == SINGLE_TASK or not is_first_part(note):
         return note
     return replace(note, name=note.name.removesuffix(".1"))
 

@@ -48,7 +48,7 @@ TRACER = (
 FIRST_ROUND = ""
 """The `Fingerprint.origin` of a training that continues no other."""
 SINGLE_TASK = ""
-"""The `Fingerprint.stops` of a training in one task."""
+"""The `Fingerprint.stops` of a training whose weights are read only at its end."""
 UNKNOWN_WEIGHTS = ""
 """The `Fingerprint.weights` of a task whose initial weights no call with a fingerprint has seen."""
 
@@ -72,7 +72,7 @@ class Fingerprint:
     origin: str = FIRST_ROUND
     """The weights and the optimizer state that a later round of a loop starts from."""
     stops: str = SINGLE_TASK
-    """The steps at which the training's tasks end, except the last."""
+    """The steps after which a trainer reads the weights, except the last."""
     fresh: str = ""
     """The tensors that have their layer's default initialisation, if the model has frozen ones (`list_fresh`)."""
     is_released: bool = False

@@ -43,6 +43,7 @@ class TrainingIdentity:
     bundle: Bundle
     fingerprint: Fingerprint
     plan: Single | Stops = SINGLE
+    """Where the caller reads the weights. It is the same training whether or not a task ends at each of these steps."""
 
     def compare(self, task_id: bytes, note: Note) -> Verdict:
         """Decide from digests whether an earlier task is this training, ignoring its initial weights."""
@@ -79,10 +80,10 @@ class TrainingIdentity:
         """Return whether a task trains the requested steps, or their first part, from the requested base if any."""
         start = self.request.start
         schedule_steps = self.bundle.record.steps
-        end_step = start.until or schedule_steps
+        end_steps = {start.until or schedule_steps}
         if isinstance(self.plan, Stops):
-            end_step = self.plan.steps[0]
-        if spec.scalar_rows != schedule_steps or spec.first_step + spec.steps != end_step:
+            end_steps = {self.plan.steps[0], self.plan.steps[-1]}
+        if spec.scalar_rows != schedule_steps or spec.first_step + spec.steps not in end_steps:
             return False
         if start.before is None:
             return True

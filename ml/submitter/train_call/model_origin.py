@@ -7,7 +7,9 @@ from tell them apart. After a restart each round loads the same result again, so
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, replace
+import json
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
 from weakref import WeakSet
 
 import torch
@@ -15,7 +17,7 @@ from torch import nn
 
 from solvent.client import Client
 from solvent.ml.submitter.engine.journal import Journal, list_runs
-from solvent.ml.submitter.engine.task_names import read_note, read_notes, write_note
+from solvent.ml.submitter.engine.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
 from solvent.ml.submitter.train_call.user_objects import digest_weights
@@ -79,6 +81,28 @@ def remember_result(task_id: bytes, model: nn.Module) -> None:
 def remember_optimizer_state(task_id: bytes, digest: str) -> None:
     """Store the digest of the optimizer state that was loaded from a task."""
     write_atomically(tasks_folder() / task_id.hex() / OPTIMIZER_FILE, digest.encode())
+
+
+@dataclass(frozen=True)
+class StateDigests:
+    """The digests of a model's ``weights`` and of its ``optimizer``'s state. The fields' names are stored."""
+
+    weights: str
+    optimizer: str
+
+
+def remember_checkpoint(task_id: bytes, step: int, digests: StateDigests) -> None:
+    """Store the digests of the state that was loaded from the middle of a task."""
+    write_atomically(_checkpoint_file(task_id, step), json.dumps(asdict(digests)).encode())
+
+
+def read_checkpoint_digests(task_id: bytes, step: int) -> StateDigests | None:
+    """Return what `remember_checkpoint` stored, if anything."""
+    return read_record(_checkpoint_file(task_id, step), StateDigests)
+
+
+def _checkpoint_file(task_id: bytes, step: int) -> Path:
+    return tasks_folder() / task_id.hex() / f"step-{step}.json"
 
 
 def remember_advanced(model: nn.Module) -> None:

@@ -29,11 +29,18 @@ from solvent.ml.submitter.engine.task_names import is_public
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import as_compiled, tasks_folder
-from solvent.ml.submitter.plan import Stops
-from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
+from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.confirmation import confirm_price
-from solvent.ml.submitter.train_call.deduplication import LOST, EarlierTask, RequestedTraining, read_live_task
+from solvent.ml.submitter.train_call.deduplication import (
+    LOST,
+    EarlierTask,
+    RequestedTraining,
+    is_first_part,
+    read_live_task,
+)
+from solvent.ml.submitter.train_call.division import divide_loop, has_same_stops
 from solvent.ml.submitter.train_call.fingerprint import (
     SINGLE_TASK,
     UNKNOWN_WEIGHTS,
@@ -73,7 +80,7 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     if earlier is not None and task is not None and task.status not in LOST:
         return _open_paid_run(payer, requested, earlier, task.status, extras)
 
-    run = _create_run(payer, requested)
+    run = _create_run(payer, requested, sent=earlier if task is None else None)
     first_spec = run.quote.rounds[0][0].offer.spec
     consent = _confirm(run, payer, requested)
 
@@ -111,13 +118,13 @@ def _open_paid_run(
     plan = requested.identity.plan
     _reuse_task(requested, earlier, status)
     folder = find_run(earlier.task_id)
-    if folder and read_plan(Journal.read(folder)) == plan:
+    if folder and has_same_stops(read_plan(Journal.read(folder)), plan):
         return reopen(Run.open(folder, payer.seed, payer.client), payer.cap)
 
     # A release without runs submitted the task, or its journal was deleted.
-    run = _create_run(payer, requested)
+    run = _create_run(payer, requested, sent=earlier)
     run.adopt(earlier.task_id, take_snapshot(payer.client, earlier.task_id).task.spec)
-    if plan == SINGLE:  # its only task is paid
+    if isinstance(run.plan, Single | CheckpointStops):  # its only task is paid
         run.start(payer.cap.budget or 0, covers_fees=payer.cap.budget is not None, **extras)
     else:
         consent = _confirm(run, payer, requested)
@@ -149,7 +156,8 @@ def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str)
             "and another `name` trains again from the current weights"
         )
     fingerprint = requested.identity.fingerprint
-    subject = "" if fingerprint.stops == SINGLE_TASK else "its first part "
+    has_parts = fingerprint.stops != SINGLE_TASK and is_first_part(earlier.note)
+    subject = "its first part " if has_parts else ""
     print_line(f"{name!r} was submitted before, and {subject}is {status}: task 0x{earlier.task_id.hex()}.")
     if not earlier.begins_alike:
         print_line("It started from other initial weights; another `name` trains again from the current ones.")
@@ -162,11 +170,16 @@ def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str)
     write_fingerprint(tasks_folder() / earlier.task_id.hex(), fingerprint)
 
 
-def _create_run(payer: Payer, requested: RequestedTraining) -> Run:
-    """Create a run of the compiled training. Until it starts it has no journal, and leaves nothing to resume."""
+def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | None) -> Run:
+    """Create a run of the compiled training. Until it starts it has no journal, and leaves nothing to resume.
+
+    :param sent: an earlier call's task that is or may be paid, and so decides how the training is divided.
+    """
     identity = requested.identity
     source = as_compiled(keep_first_format(requested))
     run = Run.create(payer.seed, payer.client, source, identity.plan, requested.request, requested.name)
+    if isinstance(identity.plan, Stops):
+        divide_loop(run, decode_spec(sent.note) if sent else None, requested.may_intervene)
     # `Run.create` adds a number to a name that is taken, but a later call looks for this very name.
     if requested.earlier_task is not None:
         run.journal.name = requested.earlier_task.note.name

@@ -1,7 +1,8 @@
-"""`solvent.train` for a ``Trainer`` or a ``LightningModule``: one task for each part of the library's own loop.
+"""`solvent.train` for a ``Trainer`` or a ``LightningModule``.
 
-The stages are those of `solvent.ml.submitter.train_call.stages`, but running and loading alternate: the loop evaluates,
-saves, logs and stops early between the parts. A part is submitted only when the loop asks for it.
+The stages are those of `solvent.ml.submitter.train_call.stages`, but running and loading alternate: the library's own
+loop evaluates, saves, logs and stops early between its *parts*. `solvent.ml.submitter.train_call.division` decides
+whether each part is a task, which is submitted only when the loop asks for it, or all are one.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.plan import CheckpointStops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.compilation import compile_training
@@ -88,7 +90,7 @@ def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **ext
     """Compile, compare, identify and price the recorded loop."""
     compiled = compile_training(call, objects)
     requested = identify_training(call, objects, compiled, loop.label, loop.stops)
-    return open_run(call, requested, **extras)
+    return open_run(call, replace(requested, may_intervene=loop.may_intervene()), **extras)
 
 
 def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
@@ -97,7 +99,7 @@ def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any
     with _undoing_on_error(loop):
         result = loop.replay(parts.train_until)
     call.finish()
-    _report(start.run, loop, parts.loaded_tasks)
+    _report(start.run, loop, parts.loaded_parts, call.certified.loaded_tasks)
     return result
 
 
@@ -105,7 +107,7 @@ class _PartTrainer:
     """Trains the next part of a run whenever the library's loop needs it. Mutable."""
 
     def __init__(self, call: TrainingCall, loop: LibraryLoop, start: Position) -> None:
-        self.loaded_tasks: list[bytes] = []
+        self.loaded_parts = 0
         self._call = call
         self._loop = loop
         self._start = start
@@ -120,25 +122,30 @@ class _PartTrainer:
         if loop.monitored_loss and run.client.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
             raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
 
-        trained = follow_round(run, self._start.parts + part, self._display)
-        self._call.load(trained, loop.optimizer, stop)
-        self.loaded_tasks.append(trained.name)
+        # The steps of the run's schedule with which the part's updates end, after the step at which it begins.
+        first_update = self._start.updates + [0, *loop.stops][part]
+        steps_after = [0, *run.builder.bundle.update_ends]
+        first_step, *update_ends = steps_after[first_update : self._start.updates + stop + 1]
+        is_one_task = isinstance(run.plan, CheckpointStops)
 
-        losses, is_complete = read_losses(run.client, trained.name, self._list_update_ends(part))
+        round_number = 0 if is_one_task else self._start.parts + part
+        trained = follow_round(run, round_number, self._display)
+        finished = run.journal.rounds[round_number].ranking[0]
+        last_step = update_ends[-1]
+        if last_step in finished.job.checkpoints:
+            self._call.load_checkpoint(run.read_checkpoint(finished, last_step), last_step, loop.optimizer, stop)
+        else:
+            self._call.load(trained, loop.optimizer, stop)
+        self.loaded_parts += 1
+
+        steps_before_task = 0 if is_one_task else first_step
+        losses, is_complete = read_losses(run.client, trained.name, [step - steps_before_task for step in update_ends])
         if not is_complete and loop.monitored_loss:
             raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
         if not is_complete and not self._has_reported_sparse_losses:
             self._has_reported_sparse_losses = True
             print_line(SPARSE)
         return losses
-
-    def _list_update_ends(self, part: int) -> list[int]:
-        """Return the steps of a part's task, counted from 1, with which its updates end."""
-        boundaries = [0, *self._loop.stops]
-        first_update = self._start.updates + boundaries[part]
-        last_update = self._start.updates + boundaries[part + 1]
-        steps_after = [0, *self._start.run.builder.bundle.update_ends]
-        return [step - steps_after[first_update] for step in steps_after[first_update + 1 : last_update + 1]]
 
 
 def read_losses(client: Client, task_id: bytes, steps: Sequence[int]) -> tuple[list[float], bool]:
@@ -178,11 +185,11 @@ def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
             raise
 
 
-def _report(run: Run, loop: LibraryLoop, loaded_tasks: Sequence[bytes]) -> None:
+def _report(run: Run, loop: LibraryLoop, loaded_parts: int, loaded_tasks: Sequence[bytes]) -> None:
     """Print the cost, and which part the model holds if that is not the end of the training."""
     report = f"{run.name!r} is trained and loaded. {describe_cost(run)}."
-    if len(loaded_tasks) < len(loop.stops):
-        report += f" It stopped after {len(loaded_tasks):,} of {len(loop.stops):,} parts."
+    if loaded_parts < len(loop.stops):
+        report += f" It stopped after {loaded_parts:,} of {len(loop.stops):,} parts."
     print_line(report)
 
     notes = [note for note in map(read_note, loaded_tasks) if note is not None]

@@ -1,6 +1,6 @@
 """`solvent.train` from a trainer's checkpoint: finding the run that wrote it, so that this run continues.
 
-A run continues if the checkpoint holds the weights and optimizer state after one of its parts, and the script still
+A run continues if the checkpoint holds the weights and optimizer state at one of its stops, and the script still
 describes its training. The script is identified by what it would train *without* the checkpoint. What it trains from
 there cannot serve: a resumed loop shuffles and masks with other random numbers than the interrupted one.
 """
@@ -8,8 +8,10 @@ there cannot serve: a resumed loop shuffles and masks with other random numbers 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
+from operator import eq
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +22,9 @@ from solvent.ml.submitter.engine.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.deduplication import read_live_task
 from solvent.ml.submitter.train_call.fingerprint import Fingerprint, read_fingerprint, take_fingerprint
-from solvent.ml.submitter.train_call.model_origin import has_optimizer_state
+from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests
 from solvent.ml.submitter.train_call.open_run import reopen
 from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
@@ -45,12 +48,13 @@ class Position:
 
 @dataclass(frozen=True)
 class _Candidate:
-    """A run whose first ``parts`` end in the checkpoint's weights, which are the result of ``task_id``."""
+    """A run whose first ``parts`` end in the checkpoint's weights."""
 
     folder: Path
     journal: Journal
     parts: int
-    task_id: bytes
+    has_optimizer_state: Callable[[str], bool]
+    """Whether the optimizer state at that point has a digest."""
 
     @property
     def script_seed(self) -> int:
@@ -87,7 +91,7 @@ class InterruptedRuns:
         optimizer_digest = digest_optimizer_state(call.carried)
         for candidate in self._candidates:
             is_same_script = not self._scripts[candidate.script_seed].isdisjoint(candidate.read_script())
-            if is_same_script and has_optimizer_state(candidate.task_id, optimizer_digest):
+            if is_same_script and candidate.has_optimizer_state(optimizer_digest):
                 position = _reopen_at_checkpoint(call, candidate, self._loop.stops)
                 if position is not None:
                     return position
@@ -108,17 +112,22 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
     for folder, journal in list_runs().items():
         if journal.account != account or "seed" not in journal.extras:
             continue
-        for parts, finished in enumerate(journal.rounds, 1):
-            task_id = finished.ranking[0].task
-            if task_id not in call.origin.tasks:
+        for parts, finished_round in enumerate(journal.rounds, 1):
+            finished = finished_round.ranking[0]
+            task_id = finished.task
+            for stop, step in enumerate(finished.job.checkpoints, 1):
+                digests = read_checkpoint_digests(task_id, step)
+                if digests and digests.weights == call.origin.weights and read_live_task(call.payer.client, task_id):
+                    yield _Candidate(folder, journal, stop, partial(eq, digests.optimizer))
+            if finished.job.checkpoints or task_id not in call.origin.tasks:
                 continue
             plan = read_plan(journal)
             if isinstance(plan, Stops) and len(plan.steps) > parts:
-                yield _Candidate(folder, journal, parts, task_id)
+                yield _Candidate(folder, journal, parts, partial(has_optimizer_state, task_id))
 
 
 def _identify_script(call: TrainingCall, loop: LibraryLoop, seed: int, settings: Mapping[str, Any]) -> set[str]:
-    """Return the digests of what the loop trains without its checkpoint; none if that is a single task or refused."""
+    """Return the digests of what the loop trains without its checkpoint; none if that has one part or is refused."""
     checkpoint = loop.checkpoint
     loop.checkpoint = None
     try:

@@ -131,6 +131,10 @@ class LibraryLoop(ABC):
         """Name what only `replay` honours, each with whether it decides which weights are the result."""
 
     @abstractmethod
+    def may_intervene(self) -> bool:
+        """Return whether a callback or hook may stop or change the training, or keep earlier weights than the last."""
+
+    @abstractmethod
     def find_checkpoint(self) -> Any:
         """Return the checkpoint that the library's own call would resume from, or None."""
 

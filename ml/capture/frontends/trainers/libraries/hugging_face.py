@@ -31,6 +31,7 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
 )
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
     OF_THE_LOOP,
+    has_intervening_code,
     list_early_stopping,
     list_local_features,
     reads_each_epoch,
@@ -92,6 +93,9 @@ class TransformersLoop(LibraryLoop):
 
     def list_local(self) -> dict[str, bool]:
         return list_local_features(self.trainer)
+
+    def may_intervene(self) -> bool:
+        return has_intervening_code(self.trainer)
 
     def find_checkpoint(self) -> Any:
         return self._keywords.get(RESUME) or None

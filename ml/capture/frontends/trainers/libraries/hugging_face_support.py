@@ -30,6 +30,8 @@ BETWEEN_PARTS = (
     "on_train_end",
 )
 """The hooks that cannot affect the steps. A library's own callback uses the others to change the training."""
+BETWEEN_UPDATES = ("log", "evaluate", "evaluation_loop", "save_model", "_save_checkpoint", "_maybe_log_save_evaluate")
+"""The trainer's methods that a subclass overrides to do what a callback would. The dry run leaves them out."""
 
 
 def validate_trainer(trainer: Any) -> None:
@@ -74,6 +76,13 @@ def list_local_features(trainer: Any) -> dict[str, bool]:
     if arguments.push_to_hub:
         local["push_to_hub"] = False
     return local
+
+
+def has_intervening_code(trainer: Any) -> bool:
+    """Return whether anything that runs between two updates may stop or change the training, or choose its result."""
+    if _list_unknown_callbacks(trainer) or any(list_local_features(trainer).values()):
+        return True
+    return any(is_users_hook(trainer, name) for name in BETWEEN_UPDATES if hasattr(trainer, name))
 
 
 def list_early_stopping(trainer: Any) -> list[Any]:

@@ -115,6 +115,11 @@ class LightningLoop(LibraryLoop):
     def list_local(self) -> dict[str, bool]:
         return list_local_callbacks(self.library, self._list_callbacks())
 
+    def may_intervene(self) -> bool:
+        # The module's hooks run in the dry run too, but without a validation or real metrics to decide by.
+        hooks = list_overridden(self.module, self.library.LightningModule)
+        return bool(self.list_local()) or any(is_users_hook(self.module, hook) for hook in hooks)
+
     def find_checkpoint(self) -> Any:
         # The quiet runs have no ModelCheckpoint, which knows what "last" and "best" are.
         fitting = self.library.trainer.states.TrainerFn.FITTING

@@ -1,0 +1,150 @@
+"""The states within an exact task: downloading them while its solver serves them, and reading them once it has settled.
+
+A solver uploads such a checkpoint on request, and only until its proof settles. One that never arrives is computed on
+this machine, which gives the same bits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from solvent.client import Client
+from solvent.ml.exact.executor import Executor
+from solvent.ml.privacy.packs import fetch_omitted
+from solvent.ml.progress import stage, transferring
+from solvent.ml.submitter.engine.retry import is_transient, log
+from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.inputs.private_tasks import readable_blobs
+from solvent.ml.submitter.inputs.start_state import fetch_start
+from solvent.ml.submitter.outputs.results import kept_folder
+from solvent.ml.training.atomic_files import PRIVATE, write_atomically
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore
+from solvent.ml.training.checkpoints.store import StoredState
+from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.job import JobInputs, run_segment
+from solvent.ml.training.local import local_job
+from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, state_layout
+from solvent.ml.training.tensor_files import file_limit
+from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.runtime import codec
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import proofs
+from solvent.runtime.pallets.tasks.programs import check_bytes
+
+COMPUTING = (
+    "The network no longer serves the checkpoint after step {step:,}, so {steps:,} steps are computed on this machine. "
+    "The final model needs none of them: `solvent task result 0x{task}` fetches it."
+)
+PRIVATE_FOLDER = 0o700
+
+
+class TaskCheckpoints:
+    """The checkpoints of a task's current proof, which ends in the state ``final``.
+
+    ``bundle`` has the init program with which the task was submitted.
+    """
+
+    def __init__(self, client: Client, task_id: bytes, bundle: Bundle, final: Tensors) -> None:
+        task = take_snapshot(client, task_id).task
+        self._client = client
+        self._task_id = task_id
+        self._spec = task.spec
+        self._bundle = bundle.matching(final)
+        self._proof: proofs.Proof | None = client.read(proofs.PROOFS, task_id)
+        """None once the chain has pruned it."""
+        # A checkpoint omits only tensors that no step changes, so the final state has them too.
+        find_frozen = partial(fetch_omitted, client, (), lambda: final)
+        layout = state_layout(check_bytes(self._bundle.record.train))
+        # The files of a refuted attempt are never read: the next one has another folder.
+        folder = kept_folder() / task_id.hex() / f"attempt-{task.attempt}"
+        self._store = PartialCheckpointStore(folder, layout, find_frozen)
+
+    def download(self, steps: Collection[int]) -> bool:
+        """Download the checkpoints after these steps, and return whether all are here. A failure is also a request."""
+        missing = set(steps) - self._store.roots().keys()
+        if missing and self._proof is not None:
+            with _unless_unavailable():
+                blobs = readable_blobs(self._client, self._task_id)
+                manifest = fetch_manifest(
+                    blobs, self._proof.manifest, self._task_id, self._spec, self._proof.checkpoints
+                )
+                for stored in manifest.states:
+                    if stored.step in missing:
+                        self._download_file(stored)
+        return self._store.roots().keys() >= set(steps)
+
+    def _download_file(self, stored: StoredState) -> None:
+        """Store a checkpoint under the root that the proof has for it. `read` checks the file against that."""
+        blobs = readable_blobs(self._client, self._task_id)
+        with _unless_unavailable(), transferring("downloading a checkpoint"):
+            data = blobs.get_blob(stored.blob, file_limit(self._store.layout))
+            write_atomically(self._store.path(stored.step, stored.root), data, PRIVATE)  # the task may be private
+
+    def read(self, step: int) -> Tensors:
+        """Return the state after a step. Raises `NoResult` if it has to be computed, and the proof has another."""
+        self.download([step])
+        return self._load(step) or self._compute(step)
+
+    def _load(self, step: int) -> Tensors | None:
+        """Return a checkpoint that is on this machine and matches its root."""
+        root = self._store.roots().get(step)
+        if root is None:
+            return None
+        try:
+            return self._store.load(step, root)
+        except ArtifactError:
+            self._store.path(step, root).unlink()
+            return None
+
+    def _compute(self, step: int) -> Tensors:
+        """Train up to a step from the latest earlier checkpoint that is here, and keep the result."""
+        first_step, state = self._find_start(step)
+        steps = step - first_step
+        log(COMPUTING.format(step=step, steps=steps, task=self._task_id.hex()))
+        executor = Executor(check_bytes(self._bundle.record.train))
+        with stage("computing a checkpoint", steps, "steps") as advance:
+            inputs = self._build_inputs(first_step)
+            state = run_segment(executor, inputs, state, lambda done, _: advance(done + 1 - first_step), steps)
+
+        root = compute_state_root(state)
+        if self._proof is not None and root != self._proof.checkpoints[checkpoint_steps(self._spec).index(step)]:
+            raise NoResult(
+                f"task 0x{self._task_id.hex()} has settled, but its checkpoint after step {step:,} is not what this "
+                "machine computes. Do not use its model; another `name` trains again"
+            )
+        self._store.folder.mkdir(PRIVATE_FOLDER, parents=True, exist_ok=True)
+        self._store.save(step, state, root)
+        return state
+
+    def _find_start(self, step: int) -> tuple[int, Tensors]:
+        """Return the latest state before a step that needs no training, with its own step."""
+        earlier_steps = [earlier for earlier in self._store.roots() if earlier < step]
+        for earlier in reversed(earlier_steps):
+            state = self._load(earlier)
+            if state is not None:
+                return earlier, state
+        state = fetch_start(self._client, self._bundle, self._spec)
+        if self._spec.init_program:
+            inputs = self._build_inputs(0)
+            initializer = Executor(check_bytes(self._bundle.record.init))
+            state = initializer.run_step(state, inputs.job, 0, {}, inputs.scalars(0)).state
+        return self._spec.first_step, state
+
+    def _build_inputs(self, first_step: int) -> JobInputs:
+        job, inputs = local_job(self._bundle, check_bytes(self._bundle.record.train), self._spec.seed)
+        job = codec.replace(job, first_step=first_step, data=self._spec.data)
+        return JobInputs(job, inputs.arrays, inputs.table)
+
+
+@contextmanager
+def _unless_unavailable() -> Iterator[None]:
+    """Skip the rest of this block if a blob is missing or wrong. A node that is busy or down still raises."""
+    try:
+        yield
+    except SolventError as error:
+        if is_transient(error):
+            raise

@@ -1,0 +1,107 @@
+"""Dividing a trainer's loop into tasks.
+
+The loop reads the weights at its *stops*, to evaluate or save them. If nothing there can change the training, all of it
+is one task, with a checkpoint at each stop. That task must be as good as a task for each part: it deters as much, costs
+no more, and finds its workers. Otherwise each part is a task.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from decimal import Decimal
+
+from solvent.ml.submitter.engine.quote import Quote
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.plan import CheckpointStops, Plan, Stops
+from solvent.ml.submitter.pricing.costs import market_of
+from solvent.ml.submitter.pricing.detection_guarantee import find_weakest
+from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, MINIMUM_EXACT_INTERVAL, cheapest_interval
+from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.run import Run
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.parameters import TOKEN
+
+
+def has_same_stops(first: Plan, second: Plan) -> bool:
+    """Return whether two plans give their caller the weights after the same steps, in however many tasks."""
+    if isinstance(first, Stops) and isinstance(second, Stops):
+        return first.steps == second.steps
+    return first == second
+
+
+def divide_loop(run: Run, sent: TaskSpec | None, may_intervene: bool) -> None:
+    """Choose the tasks of a run that has not started, and whose plan is a task for each of its `Stops`.
+
+    :param sent: the first task of an earlier call. It may be paid, so the run keeps its division.
+    :param may_intervene: whether the trainer may stop or change the training at a stop.
+    """
+    parts = run.plan
+    request = run.request
+    assert isinstance(parts, Stops)
+    if sent is None:
+        # Only an exact checkpoint can be computed again, if its solver does not serve it.
+        if not may_intervene and request.mode == tasks.EXACT and not _try_one_task(run, parts.steps):
+            run.replan(parts, request)
+    elif sent.steps == parts.steps[-1] and not _try_one_task(run, parts.steps):
+        run.replan(CheckpointStops(parts.steps), replace(request, checkpoint_interval=sent.checkpoint_interval))
+
+
+def _try_one_task(run: Run, stops: tuple[int, ...]) -> bool:
+    """Make a run in parts one task, and return whether that is as good. If not, the run must be planned again."""
+    parts_quote = run.quote
+    for request in _list_requests(run, stops, parts_quote):
+        run.replan(CheckpointStops(stops), request)
+        with suppress(InvalidRequest, tasks.InvalidSpec):  # no solver can stake so much, or the task is too long
+            if _is_as_good(run.quote, parts_quote):
+                return True
+    return False
+
+
+def _list_requests(run: Run, stops: Sequence[int], parts: Quote) -> Iterator[Request]:
+    """Yield the terms on which one task might replace the ``parts``, the simplest first."""
+    specs = [price.offer.spec for price in parts.prices]
+    parts_segments = sum(tasks.segment_count(spec) - 1 for spec in specs)
+    most_segments = min(parts_segments, market_of(run.client).maximum_segments)
+    intervals = list_intervals(stops, most_segments)
+    if run.request.checkpoint_interval is not None:
+        intervals = [interval for interval in intervals if interval == run.request.checkpoint_interval]
+    if not intervals:
+        return
+    cheapest = cheapest_interval(run.builder.bundle, stops[-1])
+    interval = min(intervals, key=lambda interval: abs(math.log(interval / cheapest)))
+    request = replace(run.request, checkpoint_interval=interval)
+
+    # Segments may be as long as the parts. The default audits would then replay much more than those of the parts.
+    replayed_steps = sum(spec.audits * spec.checkpoint_interval for spec in specs)
+    if request.audits is None and request.assurance is None and DEFAULT_AUDITS * interval > replayed_steps:
+        request = replace(request, audits=max(replayed_steps // interval, 1))
+    yield request
+
+    deterred = find_weakest(parts.guarantees).risk.deterred
+    if deterred > request.deterred:
+        yield replace(request, value=f"{Decimal(deterred) / TOKEN:f}")
+
+
+def list_intervals(stops: Sequence[int], most_segments: int) -> list[int]:
+    """Return the checkpoint intervals that put a checkpoint at each stop, and leave no segment of one step."""
+    *inner_stops, steps = stops
+    longest = math.gcd(*inner_stops)
+    shortest = max(math.ceil(steps / most_segments), MINIMUM_EXACT_INTERVAL)
+    return [interval for interval in range(shortest, longest + 1) if longest % interval == 0 and steps % interval != 1]
+
+
+def _is_as_good(one_task: Quote, parts: Quote) -> bool:
+    """Return whether one task deters as much as the parts, for no more, and with no new obstacle or warning."""
+    (price,) = one_task.prices
+    guarantee = price.offer.guarantee
+    weakest = find_weakest(parts.guarantees)
+    would_parts_wait = any(part.offer.needs.obstacle for part in parts.prices)
+    if price.offer.needs.obstacle and not would_parts_wait:
+        return False
+    if len(guarantee.warnings) > len(weakest.warnings):
+        return False
+    return guarantee.risk.deterred >= weakest.risk.deterred and one_task.total <= parts.total

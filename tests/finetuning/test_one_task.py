@@ -1,0 +1,167 @@
+"""A trainer's loop that nothing can stop or change is one task, whose checkpoints the trainer evaluates and saves."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import lightning
+import pytest
+import torch
+from lightning.pytorch.callbacks import EarlyStopping, ModelCheckpoint
+from safetensors.torch import load_file
+from transformers import EarlyStoppingCallback, Trainer
+
+import solvent
+from solvent.bench.market.harness.accounts import account
+from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.submitter.engine import collector, pay_once
+from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.engine.task_names import read_notes
+from solvent.ml.submitter.outputs.results import kept_folder
+from solvent.ml.submitter.train_call import division, open_run
+from solvent.ml.training.proof import fetch_manifest
+from solvent.ml.workers.registration import declare_rules
+from solvent.runtime.pallets import proofs, tasks
+from tests.finetuning.test_parts import EVERY_TWO, ROWS, Lit, Net, Reporter, assert_alike, list_logged, make
+from tests.solvent.certificates.chains import SOLVER, VERIFIER
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+
+
+def assert_same_bits(first: Any, second: Any) -> None:
+    torch.testing.assert_close(first.model.state_dict(), second.model.state_dict(), rtol=0, atol=0)
+    assert list_logged(first, "eval_loss") == list_logged(second, "eval_loss")
+
+
+def train_locally(folder: Path, *callbacks: Any, **options: Any) -> Any:
+    trainer = make(folder, *callbacks, **EVERY_TWO | options)
+    trainer.train()
+    return trainer
+
+
+def test_a_plain_loop_is_one_task_that_resumes_from_its_checkpoints_and_is_paid_once(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    plain = train_locally(tmp_path / "plain")
+    solvent.train(trainer := make(tmp_path / "ours", **EVERY_TWO), name="net.1", **notebook.terms)
+    assert_alike(trainer, plain)
+    for step in (2, 4):
+        saved = (load_file(tmp_path / who / f"checkpoint-{step}" / "model.safetensors") for who in ("ours", "plain"))
+        torch.testing.assert_close(*saved, rtol=1e-3, atol=1e-5)
+
+    resumed = make(tmp_path / "resumed", **EVERY_TWO)
+    solvent.train(resumed, resume_from_checkpoint=tmp_path / "ours" / "checkpoint-2", **notebook.terms)
+    assert_same_bits(resumed, trainer)
+    assert_alike(resumed, plain)
+    solvent.train(watched := make(tmp_path / "watched", Reporter(), **EVERY_TWO), name="net.1", **notebook.terms)
+    assert_same_bits(watched, trainer)
+    assert (len(notebook.tasks), len(list_runs())) == (1, 1)
+
+
+def test_checkpoints_that_are_gone_or_damaged_are_computed_with_the_same_bits(
+    notebook: Notebook, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    solvent.train(trainer := make(tmp_path / "first", **EVERY_TWO), **notebook.terms)
+    ((task_id, spec),) = notebook.tasks.items()
+    proof = notebook.client.read(proofs.PROOFS, task_id)
+    for stored in fetch_manifest(notebook.client, proof.manifest, task_id, spec, proof.checkpoints).states[:-1]:
+        del notebook.client.blobs[stored.blob]  # type: ignore[attr-defined]
+    solvent.train(make(tmp_path / "kept", **EVERY_TWO), **notebook.terms)
+    assert "computed on this machine" not in caplog.text
+
+    first, second = sorted(kept_folder().glob("*/attempt-*/step-*"))
+    second.write_bytes(first.read_bytes())
+    first.unlink()
+    solvent.train(again := make(tmp_path / "again", **EVERY_TWO), **notebook.terms)
+    assert caplog.text.count("so 4 steps are computed on this machine") == 2
+    assert_same_bits(again, trainer)
+
+
+def test_the_trainer_sees_nothing_of_a_refuted_proof(notebook: Notebook, tmp_path: Path) -> None:
+    notebook.corrupt_solver(step=1)
+    request = replace(notebook.terms["request"], assurance="full")
+    solvent.train(trainer := make(tmp_path / "ours", **EVERY_TWO), **notebook.terms | {"request": request})
+    (task_id,) = notebook.tasks
+    assert account(SOLVER) in [slash.account for slash in notebook.client.read(tasks.TASKS, task_id).slashes]
+    refuted, settled = ({path.name for path in folder.iterdir()} for folder in kept_folder().glob("*/attempt-*"))
+    assert refuted.isdisjoint(settled)
+    assert_alike(trainer, train_locally(tmp_path / "plain"))
+
+
+@pytest.mark.parametrize("moment", ["sending", "downloading", "downloading, and the journal is lost"])
+def test_a_call_that_is_killed_pays_once(notebook: Notebook, tmp_path: Path, moment: str) -> None:
+    owner, name = (pay_once, "submit_bundle") if moment == "sending" else (collector.Collector, "_download_checkpoints")
+    with mock.patch.object(owner, name, side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        solvent.train(make(tmp_path / "killed", **EVERY_TWO), **notebook.terms)
+    sent = [task_id for task_id, _ in read_notes()]
+    if "lost" in moment:
+        shutil.rmtree(*list_runs())
+    solvent.train(trainer := make(tmp_path / "ours", Reporter(), **EVERY_TWO), **notebook.terms)
+    assert list(notebook.tasks) == sent
+    assert_alike(trainer, train_locally(tmp_path / "plain"))
+
+
+def test_a_plain_loop_that_was_begun_in_parts_continues_in_parts(notebook: Notebook, tmp_path: Path) -> None:
+    with mock.patch.object(open_run, "divide_loop"), pytest.raises(KeyboardInterrupt):  # as release 0.4.0 divided it
+        solvent.train(make(tmp_path / "first", Reporter(interrupts=3), **EVERY_TWO), **notebook.terms)
+    for folder in ("second", "third"):
+        solvent.train(trainer := make(tmp_path / folder, **EVERY_TWO), **notebook.terms)
+        assert [spec.first_step for spec in notebook.tasks.values()] == [0, 4, 8]
+    assert_alike(trainer, train_locally(tmp_path / "plain"))
+
+
+def test_one_task_deters_as_much_as_its_parts_would(notebook: Notebook, tmp_path: Path) -> None:
+    for name, role in ((SOLVER, "solver"), (VERIFIER, "verifier")):  # only declared workers guarantee anything
+        declare_rules(notebook.site.market.session(name, role), role)
+    compared: list[tuple[int, int]] = []
+    is_as_good = division._is_as_good
+
+    def compare(*quotes: Any) -> bool:
+        one_task, parts = (min(guarantee.risk.deterred for guarantee in quote.guarantees) for quote in quotes)
+        compared.append((one_task, parts))
+        return is_as_good(*quotes)
+
+    with mock.patch.object(division, "_is_as_good", compare):
+        solvent.train(make(tmp_path, **EVERY_TWO), **notebook.terms)
+    (task_id,) = notebook.tasks
+    (by_default, of_parts), (with_value, _) = compared
+    assert 0 < by_default < of_parts <= with_value
+    assert notebook.client.read(tasks.OPTIONS, task_id).deterred >= of_parts
+
+
+@pytest.mark.parametrize(
+    ("stops", "intervals"),
+    [((30, 60, 90), [5, 6, 10, 15, 30]), ((31, 62), [31]), ((12, 24, 31), [4, 12]), ((4, 9, 14), [])],
+)
+def test_intervals_put_a_checkpoint_at_each_stop(stops: tuple[int, ...], intervals: list[int]) -> None:
+    assert division.list_intervals(stops, most_segments=20) == intervals
+
+
+def test_what_may_stop_or_change_a_training_is_recognised(tmp_path: Path) -> None:
+    class Evaluating(Trainer):  # type: ignore[misc]
+        def evaluate(self, *_: Any, **__: Any) -> None: ...
+
+    class Hooked(Lit):
+        def on_validation_epoch_end(self) -> None: ...
+
+    def of_lightning(module: Any, *callbacks: Any) -> bool:
+        return bool(find_loop(lightning.Trainer(max_epochs=1, callbacks=list(callbacks)), module).may_intervene())
+
+    plain = make(tmp_path, **EVERY_TWO)
+    assert not find_loop(plain).may_intervene()
+    for trainer in (
+        make(tmp_path, Reporter()),
+        make(tmp_path, EarlyStoppingCallback()),
+        make(tmp_path, load_best_model_at_end=True, **EVERY_TWO),
+        Evaluating(Net(), plain.args, train_dataset=ROWS, eval_dataset=ROWS),
+    ):
+        assert find_loop(trainer).may_intervene()
+    assert not of_lightning(Lit(), ModelCheckpoint(save_top_k=-1))
+    assert of_lightning(Lit(), ModelCheckpoint(monitor="val_loss"))
+    assert of_lightning(Lit(), EarlyStopping("val_loss"))
+    assert of_lightning(Hooked())
