@@ -23,7 +23,7 @@ PATIENCE = 1.0
 """Seconds that a stage lasts before it is shown."""
 INTERVAL = 0.1
 """Seconds between two reports of a stage's count, at least."""
-REPEAT_SECONDS = 30.0
+REPEAT_SECONDS = 7.0
 """In a log file, a stage that still runs gets another line after so long."""
 TERMINAL = "SOLVENT_TERMINAL"
 """Names the file descriptor of a terminal on which to show stages in place of stderr."""

@@ -19,7 +19,7 @@ BAR_WIDTH = 20
 """The characters of a full progress bar."""
 CLEAR_REST_OF_LINE = "\x1b[K"
 CURSOR_TO_PREVIOUS_LINE = "\x1b[F"
-QUIET_SECONDS = 30.0
+QUIET_SECONDS = 7.0
 """Seconds between two lines in a log file while a task's stage does not change."""
 
 
@@ -110,20 +110,37 @@ class Display:
     def __call__(self, event: Event) -> None:
         if isinstance(event, TaskProgress):
             self.show(event.name, event.snapshot)
-            return
-        # The current bars stay as they are, above this line.
+        else:
+            self.print(str(event))
+
+    def print(self, line: str) -> None:
+        """Print a line. The current bars stay as they are, above it."""
         self._bars = {}
         self._notebook_output = None
-        print_line(str(event), self._stream)
+        print_line(line, self._stream)
+
+    def clear(self) -> None:
+        """Take the bars off a terminal, so that others can print. The next report draws them below that."""
+        if self._display_in_notebook is None and self._stream.isatty():
+            erase = (CURSOR_TO_PREVIOUS_LINE + CLEAR_REST_OF_LINE) * len(self._bars)
+            print(erase, end="", file=self._stream, flush=True)
+            self._bars = {}
+
+    def count(self, snapshot: Snapshot) -> tuple[int, int]:
+        """Return the optimizer updates that a task's bar shows as done, and their total."""
+        return snapshot.count_updates(snapshot.steps_done), snapshot.count_updates(snapshot.task.spec.steps)
 
     def show(self, name: str, snapshot: Snapshot, note: str = "") -> None:
         """Draw a task, described by ``note`` or by its stage."""
         now = time.monotonic()
         stage = note or snapshot.stage
-        progress = _describe_progress(snapshot, stage)
+        done, total = self.count(snapshot)
+        loss = "" if snapshot.loss is None else f"  loss {snapshot.loss:.4f}"
+        progress = f"{done:,}/{total:,}{loss}  {stage}{snapshot.time_left}"
         drawn_bars = len(self._bars)
         elapsed = f"{now - self._began:.0f} s"
-        self._bars[name] = printable(f"{name}  {_draw_bar(snapshot)} {progress}  {elapsed}  {_describe_cost(snapshot)}")
+        bar = _draw_bar(done, total)
+        self._bars[name] = printable(f"{name}  {bar} {progress}  {elapsed}  {_describe_cost(snapshot)}")
 
         if self._display_in_notebook is not None:
             self._redraw_in_notebook()
@@ -156,16 +173,9 @@ def _find_notebook_display() -> Any:
     return None
 
 
-def _draw_bar(snapshot: Snapshot) -> str:
-    filled = BAR_WIDTH * snapshot.steps_done // snapshot.task.spec.steps
+def _draw_bar(done: int, total: int) -> str:
+    filled = BAR_WIDTH * done // max(total, 1)
     return ("━" * filled).ljust(BAR_WIDTH, "─")
-
-
-def _describe_progress(snapshot: Snapshot, stage: str) -> str:
-    updates_done = snapshot.count_updates(snapshot.steps_done)
-    updates = snapshot.count_updates(snapshot.task.spec.steps)
-    loss = "" if snapshot.loss is None else f"  loss {snapshot.loss:.4f}"
-    return f"{updates_done:,}/{updates:,}{loss}  {stage}{snapshot.time_left}"
 
 
 def _describe_cost(snapshot: Snapshot) -> str:

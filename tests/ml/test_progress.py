@@ -33,13 +33,13 @@ def test_a_stage_that_fails_ends_with_its_last_count(monkeypatch: pytest.MonkeyP
     assert seen == [Progress("hashing", 0, 9), Progress("hashing", 4, 9, is_over=True)]
 
 
-def test_a_pipe_gets_a_line_for_a_long_stage_and_another_every_half_minute(
+def test_a_pipe_gets_a_line_for_a_long_stage_and_another_within_ten_seconds(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(progress, "PATIENCE", 1.0)
     monkeypatch.setattr("time.monotonic", lambda: 0.0)
     display = progress._Display()
-    for name, times in (("loading", [0.5]), ("tracing", [1.0, 5.0, 31.0])):
+    for name, times in (("loading", [0.5]), ("tracing", [1.0, 5.0, 10.0])):
         display.update(Progress(name))
         for now in times:
             display.draw(now)

@@ -18,12 +18,13 @@ from solvent.client import Client
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.engine.retry import Waiting
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
-from solvent.ml.submitter.events import Display, TaskProgress
+from solvent.ml.submitter.events import TaskProgress
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
 from solvent.ml.submitter.outputs.results import Trained
@@ -46,6 +47,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.moved import forward
 
@@ -125,6 +127,7 @@ class TrainingCall:
                 return UserObjects.of(*arguments, seed=self.seed.value, **settings)
         return UserObjects.of(*arguments, seed=self.seed.value, **settings)
 
+    @stage("loading the weights")
     def load_checkpoint(self, checkpoint: Trained, step: int, optimizer: Optimizer, updates: int) -> None:
         """Load the state after a ``step`` in the middle of a task, as `load` does with a result."""
         model = checkpoint.load_into(unwrap(self.model))
@@ -133,6 +136,7 @@ class TrainingCall:
         # By these digests a call that resumes from what the trainer saves now finds its run.
         remember_checkpoint(checkpoint.name, step, StateDigests(digest_weights(self.model), optimizer_digest))
 
+    @stage("loading the weights")
     def load(self, trained: Trained, optimizer: Optimizer, updates: int) -> None:
         """Load the result of ``updates`` updates into the model and, if the call advances, into the optimizer."""
         model = trained.load_into(unwrap(self.model))
@@ -163,7 +167,7 @@ class TrainingCall:
         self.certified.finish(self.payer.client, self.model, self.origin, self.folder)
 
 
-def follow_round(run: Run, number: int, display: Display) -> Trained:
+def follow_round(run: Run, number: int, display: TrainingBar) -> Trained:
     """Show a run's progress until round ``number`` has its model. Nothing is paid for a later round."""
     try:
         if len(run.journal.rounds) <= number:
@@ -177,10 +181,10 @@ def follow_round(run: Run, number: int, display: Display) -> Trained:
         raise KeyboardInterrupt(f"{run.name!r} continues on the network. {advice}") from None
 
 
-def _run_until_round(run: Run, number: int, display: Display) -> None:
+def _run_until_round(run: Run, number: int, display: TrainingBar) -> None:
     with run.editing() as journal:
         journal.is_finished = False  # an earlier call may have stopped early
-    with closing(run.follow()) as events:
+    with closing(run.follow()) as events, display.ticking():
         for event in events:
             if len(run.journal.rounds) > number:
                 break  # a run pays only while it is iterated

@@ -13,14 +13,15 @@ from typing import Any
 from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
 from solvent.ml.submitter.compat.shuffled_calls import find_shuffled_training
 from solvent.ml.submitter.errors import NothingTrained
-from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.plan import ONLY_VARIANT
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.deduplication import identify_training
 from solvent.ml.submitter.train_call.open_run import open_run
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.terminal import print_line
 
@@ -64,7 +65,7 @@ def train_model(
 
     # 5. Run. This is the only stage that pays. The task's id and fingerprint are on disk before it is sent, so after
     # a crash stage 4 finds the task and does not submit another.
-    trained = follow_round(run, 0, Display())
+    trained = follow_round(run, 0, _build_bar(run))
 
     # 6. Load. The weights change only now, so a call that was interrupted before starts from the same ones again.
     call.load(trained, objects.trainer.optimizer, objects.config.steps)
@@ -77,6 +78,13 @@ def train_model(
 
     # 7. Certify. This costs nothing, so it can be repeated if it fails.
     call.certify()
+
+
+def _build_bar(run: Run) -> TrainingBar:
+    """Return the bar of a run's only task, which may train a part of its schedule."""
+    steps = run.builder.schedules[ONLY_VARIANT]
+    update_ends = [end - steps.start for end in run.builder.bundle.update_ends if steps.start < end <= steps.stop]
+    return TrainingBar(run.name, update_ends)
 
 
 def _report_result(run: Run, trained: Trained, objects: UserObjects, metrics: Metrics) -> None:

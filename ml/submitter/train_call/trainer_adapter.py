@@ -21,8 +21,7 @@ from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedT
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.plan import CheckpointStops
+from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.compilation import compile_training
@@ -31,6 +30,7 @@ from solvent.ml.submitter.train_call.deduplication import identify_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
@@ -111,7 +111,7 @@ class _PartTrainer:
         self._call = call
         self._loop = loop
         self._start = start
-        self._display = Display()
+        self._bar = TrainingBar(start.run.name, start.run.builder.bundle.update_ends)
         self._has_reported_sparse_losses = False
 
     def train_until(self, stop: int) -> Sequence[float]:
@@ -129,7 +129,12 @@ class _PartTrainer:
         is_one_task = isinstance(run.plan, CheckpointStops)
 
         round_number = 0 if is_one_task else self._start.parts + part
-        trained = follow_round(run, round_number, self._display)
+        has_tasks = not is_one_task and isinstance(run.plan, Stops)
+        if has_tasks:
+            self._bar.begin_task(first_step, f"part {round_number + 1} of {self._start.parts + len(loop.stops)}")
+        trained = follow_round(run, round_number, self._bar)
+        if has_tasks and stop != loop.stops[-1]:
+            self._bar.clear()  # the trainer prints its logs now
         finished = run.journal.rounds[round_number].ranking[0]
         last_step = update_ends[-1]
         if last_step in finished.job.checkpoints:

@@ -23,6 +23,7 @@ from solvent.ml.capture.trace.objective import find_logits, find_objective
 from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.capture.trace.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
+from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
@@ -66,7 +67,8 @@ class UserObjects:
         if data_note:
             print_line(f"{data_note[0].upper()}{data_note[1:]}.")
         print_line("Comparing a few steps with PyTorch ...")
-        bundle = compile_task(self.config, folder)
+        with stage("compiling"):
+            bundle = compile_task(self.config, folder)
 
         drawn = describe_weights(check_bytes(bundle.record.init)).drawn
         drawn_on_request = self.config.initial or {}
@@ -81,7 +83,8 @@ class UserObjects:
 
     def compile_quietly(self, folder: Path) -> Bundle:
         """Compile the training without comparing it with PyTorch."""
-        return compile_task(replace(self.config, compare=False), folder)
+        with stage("compiling"):
+            return compile_task(replace(self.config, compare=False), folder)
 
     def build_training(self, data: Dataset) -> Training:
         """Return the model, the optimizer, and the objective that hands them a batch of ``data``."""

@@ -48,6 +48,7 @@ from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.variables import keeping_generators
 from solvent.ml.capture.trace.side_effects import TraceableSideEffects
+from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.moved import forward
 
@@ -334,7 +335,8 @@ class LibraryLoop(ABC):
         self._streams = RandomStreams()
         self._has_batch_losses = True
         with on_cpu(self.model), torch.enable_grad():
-            recording = self._record()
+            with stage("observing the trainer's loop"):
+                recording = self._record()
             if self.checkpoint is None:  # a checkpoint sets the options itself
                 validate_restored_options(self.optimizer, self._observed.options, recording)
             self._guard.validate_traced(recording, partial(self.loss, self.model), self._traced_counters)

@@ -13,7 +13,15 @@ from unittest import mock
 
 import torch
 from torch import Tensor, nn
-from transformers import PreTrainedTokenizerBase, ProcessorMixin, Trainer, TrainerCallback, TrainerControl
+from transformers import (
+    PreTrainedTokenizerBase,
+    ProcessorMixin,
+    ProgressCallback,
+    Trainer,
+    TrainerCallback,
+    TrainerControl,
+    trainer_callback,
+)
 from transformers.trainer_utils import align_special_tokens
 
 from solvent.ml.capture.config import TrainingConfig
@@ -184,6 +192,8 @@ class TransformersLoop(LibraryLoop):
             for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):
                     stack.enter_context(self._surround_hook(callback, hook))
+                if isinstance(callback, ProgressCallback):
+                    stack.enter_context(surrounding(callback, "on_train_begin", _hiding_new_bars))
             if is_users_hook(trainer, "log"):
                 stack.enter_context(self._surround_own_hook(trainer, "log"))
             yield
@@ -393,6 +403,11 @@ def _hiding_batch_losses(trainer: Any) -> Iterator[None]:
 
     with mock.patch.object(base, "training_step", inner_step), assigning(trainer, training_step=outer_step):
         yield
+
+
+def _hiding_new_bars() -> AbstractContextManager[Any]:
+    """Hide the bars that the library creates in this block: they would stand still while the network trains."""
+    return assigning(trainer_callback, tqdm=functools.partial(trainer_callback.tqdm, disable=True))
 
 
 def _unwrap_optimizer(optimizer: Any) -> Any:

@@ -49,6 +49,7 @@ from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.moved import forward
 from solvent.runtime.errors import SolventError
+from solvent.terminal import print_line
 
 __getattr__ = forward(__name__)
 
@@ -201,6 +202,21 @@ class LightningLoop(LibraryLoop):
         stack.enter_context(assigning(self.module, log=partial(log_as_unknown, self.module.log)))
         stack.callback(self._metrics.end_replay, trainer)
         self._surround_callbacks(stack, trainer.callbacks)
+        bar = trainer.progress_bar_callback
+        if bar is not None and not is_users(type(bar).__module__) and bar.is_enabled:
+            # It would stand still while the network trains.
+            bar.disable()
+            stack.callback(bar.enable)
+            stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._printing_metrics))
+
+    @contextmanager
+    def _printing_metrics(self) -> Iterator[None]:
+        """Print the metrics that Lightning's progress bar would show after the validation in this block."""
+        yield
+        trainer = self.trainer
+        metrics = [f"{name}={value:.4g}" for name, value in trainer.progress_bar_metrics.items()]
+        if metrics and not trainer.sanity_checking:
+            print_line(f"Epoch {trainer.current_epoch}: {', '.join(metrics)}")
 
     @contextmanager
     def _aligning(self, stage: str) -> Iterator[None]:

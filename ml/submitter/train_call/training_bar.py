@@ -1,0 +1,78 @@
+"""The one progress bar of a call of `solvent.train`, however many tasks it has."""
+
+from __future__ import annotations
+
+import threading
+import time
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import IO
+
+from solvent.ml.submitter.engine.snapshots import Snapshot
+from solvent.ml.submitter.events import QUIET_SECONDS, Display, Event, TaskProgress
+
+TICK_SECONDS = 1.0
+"""How often the bar checks whether the run has fallen silent."""
+
+
+class TrainingBar(Display):
+    """Shows each task's progress as that of the whole training. Mutable.
+
+    ``update_ends`` are the steps of the schedule after which the optimizer has updated.
+    """
+
+    def __init__(self, name: str, update_ends: Sequence[int], stream: IO[str] | None = None) -> None:
+        super().__init__(stream)
+        self._name = name
+        self._update_ends = update_ends
+        self._first_step = 0
+        self._label = ""
+        self._latest: Snapshot | None = None
+        self._shown_at = time.monotonic()
+        self._lock = threading.RLock()
+
+    def begin_task(self, first_step: int, label: str) -> None:
+        """Count the following reports from a step of the schedule, and describe them by a ``label``."""
+        self._first_step = first_step
+        self._label = label
+        self._latest = None
+
+    def __call__(self, event: Event) -> None:
+        with self._lock:
+            self._shown_at = time.monotonic()
+            if isinstance(event, TaskProgress):
+                self._latest = event.snapshot
+                self.show(self._name, event.snapshot, ": ".join(filter(None, (self._label, event.snapshot.stage))))
+            else:
+                super().__call__(event)
+
+    def count(self, snapshot: Snapshot) -> tuple[int, int]:
+        return bisect_right(self._update_ends, self._first_step + snapshot.steps_done), len(self._update_ends)
+
+    @contextmanager
+    def ticking(self) -> Iterator[None]:
+        """Keep showing that the call is alive in this block, also while the run waits for a block or for its node."""
+        is_over = threading.Event()
+
+        def keep_ticking() -> None:
+            while not is_over.wait(TICK_SECONDS):
+                self.tick(time.monotonic())
+
+        self._shown_at = time.monotonic()
+        thread = threading.Thread(target=keep_ticking, name="training bar", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+
+    def tick(self, now: float) -> None:
+        """Show the latest state again. A log file gets a line for that only after `QUIET_SECONDS`."""
+        with self._lock:
+            if self._latest is not None:
+                self(TaskProgress(self._name, "", self._latest))
+            elif now - self._shown_at >= QUIET_SECONDS:
+                self._shown_at = now
+                self.print(f"{self._name}: waiting for the network")

@@ -1,0 +1,78 @@
+"""A trainer's call shows one bar, which follows the solver's reports."""
+
+from __future__ import annotations
+
+import io
+import re
+import time
+from pathlib import Path
+from typing import Any
+
+import lightning
+import pytest
+from lightning.pytorch.callbacks import RichProgressBar, TQDMProgressBar
+from torch.utils.data import DataLoader, TensorDataset
+
+import solvent
+from solvent.ml.submitter.events import CURSOR_TO_PREVIOUS_LINE
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from tests.finetuning.test_parts import EVERY_TWO, Lit, Reporter, X, Y, make
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+    def list_visible_lines(self) -> list[str]:
+        lines: list[str] = []
+        for piece in re.split(f"({re.escape(CURSOR_TO_PREVIOUS_LINE)})", self.getvalue()):
+            if piece == CURSOR_TO_PREVIOUS_LINE:
+                lines.pop()
+            else:
+                lines += piece.replace("\x1b[K", "").splitlines()
+        return lines
+
+
+def test_one_bar_counts_the_updates_of_all_parts_and_overwrites_no_log(
+    notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    trainer = make(tmp_path, Reporter(), disable_tqdm=False, **EVERY_TWO | {"max_steps": 4})
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.stdout", terminal := Terminal())
+        solvent.train(trainer, **notebook.terms)
+    assert re.search(r"2/4  loss \d\.\d+  part 1 of 2", terminal.getvalue())
+    lines = terminal.list_visible_lines()
+    (bar,) = [line for line in lines if "━" in line or "─" in line]
+    assert "4/4  loss" in bar
+    assert sum("'loss'" in line for line in lines) == 4
+    assert sum("'eval_loss'" in line for line in lines) == 2
+    assert "/4 [" not in capsys.readouterr().err  # the trainer's own bar
+
+
+@pytest.mark.parametrize("bar_class", [TQDMProgressBar, RichProgressBar])
+def test_the_bar_of_lightning_is_replaced_by_a_line_of_its_metrics(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str], bar_class: Any
+) -> None:
+    class Showing(Lit):
+        def validation_step(self, batch: Any, _: int) -> None:
+            self.log("val_loss", self.net(*batch)["loss"], prog_bar=True)
+
+    bar = bar_class()
+    trainer = lightning.Trainer(max_epochs=2, logger=False, enable_checkpointing=False, callbacks=[bar])
+    loader = DataLoader(TensorDataset(X, Y), batch_size=8)
+    solvent.train(trainer, Showing(), loader, loader, **notebook.terms)
+    output = capsys.readouterr().out
+    assert re.search(f"Epoch 1: .*val_loss={trainer.callback_metrics['val_loss']:.4g}\n", output)
+    assert "it/s" not in output
+    assert bar.is_enabled
+
+
+def test_a_run_that_reports_nothing_gets_a_line_within_ten_seconds() -> None:
+    bar = TrainingBar("net", range(1, 5), log := io.StringIO())
+    began = time.monotonic()
+    for seconds in range(1, 20):
+        bar.tick(began + seconds)
+    assert log.getvalue() == "net: waiting for the network\n" * 2
