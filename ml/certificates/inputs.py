@@ -15,10 +15,12 @@ from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
 from solvent.ml.certificates.formats import confirm_format, is_same_init
+from solvent.ml.certificates.parts import cut_inputs_of, is_cut, list_parts, list_steps
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
 from solvent.ml.certificates.shards import rebuild_shards
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import CaptureFailed
+from solvent.ml.submitter.inputs.cut_parts import read_inputs
 from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, initialise
 from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.inputs.task_files import capture, open_task
@@ -45,16 +47,9 @@ UNALTERED_MODEL = (
 )
 
 
-def list_parts(certified: Certified) -> list[SettledTask]:
-    """Return the certified task and those before it that ran the same program and schedule, in training order."""
-
-    def schedule(task: SettledTask) -> tuple[bytes, ...]:
-        return task.spec.program, task.spec.data.root, task.spec.scalars_root
-
-    parts = [certified.last]
-    while not (spec := parts[0].spec).init_program and schedule(certified.lineage[spec.base]) == schedule(parts[0]):
-        parts.insert(0, certified.lineage[spec.base])
-    return parts
+def _list_uncut_parts(certified: Certified) -> list[SettledTask]:
+    """Return the parts that name the whole training's samples and scalars."""
+    return [part for part in list_parts(certified) if not is_cut(certified, part)]
 
 
 def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
@@ -62,7 +57,7 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
 
     :raises CaptureFailed: The file does not compile.
     """
-    last = verified.certified.last
+    last = _list_uncut_parts(verified.certified)[-1]
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
     halves = find_halves({**layout_of(_map_model(verified)), **omitted})
     if source.is_dir():
@@ -215,6 +210,7 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
         shards = _confirm_shards(verified, bundle, source)
     else:
         load_samples(bundle.data_file, first.spec.data)
+        _confirm_cut_parts(certified, bundle)
         findings.established.append("The task file's training data has the certified root.")
     init = _confirm_start(verified, bundle, first, base)
     if confirm_format(verified, bundle) and STATED_FORMAT in findings.assumed:
@@ -229,11 +225,25 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
                 findings.assumed.append(UNALTERED_MODEL)
     if not first.origins:
         _confirm_program(verified, bundle, first, init)
-        ran = [(part.spec.first_step, part.spec.first_step + part.spec.steps) for part in list_parts(certified)]
+        ran = [(steps.start, steps.stop) for steps in list_steps(list_parts(certified))]
         if [0, *(last for _, last in ran)] != [*(start for start, _ in ran), first.spec.scalar_rows]:
             shown = ", ".join(f"{start:,} to {last:,}" for start, last in ran)
             findings.warnings.append(f"Of the schedule's {first.spec.scalar_rows:,} steps, the training ran {shown}.")
     return shards
+
+
+def _confirm_cut_parts(certified: Certified, bundle: Bundle) -> None:
+    """Raise `InvalidCertificate` unless each part that was cut has the next batches and learning rates of a bundle."""
+    parts = list_parts(certified)
+    first = parts[0].spec
+    if not _has_scalars(bundle, first):  # then the program is not confirmed
+        return
+    for part, steps in zip(parts, list_steps(parts), strict=True):
+        if part.origins:
+            require(
+                cut_inputs_of(part.spec, first, read_inputs(bundle), steps) is not None,
+                f"task {show_hash(part.id)} trained on other batches or learning rates than the task file's next",
+            )
 
 
 def _confirm_shards(verified: Verified, bundle: Bundle, source: Path) -> dict[bytes, Bundle]:
@@ -309,7 +319,7 @@ def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask, exp
     record = bundle.record
     programs = verified.certified.programs
     is_init_same = expected_init is None or is_same_init(verified.certified, spec, expected_init)
-    if is_init_same and all(_is_same_training(bundle, part.spec) for part in list_parts(verified.certified)):
+    if is_init_same and all(_is_same_training(bundle, part.spec) for part in _list_uncut_parts(verified.certified)):
         if verified.ok:
             outcome = "compiles to the certified program and learning rates."
         else:

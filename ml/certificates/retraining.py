@@ -15,7 +15,8 @@ from solvent.certificates import Verified
 from solvent.certificates.evidence import require, show_hash
 from solvent.certificates.findings import count, describe_trust_in_workers
 from solvent.certificates.records import SettledTask, list_bases, list_programs
-from solvent.ml.certificates.inputs import list_parts, load_samples
+from solvent.ml.certificates.inputs import load_samples
+from solvent.ml.certificates.parts import cut_inputs_of, is_cut, list_parts, list_steps
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
@@ -46,6 +47,8 @@ def retrain(
     parts = list_parts(verified.certified)
     if parts[0].origins:
         raise CannotReplay("a training in shards is replayed from its task file: pass one that gives them as --task")
+    first = parts[0].spec
+    steps_by_part = dict(zip((part.id for part in parts), list_steps(parts), strict=True))
     state = read_shared(base) if base else bundle.start if bundle and not parts[0].spec.base else {}
     if (start := compute_state_root(state)) in (starts := [task.spec.start for task in parts]):
         parts = parts[starts.index(start) :]
@@ -53,8 +56,15 @@ def retrain(
         raise CannotReplay(f"pass the state that training started from, with root {show_hash(starts[0])}, as --base")
     require(start in starts, f"the base is not a state that training started from: its root is {show_hash(start)}")
     _require_replayable(verified, parts, limit)
-    inputs = _load_inputs(verified, parts[0].spec, bundle, data)
-    return _replay_tasks(verified, parts, limit, state, lambda _: inputs, threads)
+    whole = _load_inputs(verified, first, bundle, data)
+
+    def load(part: SettledTask) -> Inputs:
+        inputs = cut_inputs_of(part.spec, first, whole, steps_by_part[part.id]) if part.origins else whole
+        if inputs is None:
+            raise CannotReplay(f"task {show_hash(part.id)} trained on other batches than those before it")
+        return inputs
+
+    return _replay_tasks(verified, parts, limit, state, load, threads)
 
 
 def retrain_shards(verified: Verified, limit: int | None, bundles: Mapping[bytes, Bundle], threads: int) -> int:
@@ -82,7 +92,12 @@ def _replay_tasks(
     last_use = {base: task.id for task in order for base, _ in list_bases(task.spec, task.origins)}
     with stage("replaying", wanted, "segments") as advance:
         for task in takewhile(lambda _: matched < wanted, order):
-            state = _collect_origins(verified, task, ends) if task.origins else ends.get(task.spec.base, start)
+            if is_cut(verified.certified, task):
+                state = ends.get(task.origins[0].base, start)
+            elif task.origins:
+                state = _collect_origins(verified, task, ends)
+            else:
+                state = ends.get(task.spec.base, start)
             ends = {name: end for name, end in ends.items() if last_use[name] != task.id}
             runners, inputs = dict[bytes, StepRunner](), load(task)
             for segment in task.segments[: wanted - matched]:

@@ -53,7 +53,7 @@ from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
 from solvent.ml.submitter.engine.payment_record import may_be_pruned
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.retry import Waiting, log, patiently, repeat
-from solvent.ml.submitter.engine.settlement import check_interim_proofs, record_costs, roll_back
+from solvent.ml.submitter.engine.settlement import InterimProofs, check_interim_proofs, record_costs, roll_back
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import claim_name, suggest_name
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
@@ -257,6 +257,7 @@ class Run:
         is_on_chain = self.client.read(tasks.TASKS, task) is not None
         state = EntryState.SUBMITTED if is_on_chain else EntryState.SENDING
         adopt_task(self.journal, self.builder, task, spec, state)
+        vars(self).pop("quote", None)
 
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
         """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``."""
@@ -298,12 +299,8 @@ class Run:
                 return False
 
             # 2. Check the finished rounds. Costs and proofs are read from the chain, so a crash loses nothing.
-            record_costs(context)
-            interim = check_interim_proofs(context)
+            interim = yield from self._check_finished_rounds(context)
             if interim.refuted is not None:
-                roll_back(context, interim.refuted.round_number)
-                self._collector.restart_clock()
-                yield TaskReplaced(interim.refuted.entry.name, "has a refuted proof")
                 continue
             self._require_not_diverged()
 
@@ -321,9 +318,7 @@ class Run:
                     return False
             elif interim.unsettled:
                 # 6. The plan has ended, but the model rests on proofs that can still be refuted. Wait for them.
-                entry = interim.unsettled[-1]
-                yield from self._collector.report(context, entry, take_snapshot(self.client, entry.task))
-                context.key_watch.rotate_exposed()
+                yield from self._report_unsettled(context, interim.unsettled[-1])
                 return False
             else:
                 journal.is_finished = True
@@ -332,6 +327,35 @@ class Run:
         best = journal.rounds[-1].ranking[0]
         yield RunFinished(best.task, journal.paid, journal.fees)
         return True
+
+    def _check_finished_rounds(self, context: RunContext) -> Generator[Event, None, InterimProofs]:
+        """Journal the costs of the tasks that have ended, and roll the run back if an interim proof is refuted."""
+        record_costs(context)
+        interim = check_interim_proofs(context)
+        if interim.refuted is not None:
+            roll_back(context, interim.refuted.round_number)
+            self._collector.restart_clock()
+            yield TaskReplaced(interim.refuted.entry.name, "has a refuted proof")
+        return interim
+
+    def _report_unsettled(self, context: RunContext, entry: Entry) -> Iterator[Event]:
+        yield from self._collector.report(context, entry, take_snapshot(self.client, entry.task))
+        context.key_watch.rotate_exposed()
+
+    def check_proofs(self, waits: bool = False) -> Generator[Event, None, None]:
+        """Roll back the rounds of a refuted proof, and submit nothing. If it ``waits``, the others settle first."""
+
+        def check(context: RunContext) -> Steps:
+            if not context.budget.recover():
+                return False
+            interim = yield from self._check_finished_rounds(context)
+            if waits and interim.unsettled:
+                yield from self._report_unsettled(context, interim.unsettled[-1])
+                return False
+            context.save()  # which proofs have settled
+            return True
+
+        return self._repeat(check, timeout=None)
 
     def _require_not_diverged(self) -> None:
         """Raise `PartFailed` if every model of the last round has diverged, so that more steps would be wasted."""

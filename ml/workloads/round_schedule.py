@@ -19,6 +19,7 @@ import numpy as np
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.inputs.cut_parts import build_copy_program
 from solvent.ml.submitter.outputs.results import MODEL
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
@@ -35,7 +36,7 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.proofs.lineage import MOST_ORIGINS
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import MAX_INPUTS, check_program
-from solvent.runtime.vm.program import Input, Named, Program
+from solvent.runtime.vm.program import Program
 
 Ends = Mapping[int, Tensors]
 """The states in which shards of a round ended, by shard."""
@@ -206,7 +207,7 @@ class RoundSchedule:
         link_common(self.whole, folder)
         record = replace(
             record,
-            train=encode(_identity_step(layout)),
+            train=encode(build_copy_program(layout)),
             init=encode(program),
             batch_size=1,
             steps=1,
@@ -239,13 +240,6 @@ def layout_of_state(bundle: Bundle) -> Layout:
 def find_frozen(bundle: Bundle) -> frozenset[str]:
     """Return the tensors of the training state that no step changes."""
     return find_untouched(check_bytes(bundle.record.train))
-
-
-def _identity_step(layout: Layout) -> Program:
-    """Return a training step that changes nothing."""
-    names = sorted(layout)
-    read = tuple(Input("state", name, layout[name][0], tuple(layout[name][1])) for name in names)
-    return Program(1, read, (), tuple(Named(name, value) for value, name in enumerate(names)), ())
 
 
 MEAN: Final = "mean"

@@ -24,7 +24,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.train_call import trainer_adapter
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import proofs, tasks
 from tests.finetuning import tiny
 from tests.support.notebook import Notebook
 
@@ -95,7 +95,9 @@ def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_p
     plain.train()
     solvent.train(trainer, name="net", **notebook.terms)
     assert_alike(trainer, plain)
-    assert [spec.base for spec in notebook.tasks.values()] == [b"", *list(notebook.tasks)[:3]]
+    first, second, _, _ = notebook.tasks
+    assert [spec.base for spec in notebook.tasks.values()] == [b"", b"", second, b""]
+    assert [origin.base for origin in notebook.client.read(proofs.ORIGINS, second)] == [first]
     assert [notebook.client.read(tasks.NAMES, task) for task in notebook.tasks][:2] == ["net.1", "net.2"]
 
     again = make(tmp_path / "again", **settings)

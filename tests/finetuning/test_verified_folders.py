@@ -10,6 +10,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
+from unittest import mock
 
 import pytest
 import torch
@@ -29,6 +30,7 @@ from solvent.ml.capture import compiler
 from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates.inputs import UNALTERED_MODEL
 from solvent.ml.submitter import Start
+from solvent.ml.submitter.engine import interim_parts
 from solvent.ml.submitter.inputs import task_files
 from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.runtime.codec import replace
@@ -421,6 +423,26 @@ def test_a_trainer_that_picks_its_best_part_is_confirmed(gallery: CertifiedFolde
     document = verify(gallery.notebook.site, tmp_path / "model", "--task", file, "--replay", "all")
     assert document["ok"], document
     assert "Of the schedule's 4 steps, the training ran 0 to 2." in document["warnings"]
+
+
+def test_parts_that_started_from_unsettled_proofs_are_confirmed_with_their_batches(
+    gallery: CertifiedFolders, tmp_path: Path
+) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(COMMON + PICKING + "OPTIONS |= {'greater_is_better': False, 'max_steps': 6}")
+    site = gallery.notebook.site
+
+    def train(name: str) -> dict[str, Any]:
+        trainer = runpy.run_path(str(file))["build"]()
+        solvent.train(trainer, name=name, certify=tmp_path / name, compare=False, **gallery.notebook.terms)
+        assert len(verify_folder(tmp_path / name, site.genesis).certified.lineage) == 3
+        return verify(site, tmp_path / name, "--task", file, "--replay", "all")
+
+    document = train("honest")
+    assert document["ok"], document
+    assert not any("Of the schedule's" in warning for warning in document["warnings"])
+    with mock.patch.object(interim_parts, "_list_steps", return_value=range(2)):  # each part repeats the first
+        assert "trained on other batches or learning rates" in train("dishonest")["error"]
 
 
 def test_a_configuration_with_22000_labels_is_certified(gallery: CertifiedFolders, tmp_path: Path) -> None:

@@ -222,7 +222,7 @@ def compile_into(
     bundle = open_task(source, folder, steps, batch_size, reach=reach)
     if bundle.folder != folder:
         # The source may be an earlier task's folder, whose note and fingerprint do not describe this run.
-        _copy_bundle(bundle, folder, ignored=("note.json", "fingerprint.json"))
+        copy_bundle(bundle, folder, ignored=("note.json", "fingerprint.json"))
         write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
     return training.bundle.Bundle.open(folder)
 
@@ -249,7 +249,7 @@ def open_compiled(folder: Path, *_: object) -> Bundle:
 def keep_bundle(bundle: Bundle, task_id: bytes) -> Bundle:
     """Copy a bundle to where `kept_bundle` looks for it."""
     folder = tasks_folder() / task_id.hex()
-    _copy_bundle(bundle, folder)
+    copy_bundle(bundle, folder)
     return open_compiled(folder)
 
 
@@ -261,7 +261,8 @@ def kept_bundle(task_id: bytes) -> Bundle | None:
         return None
 
 
-def _copy_bundle(bundle: Bundle, folder: Path, ignored: Sequence[str] = ()) -> None:
+def copy_bundle(bundle: Bundle, folder: Path, ignored: Sequence[str] = ()) -> None:
+    """Copy or link a bundle's files into a folder, except those with the ``ignored`` names."""
     ignore = shutil.ignore_patterns(*ignored)
     with stage("copying the task"):
         shutil.copytree(bundle.folder, folder, ignore=ignore, copy_function=_link_or_copy, dirs_exist_ok=True)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
@@ -24,7 +24,7 @@ from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.engine.retry import Waiting
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
-from solvent.ml.submitter.events import TaskProgress
+from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
 from solvent.ml.submitter.outputs.results import Trained
@@ -167,13 +167,23 @@ class TrainingCall:
         self.certified.finish(self.payer.client, self.model, self.origin, self.folder)
 
 
-def follow_round(run: Run, number: int, display: TrainingBar) -> Trained:
-    """Show a run's progress until round ``number`` has its model. Nothing is paid for a later round."""
-    try:
+def follow_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None] = lambda: None) -> Trained:
+    """Show a run's progress until round ``number`` has its model. Nothing is paid for a later round.
+
+    :param validate: is called after each event, and may raise before the run pays for anything else.
+    """
+    with explaining_interruption(run):
         if len(run.journal.rounds) <= number:
-            _run_until_round(run, number, display)
+            _run_until_round(run, number, display, validate)
         best = run.journal.rounds[number].ranking[0]
         return run.trained(best)
+
+
+@contextmanager
+def explaining_interruption(run: Run) -> Iterator[None]:
+    """Say how a run continues if this block is interrupted, or its task fails."""
+    try:
+        yield
     except PartFailed as error:
         raise NoResult(f"{error}; the same call submits it again") from None
     except KeyboardInterrupt:
@@ -181,14 +191,16 @@ def follow_round(run: Run, number: int, display: TrainingBar) -> Trained:
         raise KeyboardInterrupt(f"{run.name!r} continues on the network. {advice}") from None
 
 
-def _run_until_round(run: Run, number: int, display: TrainingBar) -> None:
+def _run_until_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None]) -> None:
     with run.editing() as journal:
         journal.is_finished = False  # an earlier call may have stopped early
     with closing(run.follow()) as events, display.ticking():
         for event in events:
+            validate()
             if len(run.journal.rounds) > number:
                 break  # a run pays only while it is iterated
-            if isinstance(event, TaskProgress | Waiting):
+            if isinstance(event, TaskProgress | TaskReplaced | Waiting):
                 display(event)
     with run.editing() as journal:
-        journal.is_finished = True  # only the caller knows whether another part is wanted
+        # Only the caller knows whether another part is wanted. A finished run's model has settled.
+        journal.is_finished = not journal.rounds[number].ranking[0].job.is_interim

@@ -2,7 +2,7 @@
 
 The loop reads the weights at its *stops*, to evaluate or save them. If nothing there can change the training, all of it
 is one task, with a checkpoint at each stop. That task must be as good as a task for each part: it deters as much, costs
-no more, and finds its workers. Otherwise each part is a task.
+no more, and finds its workers. Otherwise each part is a task, which starts from the proof of the one before.
 """
 
 from __future__ import annotations
@@ -13,17 +13,22 @@ from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
 
+from solvent.amounts import show_amount
+from solvent.ml.submitter.engine.cost_cap import Cap, quote_maximum
+from solvent.ml.submitter.engine.interim_parts import InterimStops
 from solvent.ml.submitter.engine.quote import Quote
-from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
 from solvent.ml.submitter.plan import CheckpointStops, Plan, Stops
 from solvent.ml.submitter.pricing.costs import market_of
 from solvent.ml.submitter.pricing.detection_guarantee import find_weakest
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, MINIMUM_EXACT_INTERVAL, cheapest_interval
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import TOKEN
+from solvent.terminal import print_line
 
 
 def has_same_stops(first: Plan, second: Plan) -> bool:
@@ -33,21 +38,49 @@ def has_same_stops(first: Plan, second: Plan) -> bool:
     return first == second
 
 
-def divide_loop(run: Run, sent: TaskSpec | None, may_intervene: bool) -> None:
+def divide_loop(run: Run, sent: TaskSpec | None, may_intervene: bool, cap: Cap, name: str) -> None:
     """Choose the tasks of a run that has not started, and whose plan is a task for each of its `Stops`.
 
     :param sent: the first task of an earlier call. It may be paid, so the run keeps its division.
     :param may_intervene: whether the trainer may stop or change the training at a stop.
+    :param name: the user's name for the training, whose publication costs a fee; empty without one.
     """
     parts = run.plan
     request = run.request
     assert isinstance(parts, Stops)
-    if sent is None:
-        # Only an exact checkpoint can be computed again, if its solver does not serve it.
-        if not may_intervene and request.mode == tasks.EXACT and not _try_one_task(run, parts.steps):
-            run.replan(parts, request)
-    elif sent.steps == parts.steps[-1] and not _try_one_task(run, parts.steps):
-        run.replan(CheckpointStops(parts.steps), replace(request, checkpoint_interval=sent.checkpoint_interval))
+    if sent is not None and sent.steps == parts.steps[-1]:
+        if not _try_one_task(run, parts.steps):
+            run.replan(CheckpointStops(parts.steps), replace(request, checkpoint_interval=sent.checkpoint_interval))
+        return
+
+    # Only an exact checkpoint can be computed again, if its solver does not serve it.
+    if sent is None and not may_intervene and request.mode == tasks.EXACT and _try_one_task(run, parts.steps):
+        return
+    run.replan(InterimStops(parts.steps), request)
+    if not _can_start_unsettled(run, sent, cap, name):
+        run.replan(parts, request)
+
+
+def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -> bool:
+    """Return whether a run's parts can start from unsettled proofs. If not, each waits for the one before."""
+    record = run.builder.bundle.record
+    # Before that version, no solver stakes for the parts that its false proof would waste.
+    if run.client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
+        return False
+    if run.request.hosting.data_urls or run.request.hosting.folder:  # these serve the whole recording, and no part
+        return False
+    if sent is not None and sent.program != check_bytes(record.train).root:  # another release compiled it
+        return False
+    try:
+        maximum = quote_maximum(run, name)
+    except (InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
+        return False
+    # All parts may hold their deposits at once, so a cap that suffices for settled parts may not suffice for these.
+    limit = cap.max_fee if cap.budget is None else cap.budget
+    if limit is not None and maximum > limit:
+        print_line(f"With a budget below {show_amount(maximum, 'up')}, each part waits for the one before to settle.")
+        return False
+    return True
 
 
 def _try_one_task(run: Run, stops: tuple[int, ...]) -> bool:

@@ -179,7 +179,8 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     source = as_compiled(keep_first_format(requested))
     run = Run.create(payer.seed, payer.client, source, identity.plan, requested.request, requested.name)
     if isinstance(identity.plan, Stops):
-        divide_loop(run, decode_spec(sent.note) if sent else None, requested.may_intervene)
+        sent_spec = decode_spec(sent.note) if sent else None
+        divide_loop(run, sent_spec, requested.may_intervene, payer.cap, requested.name if requested.is_named else "")
     # `Run.create` adds a number to a name that is taken, but a later call looks for this very name.
     if requested.earlier_task is not None:
         run.journal.name = requested.earlier_task.note.name

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -20,7 +20,7 @@ from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
@@ -31,6 +31,7 @@ from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts, settle_checkpoints
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
@@ -69,6 +70,7 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
 
 def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: Any, settings: Mapping[str, Any]) -> Any:
     """Load a checkpoint, and continue the run that wrote it, or else start a run from it."""
+    _require_settled(call.payer.client, loop, checkpoint)
     with resetting_weights_on_error(loop.model):
         optimizer_state = loop.load_checkpoint(checkpoint)
         if optimizer_state is None:
@@ -86,6 +88,19 @@ def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: An
             return _run_and_load(call, loop, position)
 
 
+def _require_settled(client: Client, loop: LibraryLoop, checkpoint: Any) -> None:
+    """Wait for the proofs behind a checkpoint that an interrupted call wrote. Raises `NoResult` if one is refuted."""
+    path = loop.locate_checkpoint(checkpoint)
+    if path is None or not path.exists():
+        return
+    settle_checkpoints(client, path.parent)
+    if not path.exists():
+        raise NoResult(
+            f"{path} had the weights of a refuted proof, and was renamed. Resume from an earlier checkpoint, or repeat "
+            "the call without one: no part up to the refuted one is paid again"
+        )
+
+
 def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **extras: str) -> Run:
     """Compile, compare, identify and price the recorded loop."""
     compiled = compile_training(call, objects)
@@ -96,8 +111,10 @@ def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **ext
 def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
     """Run the library's loop on the results of the run's parts after ``start``, and return what the library returns."""
     parts = _PartTrainer(call, loop, start)
-    with _undoing_on_error(loop):
-        result = loop.replay(parts.train_until)
+    unsettled = parts.unsettled
+    with _undoing_on_error(loop), closing(unsettled):
+        result = loop.replay(parts.train_until, unsettled.before_save, unsettled.settle)
+        unsettled.finish()
     call.finish()
     _report(start.run, loop, parts.loaded_parts, call.certified.loaded_tasks)
     return result
@@ -113,6 +130,7 @@ class _PartTrainer:
         self._start = start
         self._bar = TrainingBar(start.run.name, start.run.builder.bundle.update_ends)
         self._has_reported_sparse_losses = False
+        self.unsettled = UnsettledParts(start.run, self._bar)
 
     def train_until(self, stop: int) -> Sequence[float]:
         """Load the result of the part that ends after ``stop`` updates, and return the loss of each of its updates."""
@@ -132,10 +150,12 @@ class _PartTrainer:
         has_tasks = not is_one_task and isinstance(run.plan, Stops)
         if has_tasks:
             self._bar.begin_task(first_step, f"part {round_number + 1} of {self._start.parts + len(loop.stops)}")
-        trained = follow_round(run, round_number, self._bar)
-        if has_tasks and stop != loop.stops[-1]:
-            self._bar.clear()  # the trainer prints its logs now
+        self.unsettled.check()
+        trained = follow_round(run, round_number, self._bar, self.unsettled.validate)
         finished = run.journal.rounds[round_number].ranking[0]
+        self.unsettled.note_loaded(round_number, finished)
+        if finished.job.is_interim or (has_tasks and stop != loop.stops[-1]):
+            self._bar.clear()  # the trainer prints its logs now, and the bar continues below them
         last_step = update_ends[-1]
         if last_step in finished.job.checkpoints:
             self._call.load_checkpoint(run.read_checkpoint(finished, last_step), last_step, loop.optimizer, stop)

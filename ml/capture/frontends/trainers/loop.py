@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -58,6 +59,8 @@ Step = Callable[[Any, Callable[[], Tensor]], Tensor]
 """What stands in for the loss. It gets the batch, and a function that computes the library's own loss of it."""
 Advance = Callable[[int], Sequence[float]]
 """Trains up to an update, loads the weights, and returns the loss of each update since the last call."""
+BeforeSave = Callable[[Path | None], None]
+"""Is told where the library is about to save a checkpoint; None if that leaves this machine."""
 Counters = Mapping[str, Any]
 """By name, the values that a loss could read and that change in the course of training, such as the epoch."""
 STOPPED = (
@@ -120,6 +123,8 @@ class LibraryLoop(ABC):
         self._guard = Guard(model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
         self._validate_methods: Callable[[], None] = lambda: None
+        self._before_save: BeforeSave = lambda _: None
+        self._before_end: Callable[[], None] = lambda: None
 
     # -- What each library supplies -----------------------------------------------------------------------------------
 
@@ -138,6 +143,10 @@ class LibraryLoop(ABC):
     @abstractmethod
     def find_checkpoint(self) -> Any:
         """Return the checkpoint that the library's own call would resume from, or None."""
+
+    @abstractmethod
+    def locate_checkpoint(self, checkpoint: Any) -> Path | None:
+        """Return the file or folder of a result of `find_checkpoint`, if it is on this machine."""
 
     @abstractmethod
     def prepare_undo(self) -> Callable[[], None]:
@@ -244,6 +253,20 @@ class LibraryLoop(ABC):
             self._following_seeds("the evaluation"),
         ):
             yield
+
+    @contextmanager
+    def _saving(self, checkpoint: Path | None) -> Iterator[None]:
+        """Let the library save a checkpoint of the replay in this block."""
+        with self._guard.paused():
+            self._before_save(checkpoint)
+        yield
+
+    @contextmanager
+    def _ending(self) -> Iterator[None]:
+        """Let the library call the hooks of the end of training in this block, which often export the model."""
+        with self._guard.paused():
+            self._before_end()
+        yield
 
     def _following_seeds(self, hook: str) -> AbstractContextManager[None]:
         """Have the loop follow a seed that ``hook`` sets in this block.
@@ -486,10 +509,13 @@ class LibraryLoop(ABC):
 
     # -- The replay ---------------------------------------------------------------------------------------------------
 
-    def replay(self, advance: Advance) -> Any:
+    def replay(
+        self, advance: Advance, before_save: BeforeSave = lambda _: None, before_end: Callable[[], None] = lambda: None
+    ) -> Any:
         """Run the loop with its callbacks, logging, evaluation and saving, and return what the library returns.
 
         ``advance`` is called for each of ``stops`` that the loop reaches, before the updates that lead to it.
+        ``before_end`` is called after the last update, before the hooks of the end of training.
 
         :raises UnsupportedTrainer: at the first update that is not the task's. If that begins a part, ``advance`` has
             not been called for it.
@@ -499,6 +525,8 @@ class LibraryLoop(ABC):
         guard = self._guard
         observed.clip_norm = None
         self._loaded_updates = 0
+        self._before_save = before_save
+        self._before_end = before_end
 
         def find_stop() -> int:
             return next(stop for stop in self.stops if stop > self._updates)

@@ -8,6 +8,7 @@ import inspect
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -22,7 +23,7 @@ from transformers import (
     TrainerControl,
     trainer_callback,
 )
-from transformers.trainer_utils import align_special_tokens
+from transformers.trainer_utils import PREFIX_CHECKPOINT_DIR, align_special_tokens, get_last_checkpoint
 
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
@@ -108,6 +109,17 @@ class TransformersLoop(LibraryLoop):
     def find_checkpoint(self) -> Any:
         return self._keywords.get(RESUME) or None
 
+    def locate_checkpoint(self, checkpoint: Any) -> Path | None:
+        if checkpoint is True:
+            folder = self.trainer.args.output_dir
+            checkpoint = get_last_checkpoint(folder) if Path(folder).is_dir() else None
+        return Path(checkpoint) if checkpoint else None
+
+    def _saving_checkpoint(self) -> AbstractContextManager[None]:
+        arguments = self.trainer.args
+        folder = Path(arguments.output_dir, f"{PREFIX_CHECKPOINT_DIR}-{self.trainer.state.global_step}")
+        return self._saving(None if arguments.push_to_hub else folder)
+
     def prepare_undo(self) -> Callable[[], None]:
         scheduler = self.trainer.lr_scheduler
         state = copy.deepcopy(scheduler.state_dict()) if scheduler else {}
@@ -188,6 +200,8 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(assigning(trainer.model, activation_checkpointing_enable=lambda *_, **__: None))
             handler = trainer.callback_handler
             stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
+            stack.enter_context(surrounding(handler, "on_train_end", self._ending))
+            stack.enter_context(surrounding(trainer, "_save_checkpoint", self._saving_checkpoint))
             stack.callback(self._make_history_plain)
             for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):

@@ -11,6 +11,7 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, redirect_stdout
 from functools import partial
+from pathlib import Path
 from typing import Any, cast
 from unittest import mock
 
@@ -129,6 +130,10 @@ class LightningLoop(LibraryLoop):
                 fitting, self._keywords.get("ckpt_path"), model_provided=True, model_connected=True
             )
 
+    def locate_checkpoint(self, checkpoint: Any) -> Path | None:
+        is_local = isinstance(checkpoint, str | os.PathLike) and "://" not in str(checkpoint)
+        return Path(checkpoint) if is_local else None
+
     def prepare_undo(self) -> Callable[[], None]:
         trainer = self.trainer
         attributes = self._copy(vars(trainer), trainer)
@@ -202,6 +207,14 @@ class LightningLoop(LibraryLoop):
         stack.enter_context(assigning(self.module, log=partial(log_as_unknown, self.module.log)))
         stack.callback(self._metrics.end_replay, trainer)
         self._surround_callbacks(stack, trainer.callbacks)
+        stack.enter_context(surrounding(trainer.fit_loop, "on_run_end", self._ending))
+        save = trainer.save_checkpoint
+
+        def save_checkpoint(filepath: Any, *args: Any, **kwargs: Any) -> None:
+            with self._saving(self.locate_checkpoint(filepath)):
+                save(filepath, *args, **kwargs)
+
+        stack.enter_context(assigning(trainer, save_checkpoint=save_checkpoint))
         bar = trainer.progress_bar_callback
         if bar is not None and not is_users(type(bar).__module__) and bar.is_enabled:
             # It would stand still while the network trains.

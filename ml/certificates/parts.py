@@ -1,0 +1,69 @@
+"""The parts of a certified training: tasks that continue one schedule, or that were cut out of it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from solvent.certificates.records import Certified, SettledTask, hash_program
+from solvent.ml.submitter.inputs.cut_parts import build_copy_program, cut_inputs
+from solvent.ml.training.datasets.data import data_root_of
+from solvent.ml.training.job import compute_scalars_root
+from solvent.ml.training.proof import state_layout
+from solvent.ml.training.replay import Inputs
+from solvent.ml.training.updates import RECORDED_ORDER
+from solvent.runtime import codec
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
+
+
+def list_parts(certified: Certified) -> list[SettledTask]:
+    """Return the certified task and those before it that ran the same program and schedule, in training order.
+
+    Of a part that `is_cut`, that holds only for the program. `cut_inputs_of` compares its samples and scalars.
+    """
+
+    def schedule(task: SettledTask) -> tuple[bytes, ...]:
+        return task.spec.program, task.spec.data.root, task.spec.scalars_root
+
+    parts = [certified.last]
+    while is_cut(certified, parts[0]):
+        parts.insert(0, certified.lineage[parts[0].origins[0].base])
+    while not (spec := parts[0].spec).init_program and schedule(certified.lineage[spec.base]) == schedule(parts[0]):
+        parts.insert(0, certified.lineage[spec.base])
+    return parts
+
+
+def is_cut(certified: Certified, task: SettledTask) -> bool:
+    """Return whether a task copies the whole final state of another, and trains on with the same program."""
+    spec = task.spec
+    train = certified.programs.get(spec.program)
+    if train is None or spec.base or not task.origins:
+        return False
+    base = certified.lineage[task.origins[0].base]
+    if any(origin.base != base.id for origin in task.origins):
+        return False
+    if base.task.final_root != spec.start or base.spec.program != spec.program:
+        return False
+    return spec.init_program == hash_program(codec.encode(build_copy_program(state_layout(check_bytes(train)))))
+
+
+def list_steps(parts: Sequence[SettledTask]) -> list[range]:
+    """Return the steps of the first part's schedule that each part ran. One that was cut follows the one before."""
+    ranges: list[range] = []
+    for part in parts:
+        first_step = ranges[-1].stop if part.origins and ranges else part.spec.first_step
+        ranges.append(range(first_step, first_step + part.spec.steps))
+    return ranges
+
+
+def cut_inputs_of(part: TaskSpec, first: TaskSpec, whole: Inputs, steps: range) -> Inputs | None:
+    """Return a cut part's samples and scalars, if they are these ``steps`` of the ``whole`` ones of the first part."""
+    batch_size = first.data.batch_size
+    is_recording = first.data.order_seed == RECORDED_ORDER and first.data.sample_count == first.scalar_rows * batch_size
+    if not is_recording or steps.stop > first.scalar_rows:
+        return None
+    inputs = cut_inputs(whole, batch_size, steps)
+    root = data_root_of(inputs.fields, first.data.fields)
+    data = codec.replace(first.data, root=root, sample_count=len(steps) * batch_size)
+    expected = (data, first.scalar_names, compute_scalars_root(inputs.scalars), len(steps))
+    return inputs if (part.data, part.scalar_names, part.scalars_root, part.scalar_rows) == expected else None

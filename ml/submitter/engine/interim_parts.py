@@ -1,0 +1,114 @@
+"""The plan `InterimStops`: a recorded training in parts, each of which starts before the one before it has settled."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+
+from solvent.client import Client
+from solvent.ml.submitter.engine.budget import estimate_fees
+from solvent.ml.submitter.engine.builder import Builder, Compile, make_builder
+from solvent.ml.submitter.engine.retry import log
+from solvent.ml.submitter.engine.submission import Submission, prepare
+from solvent.ml.submitter.inputs.cut_parts import cut_part, trace_part
+from solvent.ml.submitter.inputs.start_state import FRESH
+from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Job, Round, Schedules, Stops
+from solvent.ml.submitter.pricing.offer import Offer, make_offer, widen_if_needed
+from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot
+from solvent.ml.submitter.request import Request
+from solvent.ml.training.bundle import Bundle
+from solvent.runtime import codec
+from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets.proofs.lineage import ITEM_LETTERS
+from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
+from solvent.runtime.weights import CALLS, PER_ITEM
+
+UNTRACED = (
+    "Task 0x{task} ended before its lineage was recorded. Certificates will show its start as uploaded weights, and "
+    "not the parts before it."
+)
+
+
+@dataclass(frozen=True)
+class InterimStops(Stops):
+    """Train in tasks that end at these ``steps``, without waiting for them to settle. Only for recorded batches."""
+
+    def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
+        return [replace(job, is_interim=True) for job in super().next(schedules, done)]
+
+
+@dataclass
+class InterimBuilder(Builder):
+    """Builds the first part as any other task, and cuts each later one out of the training."""
+
+    @cached_property
+    def _prices(self) -> dict[int, tuple[Offer, int]]:
+        """The offers and fees of later parts, by their number of steps."""
+        return {}
+
+    @property
+    def _part_request(self) -> Request:
+        return replace(self.request, start=FRESH)
+
+    def reprice(self, worker_snapshot: WorkerSnapshot) -> None:
+        super().reprice(worker_snapshot)
+        self._prices.clear()
+
+    def price(self, job: Job, done: Sequence[Round]) -> tuple[Offer, int]:
+        if not done:
+            return super().price(job, done)
+        steps = _list_steps(job, done)
+        if len(steps) not in self._prices:
+            whole = widen_if_needed(self.client, self.bundle, self.request)
+            part = cut_part(whole, self.folder / f"priced-{len(steps)}", steps, predecessor=None)
+            offer = make_offer(self.client, part, self._part_request, self.worker_snapshot)
+            self._prices[len(steps)] = offer, self._estimate_fees(offer)
+        return self._prices[len(steps)]
+
+    def _estimate_fees(self, offer: Offer) -> int:
+        part = offer.bundle
+        traces = trace_part(bytes(32), bytes(32), part.start_layout, part.start_roots)
+        lineage = [(len(codec.encode(call)), _weigh_trace(call)) for call in traces]
+        options = offer.options
+        if part.repository:  # whether the part refers to the base model is decided when its start is known
+            options = codec.replace(options, base_url="x" * MAXIMUM_BASE_URL)
+        return estimate_fees(self.client, self.request, part, part.record.init, other_calls=lineage, options=options)
+
+    def prepare(self, job: Job, done: Sequence[Round], seed: int) -> tuple[Bundle, Submission, int]:
+        if not done:
+            return super().prepare(job, done, seed)
+        predecessor = self.read_end(done[-1].tasks[ONLY_JOB])
+        whole = self.bundle.matching(predecessor.end)
+        part = cut_part(whole, self.folder / f"part-{len(done) + 1}", _list_steps(job, done), predecessor)
+        submission = prepare(self.client, part, self._part_request, worker_snapshot=self.worker_snapshot)
+        # Each part counts its steps from 0. With the same seed, it would repeat the first one's dropout.
+        return part, submission, (seed + len(done)) % 2**64
+
+    def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[codec.Record]:
+        if not done:
+            return ()
+        calls = trace_part(task, done[-1].tasks[ONLY_JOB].task, bundle.start_layout, bundle.start_roots)
+        missing_calls = calls[len(self.client.read(proofs.ORIGINS, task) or ()) :]
+        if missing_calls and self.client.read(tasks.TASKS, task).status in tasks.OVER:
+            log(UNTRACED.format(task=task.hex()))
+            return ()
+        return missing_calls
+
+
+def _list_steps(job: Job, done: Sequence[Round]) -> range:
+    return range(done[-1].tasks[ONLY_JOB].job.until, job.until)
+
+
+def _weigh_trace(call: proofs.TraceStart) -> int:
+    weight = CALLS["proofs.trace_start"]
+    for tensor in call.tensors:
+        items = len(tensor.shape) + (len(tensor.name) + len(tensor.dtype)) // ITEM_LETTERS
+        weight += CALLS["proofs.trace_start.tensor"] + PER_ITEM * items
+    return weight
+
+
+@make_builder.register
+def _make_builder(plan: InterimStops, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
+    return InterimBuilder(plan, client, folder, request, {ONLY_VARIANT: compile_for(folder / "model-0", 1, ())})

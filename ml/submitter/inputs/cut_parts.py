@@ -1,0 +1,122 @@
+"""Cutting a part out of a recorded training, as a task that starts from the proof of the part before it.
+
+The chain lets a task continue only a settled one. So such a part is a training of its own: it has its steps' batches
+and scalars, and its init program copies the state that it is given. Its lineage shows where that state comes from.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+
+from solvent.ml.submitter.inputs.task_files import copy_bundle
+from solvent.ml.submitter.outputs.results import Base
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
+from solvent.ml.training.datasets.data import data_root_of
+from solvent.ml.training.job import epoch_order
+from solvent.ml.training.large_arrays import allocate_array
+from solvent.ml.training.local import local_job
+from solvent.ml.training.proof import state_layout
+from solvent.ml.training.replay import Inputs
+from solvent.ml.training.tensor_files import write_tensors
+from solvent.ml.training.tensors import Layout, Tensors
+from solvent.ml.training.updates import RECORDED_ORDER
+from solvent.runtime import codec
+from solvent.runtime.commitments import state_leaf
+from solvent.runtime.pallets import proofs
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.trees import Tree
+from solvent.runtime.vm.job import DataSource
+from solvent.runtime.vm.program import Input, Named, Program
+
+TRACED_AT_ONCE = 256
+"""The most tensors in one call that shows a part's lineage, which keeps that call far below a block's size."""
+
+
+@dataclass(frozen=True)
+class PartBundle(Bundle):
+    """A part that starts from the final state of a ``predecessor``. Without one, it can only be priced."""
+
+    predecessor: Base | None = field(compare=False)
+
+    @cached_property
+    def has_weights(self) -> bool:
+        return self.predecessor is not None
+
+    @property
+    def start(self) -> Tensors:
+        assert self.predecessor is not None
+        return dict(self.predecessor.end)
+
+    @cached_property
+    def start_roots(self) -> dict[str, bytes]:
+        return dict(self.predecessor.roots) if self.predecessor else dict.fromkeys(self.start_layout, bytes(32))
+
+
+def build_copy_program(layout: Layout) -> Program:
+    """Return the program that leaves a state as it is."""
+    names = sorted(layout)
+    inputs = tuple(Input("state", name, layout[name][0], tuple(layout[name][1])) for name in names)
+    return Program(1, inputs, (), tuple(Named(name, value) for value, name in enumerate(names)), ())
+
+
+def cut_inputs(whole: Inputs, batch_size: int, steps: range) -> Inputs:
+    """Return the samples and scalars with which a task's first steps are these ``steps`` of a recording."""
+    sample_count = len(next(iter(whole.fields.values())))
+    sources = _list_recorded_rows(sample_count).reshape(-1, batch_size)[steps.start : steps.stop]
+    targets = _list_recorded_rows(sources.size).reshape(-1, batch_size)
+    fields = {}
+    for name, array in whole.fields.items():
+        fields[name] = allocate_array((sources.size, *array.shape[1:]), array.dtype)
+        for source_rows, target_rows in zip(sources, targets, strict=True):  # a recording may not fit in memory
+            fields[name][target_rows] = array[source_rows]
+    return Inputs(fields, whole.scalars[steps.start : steps.stop])
+
+
+def _list_recorded_rows(sample_count: int) -> np.ndarray:
+    """Return the rows of a recording in the order in which its task reads them."""
+    return epoch_order(DataSource(RECORDED_ORDER, sample_count, (), RECORDED_ORDER, 1), 0)
+
+
+def read_inputs(bundle: Bundle) -> Inputs:
+    """Return a bundle's samples, memory-mapped, and its scalars."""
+    _, inputs = local_job(bundle, check_bytes(bundle.record.train), 0)
+    return Inputs(inputs.arrays, inputs.table)
+
+
+def cut_part(whole: Bundle, folder: Path, steps: range, predecessor: Base | None) -> PartBundle:
+    """Write the bundle of some ``steps`` of a recorded training into a folder."""
+    inputs = cut_inputs(read_inputs(whole), whole.record.batch_size, steps)
+    copy_bundle(whole, folder, ignored=(DATA_FILE, SCALARS_FILE, RECORD_FILE))
+    write_tensors(folder / DATA_FILE, inputs.fields)
+    write_atomically(folder / SCALARS_FILE, inputs.scalars.tobytes())
+    record = codec.replace(
+        whole.record,
+        steps=len(steps),
+        samples=len(steps) * whole.record.batch_size,
+        data_root=data_root_of(inputs.fields, whole.record.fields),
+    )
+    # As for a continued task, the folder keeps the training's own init program, by which its frozen weights are read.
+    write_atomically(folder / RECORD_FILE, codec.encode(record))
+    copy = build_copy_program(state_layout(check_bytes(record.train)))
+    return PartBundle(folder, codec.replace(record, init=codec.encode(copy)), predecessor)
+
+
+def trace_part(task_id: bytes, predecessor: bytes, layout: Layout, roots: dict[str, bytes]) -> list[proofs.TraceStart]:
+    """Return the calls which prove that a part starts from the final state of its predecessor."""
+    names = sorted(layout)
+    tree = Tree([state_leaf(name, *layout[name], roots[name]) for name in names])
+    tensors = []
+    for place, name in enumerate(names):
+        dtype, shape = layout[name]
+        path = tree.path(place)
+        tensors.append(proofs.Shared(name, dtype, shape, roots[name], place, path, place, path))
+    width = len(names)
+    return [
+        proofs.TraceStart(task_id, predecessor, "", width, width, tuple(tensors[first : first + TRACED_AT_ONCE]))
+        for first in range(0, width, TRACED_AT_ONCE)
+    ]

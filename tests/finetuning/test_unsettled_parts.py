@@ -1,0 +1,159 @@
+"""A trainer that may stop early trains in parts, each of which starts before the one before it has settled."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+import torch
+from transformers import TrainerCallback
+
+import solvent
+from solvent.amounts import TOKEN
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.in_process import SUBMITTER
+from solvent.certificates import verify_folder
+from solvent.ml.submitter.engine import pay_once
+from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import balances, proofs, tasks
+from tests.finetuning.test_one_task import assert_same_bits, train_locally
+from tests.finetuning.test_parts import EVERY_TWO, Lit, Net, Reporter, assert_alike, make
+from tests.finetuning.test_resuming import Data, build_lightning
+from tests.solvent.certificates.chains import SOLVER, VERIFIER
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+BEST = EVERY_TWO | {"load_best_model_at_end": True}
+
+
+def list_statuses(notebook: Notebook) -> list[str]:
+    return [notebook.client.read(tasks.TASKS, task_id).status for task_id in notebook.tasks]
+
+
+def read_balance(notebook: Notebook) -> int:
+    return int(notebook.client.read(balances.ACCOUNTS, account(SUBMITTER)).free)
+
+
+def list_files(folder: Path) -> list[str]:
+    return sorted(path.name for path in folder.iterdir())
+
+
+def with_request(notebook: Notebook, **options: Any) -> dict[str, Any]:
+    return notebook.terms | {"request": replace(notebook.terms["request"], **options)}
+
+
+def test_parts_do_not_wait_but_the_end_of_training_does_within_the_printed_maximum(
+    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    seen = []
+
+    class Watching(TrainerCallback):  # type: ignore[misc]
+        def on_save(self, *_: Any, **__: Any) -> None:
+            seen.append(list_statuses(notebook))
+
+        on_train_end = on_save
+
+    balance = read_balance(notebook)
+    trainer = make(tmp_path / "ours", Watching(), **BEST)
+    solvent.train(trainer, certify="model", **notebook.terms)
+    assert "settled" not in seen[1]
+    assert seen[-1] == ["settled"] * 3
+    assert_alike(trainer, train_locally(tmp_path / "plain", load_best_model_at_end=True))
+    assert list_files(tmp_path / "ours") == ["checkpoint-2", "checkpoint-4", "checkpoint-6"]
+    verified = verify_folder("model", notebook.site.genesis)
+    assert list(verified.certified.lineage) == list(reversed(notebook.tasks))
+    assert len({spec.seed for spec in notebook.tasks.values()}) == 3
+
+    (maximum,) = re.findall(r"cost at most ([\d.]+) SOLV", capsys.readouterr().out)
+    assert 0 < balance - read_balance(notebook) <= float(maximum) * TOKEN
+    # The printed maximum suffices as a budget. Just below it, the parts hold one deposit at a time.
+    for name, budget, bases in (("exact", float(maximum) + 1e-4, 0), ("less", float(maximum) - 0.05, 2)):
+        notebook.move_to(name)
+        earlier = notebook.tasks
+        solvent.train(make(tmp_path / name, **BEST), **notebook.terms | {"limit": None, "budget": budget})
+        assert sum(bool(spec.base) for task, spec in notebook.tasks.items() if task not in earlier) == bases
+
+
+def test_a_refuted_proof_ends_the_call_leaves_no_checkpoint_and_the_same_call_trains_on(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    notebook.corrupt_solver(step=1)
+    terms = with_request(notebook, assurance="full")
+    trainer = make(tmp_path / "ours", **BEST)
+    with pytest.raises(NoResult, match="the proof of part 1 of 'Net' was refuted"):
+        solvent.train(trainer, **terms)
+    saved = list_files(tmp_path / "ours")
+    assert saved
+    assert all(name.startswith("refuted-checkpoint-") for name in saved)
+    torch.testing.assert_close(trainer.model.state_dict(), Net().state_dict(), rtol=0, atol=0)
+    first = next(iter(notebook.tasks))
+
+    solvent.train(trainer, certify="model", **terms)
+    assert_alike(trainer, train_locally(tmp_path / "plain", load_best_model_at_end=True))
+    (journal,) = list_runs().values()
+    assert [entry.task for entry in journal.entries if entry.round == 0] == [first]
+    assert list(verify_folder("model", notebook.site.genesis).certified.lineage)[-1] == first
+
+
+def kill_after_first_checkpoint(trainer: Any, terms: dict[str, Any]) -> None:
+    """End a call as a signal does that cannot be handled, just after the second part is paid."""
+    with (
+        mock.patch.object(UnsettledParts, "close"),
+        mock.patch.object(pay_once, "_send_lineage", side_effect=[None, KeyboardInterrupt]),
+        pytest.raises(KeyboardInterrupt),
+    ):
+        solvent.train(trainer, **terms)
+
+
+def test_a_killed_call_is_repeated_or_resumed_with_the_same_bits(notebook: Notebook, tmp_path: Path) -> None:
+    kill_after_first_checkpoint(make(tmp_path / "ours", **BEST), notebook.terms)
+    assert list_files(tmp_path / "ours") == ["checkpoint-2", "unsettled-checkpoint-2.json"]
+    assert not any(journal.is_finished for journal in list_runs().values())
+    solvent.train(resumed := make(tmp_path / "ours", **BEST), resume_from_checkpoint=True, **notebook.terms)
+    assert list_files(tmp_path / "ours") == ["checkpoint-2", "checkpoint-4", "checkpoint-6"]
+    solvent.train(repeated := make(tmp_path / "repeated", **BEST), **notebook.terms)
+    assert_same_bits(resumed, repeated)
+    assert list_statuses(notebook) == ["settled"] * 3
+    assert all(notebook.client.read(proofs.ORIGINS, task_id) for task_id in list(notebook.tasks)[1:])
+
+
+def test_the_checkpoint_of_a_killed_call_is_not_resumed_if_its_proof_is_refuted(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    notebook.corrupt_solver(step=1)
+    terms = with_request(notebook, assurance="full")
+    kill_after_first_checkpoint(make(tmp_path, **BEST), terms)
+    with pytest.raises(NoResult, match="checkpoint-2 had the weights of a refuted proof"):
+        solvent.train(make(tmp_path, **BEST), resume_from_checkpoint=True, **terms)
+    assert [path.name for path in tmp_path.glob("*checkpoint*")] == ["refuted-checkpoint-2"]
+
+
+def test_the_checkpoints_of_lightning_are_renamed_too(notebook: Notebook, tmp_path: Path) -> None:
+    class Hooked(Lit):
+        def on_validation_epoch_end(self) -> None: ...
+
+    notebook.corrupt_solver(step=1)
+    with pytest.raises(NoResult, match="was refuted"):
+        solvent.train(
+            build_lightning(tmp_path / "ours", 2), Hooked(), Data(False), **with_request(notebook, assurance="full")
+        )
+    saved = list_files(tmp_path / "ours")
+    assert "refuted-last.ckpt" in saved
+    assert all(name.startswith("refuted-") for name in saved)
+
+
+@pytest.mark.parametrize("kind", ["private", "tolerant"])
+def test_private_and_tolerant_parts_train_as_the_trainer_does(notebook: Notebook, tmp_path: Path, kind: str) -> None:
+    readers = tuple(to_ss58(account(name)) for name in (SOLVER, VERIFIER))
+    options = {"readers": readers} if kind == "private" else {"mode": "tolerant", "precision": "fp32"}
+    trainer = make(tmp_path / "ours", Reporter(), **EVERY_TWO | {"max_steps": 4})
+    solvent.train(trainer, **with_request(notebook, **options))
+    assert notebook.client.read(proofs.ORIGINS, list(notebook.tasks)[1])
+    assert_alike(trainer, train_locally(tmp_path / "plain", max_steps=4))
