@@ -13,16 +13,17 @@ are integer units, 10⁹ per SOLV.
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import httpx
 
+from solvent.connection.blob_batches import Outgoing, get_batches, put_batches
 from solvent.connection.blob_reupload import Uploads
-from solvent.connection.blobs import get_blob, put_blob, save_blob
+from solvent.connection.blobs import get_blob, put_blob, read_blob, save_blob
 from solvent.connection.heads import Heads
 from solvent.connection.inclusion import Blocks, is_unknown_block
 from solvent.connection.transport import RATE_PATIENCE, Transport
@@ -94,6 +95,8 @@ MAX_KEPT_EXTRINSICS = 256
 
 PAGE = 500
 MAX_ROOTS_PER_CALL = 1000
+_T = TypeVar("_T")
+
 MAX_BLOB_BYTES = 16 * 1024**3
 _SUPERSEDED = {1012, 1014}
 _NONCE_ATTEMPTS = 16
@@ -661,6 +664,33 @@ class Client:
                 )
             self._known_facts = _ChainFacts(bytes_of_hex(hash_), version["specVersion"])
         return self._known_facts
+
+
+# --- Shortcuts for the transfer of states. They are no methods, since every method of `Client` is public.
+
+
+def download_unverified(client: Client, root: bytes, max_bytes: int, read: Callable[[memoryview], _T]) -> _T:
+    """Download a blob without hashing it, and return what ``read`` makes of it. That must verify the content."""
+    return read_blob(client._transport, root, max_bytes, read)
+
+
+def download_batches(client: Client, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the root and the verified bytes of those ``wanted`` (root, size) that come in batches."""
+    return get_batches(client._transport.failover.current, wanted)
+
+
+def upload_batches(client: Client, blobs: Sequence[Outgoing], seed: bytes) -> set[bytes]:
+    """Store what batches can of these blobs, and return their roots. The others need `Client.put_blob`."""
+    genesis_hash = client.genesis_hash()
+    failover = client._transport.failover
+    node = failover.current
+    stored = put_batches(node, genesis_hash, blobs, seed)
+    if len(failover.nodes) > 1:
+        with suppress(OSError):  # as in `Client.put_blob`
+            for blob in blobs:
+                if blob.root in stored:
+                    client._uploads.add(blob.root, blob.read(), seed)
+    return stored if node is failover.current else set()
 
 
 def _decode_entry(descriptor: Value[Any] | Map[Any, Any], data: bytes | None) -> Any:

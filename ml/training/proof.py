@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Protocol
 
 from solvent.connection.blobs import root_of_file
 from solvent.errors import BlobFailed
@@ -26,16 +26,10 @@ from solvent.ml.training.checkpoints.store import (
 )
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.training.transfers import Blobs as Blobs
+from solvent.ml.training.transfers import read_blob
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
-
-
-class Blobs(Protocol):
-    """The part of ``solvent.Client`` that moves artifacts."""
-
-    def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = ...) -> bytes: ...
-    def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
-
 
 PARTIAL_PREFIX = "lean:"
 """In a manifest's ``url``, the prefix of the root of a second manifest, which lists partial checkpoints."""
@@ -125,8 +119,8 @@ def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, check
 
 def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout, find: Find = refuse_omitted) -> Tensors:
     """Fetch one checkpoint's state and check it against its root. ``find`` gives what its file leaves out."""
-    data = blobs.get_blob(stored.blob, max_bytes=file_limit(layout))
-    return read_state(data, stored.root, find, layout)
+    read = partial(read_state, root=stored.root, find=find, layout=layout)
+    return read_blob(blobs, stored.blob, file_limit(layout), read)
 
 
 def fetch_hashed(
@@ -151,7 +145,13 @@ def _fetch_last(
     if manifest.task != task or last is None or last.root != final:
         raise ArtifactError(f"the manifest does not end in {final.hex()}, the final state of task {task.hex()}")
     most = last.size if layout is None else file_limit(layout)
-    return read_hashed(blobs.get_blob(last.blob, max_bytes=most), final, find, layout)
+
+    def read_writable(content: bytes | memoryview) -> tuple[Tensors, dict[str, bytes]]:
+        # Users get these arrays, and may change them.
+        buffer = content if isinstance(content, memoryview) else memoryview(bytearray(content))
+        return read_hashed(buffer, final, find, layout)
+
+    return read_blob(blobs, last.blob, most, read_writable)
 
 
 # The names in releases up to 0.4.0.

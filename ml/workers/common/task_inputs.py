@@ -36,12 +36,13 @@ from solvent.ml.workers.common.activations import choose_schedule
 from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.hosted_data import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
+from solvent.ml.workers.common.own_start import find_own_start
 from solvent.ml.workers.common.private_tasks import blobs_of
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.start_state import StartState, fetch_cached
 from solvent.ml.workers.common.tolerant_runner import TolerantRunner
 from solvent.runtime import codec
-from solvent.runtime.commitments import tensor_root
+from solvent.runtime.commitments import tensor_bytes, tensor_root
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job
@@ -51,6 +52,10 @@ from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.schedule import Schedule
+
+MIN_OMITTED_SHARE = 1 / 16
+"""Omitting less of a state saves little, and makes the solver hash each checkpoint again in its full form
+(`solvent.ml.training.checkpoints.full_checkpoints`)."""
 
 
 @dataclass(frozen=True)
@@ -87,7 +92,8 @@ class TaskInputs:
 
     @cached_property
     def left_out(self) -> Sequence[Elsewhere]:
-        """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes."""
+        """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes, if
+        they are at least `MIN_OMITTED_SHARE` of the state."""
         if self.start_state is None or not self.may_be_lean:
             return ()
         places = {tensor.name: tensor for tensor in self.start_state.places}
@@ -99,7 +105,9 @@ class TaskInputs:
                 tensor = codec.replace(places[sources[name]], name=name)
                 if is_worth_listing(tensor):
                     frozen.append(tensor)
-        return frozen
+        frozen_bytes = sum(tensor_bytes(tensor.dtype, tensor.shape) for tensor in frozen)
+        state_bytes = sum(tensor_bytes(*kind) for kind in self.layout.values())
+        return frozen if frozen_bytes >= MIN_OMITTED_SHARE * state_bytes else ()
 
     @property
     def layout(self) -> dict[str, tuple[str, tuple[int, ...]]]:
@@ -222,7 +230,8 @@ def fetch_task_inputs(
     inputs = fetch_inputs(blobs_of(session, task_id, hosted), spec, session.folder / BLOBS)
     threads = max(1, min(session.threads, count_cores()))
     replays = 0 if distance_program is None else count_replays(program, distance_program)
-    if start and not is_taken and (trains or init_program is not None):
+    needs_start = find_own_start(session, task_id, spec) is None if trains else init_program is not None
+    if start and needs_start and not is_taken:
         start.read()  # do not accept a task whose start state is unavailable
     allocation = session.compute.allocation(task_id)
     allocation.memory = need.memory
