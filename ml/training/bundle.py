@@ -174,6 +174,11 @@ class Bundle:
             page_out(array)
         return require_layout(dict(sorted(stored.items())), layout)
 
+    @property
+    def start_task(self) -> bytes:
+        """The id of the task whose final state is `start`; empty if the weights are the user's."""
+        return b""
+
     @cached_property
     def has_weights(self) -> bool:
         """Whether the weights to upload are known. Those of a model on the meta device are not."""

@@ -21,6 +21,7 @@ from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
+from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, proofs, tasks
 from tests.finetuning.test_one_task import assert_same_bits, train_locally
@@ -62,7 +63,10 @@ def test_parts_do_not_wait_but_the_end_of_training_does_within_the_printed_maxim
 
     balance = read_balance(notebook)
     trainer = make(tmp_path / "ours", Watching(), **BEST)
-    solvent.train(trainer, certify="model", **notebook.terms)
+    with mock.patch.object(transfers, "put_tensors", wraps=transfers.put_tensors) as uploads:
+        solvent.train(trainer, certify="model", **notebook.terms)
+    _, _, tensors, _, places = uploads.call_args.args
+    assert tensors.keys() == places.keys()  # the node can copy the last part's start from the proof before it
     assert "settled" not in seen[1]
     assert seen[-1] == ["settled"] * 3
     assert_alike(trainer, train_locally(tmp_path / "plain", load_best_model_at_end=True))

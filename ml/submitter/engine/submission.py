@@ -281,7 +281,8 @@ def _upload_public(
         if spec.data_blob not in hosted_roots:
             client.put_blob(bundle.data_file, seed, spec.data_blob)
         _upload_scalars(client, seed, bundle, spec, hosted_roots)
-        places = locate_end(client, spec.base) if spec.base else {}
+        start_task = spec.base or bundle.start_task
+        places = locate_end(client, start_task) if start_task else {}
         training.transfers.put_tensors(client, seed, tensors_to_upload, tensor_roots, places)
         model_format = read_format(bundle.record.init)
         if model_format:

@@ -50,7 +50,11 @@ class PartBundle(Bundle):
     @property
     def start(self) -> Tensors:
         assert self.predecessor is not None
-        return dict(self.predecessor.end)
+        return self.predecessor.view_end()
+
+    @property
+    def start_task(self) -> bytes:
+        return self.predecessor.task if self.predecessor else b""
 
     @cached_property
     def start_roots(self) -> dict[str, bytes]:

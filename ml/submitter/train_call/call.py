@@ -99,7 +99,8 @@ class TrainingCall:
                 "this call starts from the model and the optimizer as they are: leave `start` out of the request, and "
                 "load an earlier task's weights with `Trained.load_into`"
             )
-        self.origin = Origin.of(self.payer.client, self.model)
+        with stage("identifying the weights"):
+            self.origin = Origin.of(self.payer.client, self.model)
         self.is_later_round = self.advances and (self.origin.is_trained or self.has_checkpoint)
         self.own_name = None if self._shares_name_with_previous_round() else self.payer.name
         start_weights = self.origin.weights if self.is_later_round else FIRST_ROUND
