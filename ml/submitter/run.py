@@ -53,7 +53,7 @@ from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
 from solvent.ml.submitter.engine.payment_record import may_be_pruned
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.retry import Waiting, log, patiently, repeat
-from solvent.ml.submitter.engine.settlement import check_interim_proofs, record_costs, roll_back
+from solvent.ml.submitter.engine.settlement import InterimProofs, check_interim_proofs, record_costs, roll_back
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import claim_name, suggest_name
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
@@ -72,6 +72,7 @@ from solvent.runtime.pallets.tasks import TaskSpec
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
     from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.training.tensors import Tensors
 
 URL_VARIABLE = "SOLVENT_URL"
 DEFAULT_URL = "http://127.0.0.1:9944"
@@ -234,6 +235,16 @@ class Run:
         with stage("pricing"):
             return patiently(self.client, partial(self.builder.quote, paid_rounds))
 
+    def replan(self, plan: Plan, request: Request) -> None:
+        """Before `start`, divide the same compiled training in another way, or on other terms."""
+        bundles = iter(self.builder.bundles.values())
+        self.builder = make_builder(plan, self.client, self.folder, request, lambda *_: next(bundles))
+        self.plan = self.builder.plan
+        self.request = request
+        self.journal.plan = describe_plan(self.plan)
+        self.journal.request = describe_request(request)
+        vars(self).pop("quote", None)
+
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
         """Before `start`, make a task that was sent without this journal the run's first, so that it is not paid again.
 
@@ -246,6 +257,7 @@ class Run:
         is_on_chain = self.client.read(tasks.TASKS, task) is not None
         state = EntryState.SUBMITTED if is_on_chain else EntryState.SENDING
         adopt_task(self.journal, self.builder, task, spec, state)
+        vars(self).pop("quote", None)
 
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
         """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``."""
@@ -287,12 +299,8 @@ class Run:
                 return False
 
             # 2. Check the finished rounds. Costs and proofs are read from the chain, so a crash loses nothing.
-            record_costs(context)
-            interim = check_interim_proofs(context)
+            interim = yield from self._check_finished_rounds(context)
             if interim.refuted is not None:
-                roll_back(context, interim.refuted.round_number)
-                self._collector.restart_clock()
-                yield TaskReplaced(interim.refuted.entry.name, "has a refuted proof")
                 continue
             self._require_not_diverged()
 
@@ -310,9 +318,7 @@ class Run:
                     return False
             elif interim.unsettled:
                 # 6. The plan has ended, but the model rests on proofs that can still be refuted. Wait for them.
-                entry = interim.unsettled[-1]
-                yield from self._collector.report(context, entry, take_snapshot(self.client, entry.task))
-                context.key_watch.rotate_exposed()
+                yield from self._report_unsettled(context, interim.unsettled[-1])
                 return False
             else:
                 journal.is_finished = True
@@ -321,6 +327,35 @@ class Run:
         best = journal.rounds[-1].ranking[0]
         yield RunFinished(best.task, journal.paid, journal.fees)
         return True
+
+    def _check_finished_rounds(self, context: RunContext) -> Generator[Event, None, InterimProofs]:
+        """Journal the costs of the tasks that have ended, and roll the run back if an interim proof is refuted."""
+        record_costs(context)
+        interim = check_interim_proofs(context)
+        if interim.refuted is not None:
+            roll_back(context, interim.refuted.round_number)
+            self._collector.restart_clock()
+            yield TaskReplaced(interim.refuted.entry.name, "has a refuted proof")
+        return interim
+
+    def _report_unsettled(self, context: RunContext, entry: Entry) -> Iterator[Event]:
+        yield from self._collector.report(context, entry, take_snapshot(self.client, entry.task))
+        context.key_watch.rotate_exposed()
+
+    def check_proofs(self, waits: bool = False) -> Generator[Event, None, None]:
+        """Roll back the rounds of a refuted proof, and submit nothing. If it ``waits``, the others settle first."""
+
+        def check(context: RunContext) -> Steps:
+            if not context.budget.recover():
+                return False
+            interim = yield from self._check_finished_rounds(context)
+            if waits and interim.unsettled:
+                yield from self._report_unsettled(context, interim.unsettled[-1])
+                return False
+            context.save()  # which proofs have settled
+            return True
+
+        return self._repeat(check, timeout=None)
 
     def _require_not_diverged(self) -> None:
         """Raise `PartFailed` if every model of the last round has diverged, so that more steps would be wasted."""
@@ -376,6 +411,14 @@ class Run:
             bundle = keep_bundle(self.builder.bundles[finished.job.variant], finished.task)
         final_state = patiently(self.client, partial(self.builder.read_end, finished)).end
         return Trained(finished.task, final_state, bundle)
+
+    def read_checkpoint(self, finished: Finished, step: int) -> Trained:
+        """Return the model of a finished task after one of the steps in its `Job.checkpoints`."""
+
+        def read() -> Tensors:
+            return self.builder.open_checkpoints(self.builder.read_end(finished)).read(step)
+
+        return replace(self.trained(finished), state=patiently(self.client, read))
 
     # --- Changing a run that has started
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
@@ -18,12 +18,13 @@ from solvent.client import Client
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.engine.retry import Waiting
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
-from solvent.ml.submitter.events import Display, TaskProgress
+from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
 from solvent.ml.submitter.outputs.results import Trained
@@ -33,7 +34,9 @@ from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
     RecordingSeed,
+    StateDigests,
     remember_advanced,
+    remember_checkpoint,
     remember_optimizer_state,
     remember_result,
 )
@@ -44,7 +47,8 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.moved import forward
 
 __getattr__ = forward(__name__)
@@ -95,7 +99,8 @@ class TrainingCall:
                 "this call starts from the model and the optimizer as they are: leave `start` out of the request, and "
                 "load an earlier task's weights with `Trained.load_into`"
             )
-        self.origin = Origin.of(self.payer.client, self.model)
+        with stage("identifying the weights"):
+            self.origin = Origin.of(self.payer.client, self.model)
         self.is_later_round = self.advances and (self.origin.is_trained or self.has_checkpoint)
         self.own_name = None if self._shares_name_with_previous_round() else self.payer.name
         start_weights = self.origin.weights if self.is_later_round else FIRST_ROUND
@@ -123,6 +128,16 @@ class TrainingCall:
                 return UserObjects.of(*arguments, seed=self.seed.value, **settings)
         return UserObjects.of(*arguments, seed=self.seed.value, **settings)
 
+    @stage("loading the weights")
+    def load_checkpoint(self, checkpoint: Trained, step: int, optimizer: Optimizer, updates: int) -> None:
+        """Load the state after a ``step`` in the middle of a task, as `load` does with a result."""
+        model = checkpoint.load_into(unwrap(self.model))
+        load_optimizer(optimizer, model, checkpoint, self.carried, updates)
+        optimizer_digest = digest_optimizer_state(read_optimizer_state(model, optimizer))
+        # By these digests a call that resumes from what the trainer saves now finds its run.
+        remember_checkpoint(checkpoint.name, step, StateDigests(digest_weights(self.model), optimizer_digest))
+
+    @stage("loading the weights")
     def load(self, trained: Trained, optimizer: Optimizer, updates: int) -> None:
         """Load the result of ``updates`` updates into the model and, if the call advances, into the optimizer."""
         model = trained.load_into(unwrap(self.model))
@@ -153,13 +168,23 @@ class TrainingCall:
         self.certified.finish(self.payer.client, self.model, self.origin)
 
 
-def follow_round(run: Run, number: int, display: Display) -> Trained:
-    """Show a run's progress until round ``number`` has its model. Nothing is paid for a later round."""
-    try:
+def follow_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None] = lambda: None) -> Trained:
+    """Show a run's progress until round ``number`` has its model. Nothing is paid for a later round.
+
+    :param validate: is called after each event, and may raise before the run pays for anything else.
+    """
+    with explaining_interruption(run):
         if len(run.journal.rounds) <= number:
-            _run_until_round(run, number, display)
+            _run_until_round(run, number, display, validate)
         best = run.journal.rounds[number].ranking[0]
         return run.trained(best)
+
+
+@contextmanager
+def explaining_interruption(run: Run) -> Iterator[None]:
+    """Say how a run continues if this block is interrupted, or its task fails."""
+    try:
+        yield
     except PartFailed as error:
         raise NoResult(f"{error}; the same call submits it again") from None
     except KeyboardInterrupt:
@@ -167,14 +192,16 @@ def follow_round(run: Run, number: int, display: Display) -> Trained:
         raise KeyboardInterrupt(f"{run.name!r} continues on the network. {advice}") from None
 
 
-def _run_until_round(run: Run, number: int, display: Display) -> None:
+def _run_until_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None]) -> None:
     with run.editing() as journal:
         journal.is_finished = False  # an earlier call may have stopped early
-    with closing(run.follow()) as events:
+    with closing(run.follow()) as events, display.ticking():
         for event in events:
+            validate()
             if len(run.journal.rounds) > number:
                 break  # a run pays only while it is iterated
-            if isinstance(event, TaskProgress | Waiting):
+            if isinstance(event, TaskProgress | TaskReplaced | Waiting):
                 display(event)
     with run.editing() as journal:
-        journal.is_finished = True  # only the caller knows whether another part is wanted
+        # Only the caller knows whether another part is wanted. A finished run's model has settled.
+        journal.is_finished = not journal.rounds[number].ranking[0].job.is_interim

@@ -1,7 +1,8 @@
-"""`solvent.train` for a ``Trainer`` or a ``LightningModule``: one task for each part of the library's own loop.
+"""`solvent.train` for a ``Trainer`` or a ``LightningModule``.
 
-The stages are those of `solvent.ml.submitter.train_call.stages`, but running and loading alternate: the loop evaluates,
-saves, logs and stops early between the parts. A part is submitted only when the loop asks for it.
+The stages are those of `solvent.ml.submitter.train_call.stages`, but running and loading alternate: the library's own
+loop evaluates, saves, logs and stops early between its *parts*. `solvent.ml.submitter.train_call.division` decides
+whether each part is a task, which is submitted only when the loop asks for it, or all are one.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -19,8 +20,8 @@ from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
+from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.compilation import compile_training
@@ -29,6 +30,8 @@ from solvent.ml.submitter.train_call.deduplication import identify_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts, settle_checkpoints
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
@@ -67,6 +70,7 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
 
 def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: Any, settings: Mapping[str, Any]) -> Any:
     """Load a checkpoint, and continue the run that wrote it, or else start a run from it."""
+    _require_settled(call.payer.client, loop, checkpoint)
     with resetting_weights_on_error(loop.model):
         optimizer_state = loop.load_checkpoint(checkpoint)
         if optimizer_state is None:
@@ -84,20 +88,35 @@ def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: An
             return _run_and_load(call, loop, position)
 
 
+def _require_settled(client: Client, loop: LibraryLoop, checkpoint: Any) -> None:
+    """Wait for the proofs behind a checkpoint that an interrupted call wrote. Raises `NoResult` if one is refuted."""
+    path = loop.locate_checkpoint(checkpoint)
+    if path is None or not path.exists():
+        return
+    settle_checkpoints(client, path.parent)
+    if not path.exists():
+        raise NoResult(
+            f"{path} had the weights of a refuted proof, and was renamed. Resume from an earlier checkpoint, or repeat "
+            "the call without one: no part up to the refuted one is paid again"
+        )
+
+
 def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **extras: str) -> Run:
     """Compile, compare, identify and price the recorded loop."""
     compiled = compile_training(call, objects)
     requested = identify_training(call, objects, compiled, loop.label, loop.stops)
-    return open_run(call, requested, **extras)
+    return open_run(call, replace(requested, may_intervene=loop.may_intervene()), **extras)
 
 
 def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
     """Run the library's loop on the results of the run's parts after ``start``, and return what the library returns."""
     parts = _PartTrainer(call, loop, start)
-    with _undoing_on_error(loop):
-        result = loop.replay(parts.train_until)
+    unsettled = parts.unsettled
+    with _undoing_on_error(loop), closing(unsettled):
+        result = loop.replay(parts.train_until, unsettled.before_save, unsettled.settle)
+        unsettled.finish()
     call.finish()
-    _report(start.run, loop, parts.loaded_tasks)
+    _report(start.run, loop, parts.loaded_parts, call.certified.loaded_tasks)
     return result
 
 
@@ -105,12 +124,13 @@ class _PartTrainer:
     """Trains the next part of a run whenever the library's loop needs it. Mutable."""
 
     def __init__(self, call: TrainingCall, loop: LibraryLoop, start: Position) -> None:
-        self.loaded_tasks: list[bytes] = []
+        self.loaded_parts = 0
         self._call = call
         self._loop = loop
         self._start = start
-        self._display = Display()
+        self._bar = TrainingBar(start.run.name, start.run.builder.bundle.update_ends)
         self._has_reported_sparse_losses = False
+        self.unsettled = UnsettledParts(start.run, self._bar)
 
     def train_until(self, stop: int) -> Sequence[float]:
         """Load the result of the part that ends after ``stop`` updates, and return the loss of each of its updates."""
@@ -120,25 +140,37 @@ class _PartTrainer:
         if loop.monitored_loss and run.client.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
             raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
 
-        trained = follow_round(run, self._start.parts + part, self._display)
-        self._call.load(trained, loop.optimizer, stop)
-        self.loaded_tasks.append(trained.name)
+        # The steps of the run's schedule with which the part's updates end, after the step at which it begins.
+        first_update = self._start.updates + [0, *loop.stops][part]
+        steps_after = [0, *run.builder.bundle.update_ends]
+        first_step, *update_ends = steps_after[first_update : self._start.updates + stop + 1]
+        is_one_task = isinstance(run.plan, CheckpointStops)
 
-        losses, is_complete = read_losses(run.client, trained.name, self._list_update_ends(part))
+        round_number = 0 if is_one_task else self._start.parts + part
+        has_tasks = not is_one_task and isinstance(run.plan, Stops)
+        if has_tasks:
+            self._bar.begin_task(first_step, f"part {round_number + 1} of {self._start.parts + len(loop.stops)}")
+        self.unsettled.check()
+        trained = follow_round(run, round_number, self._bar, self.unsettled.validate)
+        finished = run.journal.rounds[round_number].ranking[0]
+        self.unsettled.note_loaded(round_number, finished)
+        if finished.job.is_interim or (has_tasks and stop != loop.stops[-1]):
+            self._bar.clear()  # the trainer prints its logs now, and the bar continues below them
+        last_step = update_ends[-1]
+        if last_step in finished.job.checkpoints:
+            self._call.load_checkpoint(run.read_checkpoint(finished, last_step), last_step, loop.optimizer, stop)
+        else:
+            self._call.load(trained, loop.optimizer, stop)
+        self.loaded_parts += 1
+
+        steps_before_task = 0 if is_one_task else first_step
+        losses, is_complete = read_losses(run.client, trained.name, [step - steps_before_task for step in update_ends])
         if not is_complete and loop.monitored_loss:
             raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
         if not is_complete and not self._has_reported_sparse_losses:
             self._has_reported_sparse_losses = True
             print_line(SPARSE)
         return losses
-
-    def _list_update_ends(self, part: int) -> list[int]:
-        """Return the steps of a part's task, counted from 1, with which its updates end."""
-        boundaries = [0, *self._loop.stops]
-        first_update = self._start.updates + boundaries[part]
-        last_update = self._start.updates + boundaries[part + 1]
-        steps_after = [0, *self._start.run.builder.bundle.update_ends]
-        return [step - steps_after[first_update] for step in steps_after[first_update + 1 : last_update + 1]]
 
 
 def read_losses(client: Client, task_id: bytes, steps: Sequence[int]) -> tuple[list[float], bool]:
@@ -178,11 +210,11 @@ def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
             raise
 
 
-def _report(run: Run, loop: LibraryLoop, loaded_tasks: Sequence[bytes]) -> None:
+def _report(run: Run, loop: LibraryLoop, loaded_parts: int, loaded_tasks: Sequence[bytes]) -> None:
     """Print the cost, and which part the model holds if that is not the end of the training."""
     report = f"{run.name!r} is trained and loaded. {describe_cost(run)}."
-    if len(loaded_tasks) < len(loop.stops):
-        report += f" It stopped after {len(loaded_tasks):,} of {len(loop.stops):,} parts."
+    if loaded_parts < len(loop.stops):
+        report += f" It stopped after {loaded_parts:,} of {len(loop.stops):,} parts."
     print_line(report)
 
     notes = [note for note in map(read_note, loaded_tasks) if note is not None]

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -51,6 +52,7 @@ from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping_generators
 from solvent.ml.capture.trace.side_effects import TraceableSideEffects
+from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.moved import forward
 
@@ -60,6 +62,8 @@ Step = Callable[[Any, Callable[[], Tensor]], Tensor]
 """What stands in for the loss. It gets the batch, and a function that computes the library's own loss of it."""
 Advance = Callable[[int], Sequence[float]]
 """Trains up to an update, loads the weights, and returns the loss of each update since the last call."""
+BeforeSave = Callable[[Path | None], None]
+"""Is told where the library is about to save a checkpoint; None if that leaves this machine."""
 Counters = Mapping[str, Any]
 """By name, the values that a loss could read and that change in the course of training, such as the epoch."""
 STOPPED = (
@@ -121,6 +125,8 @@ class LibraryLoop(ABC):
         self._after_update: Callable[[], None] = lambda: None
         self._guard = Guard(model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
+        self._before_save: BeforeSave = lambda _: None
+        self._before_end: Callable[[], None] = lambda: None
         self._wrappers = WrapperGuard(self._list_stepping_methods)
         self._latest_loss = 1.0
 
@@ -135,8 +141,16 @@ class LibraryLoop(ABC):
         """Name what only `replay` honours, each with whether it decides which weights are the result."""
 
     @abstractmethod
+    def may_intervene(self) -> bool:
+        """Return whether a callback or hook may stop or change the training, or keep earlier weights than the last."""
+
+    @abstractmethod
     def find_checkpoint(self) -> Any:
         """Return the checkpoint that the library's own call would resume from, or None."""
+
+    @abstractmethod
+    def locate_checkpoint(self, checkpoint: Any) -> Path | None:
+        """Return the file or folder of a result of `find_checkpoint`, if it is on this machine."""
 
     @abstractmethod
     def prepare_undo(self) -> Callable[[], None]:
@@ -266,6 +280,20 @@ class LibraryLoop(ABC):
         ):
             yield
 
+    @contextmanager
+    def _saving(self, checkpoint: Path | None) -> Iterator[None]:
+        """Let the library save a checkpoint of the replay in this block."""
+        with self._guard.paused():
+            self._before_save(checkpoint)
+        yield
+
+    @contextmanager
+    def _ending(self) -> Iterator[None]:
+        """Let the library call the hooks of the end of training in this block, which often export the model."""
+        with self._guard.paused():
+            self._before_end()
+        yield
+
     def _following_seeds(self, hook: str) -> AbstractContextManager[None]:
         """Have the loop follow a seed that ``hook`` sets in this block.
 
@@ -358,7 +386,8 @@ class LibraryLoop(ABC):
         self._streams = RandomStreams()
         self._has_batch_losses = True
         with on_cpu(self.model), torch.enable_grad():
-            recording = self._record()
+            with stage("observing the trainer's loop"):
+                recording = self._record()
             if self.checkpoint is None:  # a checkpoint sets the options itself
                 validate_restored_options(self.optimizer, self._observed.options, recording)
             self._guard.validate_traced(recording, partial(self.loss, self.model), self._traced_counters)
@@ -512,10 +541,13 @@ class LibraryLoop(ABC):
 
     # -- The replay ---------------------------------------------------------------------------------------------------
 
-    def replay(self, advance: Advance) -> Any:
+    def replay(
+        self, advance: Advance, before_save: BeforeSave = lambda _: None, before_end: Callable[[], None] = lambda: None
+    ) -> Any:
         """Run the loop with its callbacks, logging, evaluation and saving, and return what the library returns.
 
         ``advance`` is called for each of ``stops`` that the loop reaches, before the updates that lead to it.
+        ``before_end`` is called after the last update, before the hooks of the end of training.
 
         :raises UnsupportedTrainer: at the first update that is not the task's. If that begins a part, ``advance`` has
             not been called for it.
@@ -525,6 +557,8 @@ class LibraryLoop(ABC):
         guard = self._guard
         observed.clip_norm = None
         self._loaded_updates = 0
+        self._before_save = before_save
+        self._before_end = before_end
 
         def find_stop() -> int:
             return next(stop for stop in self.stops if stop > self._updates)

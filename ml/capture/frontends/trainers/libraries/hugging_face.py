@@ -8,13 +8,22 @@ import inspect
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
 import torch
 from torch import Tensor, nn
-from transformers import PreTrainedTokenizerBase, ProcessorMixin, Trainer, TrainerCallback, TrainerControl
-from transformers.trainer_utils import align_special_tokens
+from transformers import (
+    PreTrainedTokenizerBase,
+    ProcessorMixin,
+    ProgressCallback,
+    Trainer,
+    TrainerCallback,
+    TrainerControl,
+    trainer_callback,
+)
+from transformers.trainer_utils import PREFIX_CHECKPOINT_DIR, align_special_tokens, get_last_checkpoint
 
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.config import TrainingConfig
@@ -34,6 +43,7 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
 from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
     OF_THE_LOOP,
+    has_intervening_code,
     list_early_stopping,
     list_local_features,
     reads_each_epoch,
@@ -103,8 +113,22 @@ class TransformersLoop(LibraryLoop):
     def list_local(self) -> dict[str, bool]:
         return list_local_features(self.trainer)
 
+    def may_intervene(self) -> bool:
+        return has_intervening_code(self.trainer)
+
     def find_checkpoint(self) -> Any:
         return self._keywords.get(RESUME) or None
+
+    def locate_checkpoint(self, checkpoint: Any) -> Path | None:
+        if checkpoint is True:
+            folder = self.trainer.args.output_dir
+            checkpoint = get_last_checkpoint(folder) if Path(folder).is_dir() else None
+        return Path(checkpoint) if checkpoint else None
+
+    def _saving_checkpoint(self) -> AbstractContextManager[None]:
+        arguments = self.trainer.args
+        folder = Path(arguments.output_dir, f"{PREFIX_CHECKPOINT_DIR}-{self.trainer.state.global_step}")
+        return self._saving(None if arguments.push_to_hub else folder)
 
     def prepare_undo(self) -> Callable[[], None]:
         scheduler = self.trainer.lr_scheduler
@@ -185,11 +209,15 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(assigning(trainer.model, activation_checkpointing_enable=lambda *_, **__: None))
             handler = trainer.callback_handler
             stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
+            stack.enter_context(surrounding(handler, "on_train_end", self._ending))
+            stack.enter_context(surrounding(trainer, "_save_checkpoint", self._saving_checkpoint))
             stack.callback(self._make_history_plain)
             stack.enter_context(self._following_wrappers())
             for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):
                     stack.enter_context(self._surround_hook(callback, hook))
+                if isinstance(callback, ProgressCallback):
+                    stack.enter_context(surrounding(callback, "on_train_begin", _hiding_new_bars))
             if is_users_hook(trainer, "log"):
                 stack.enter_context(self._surround_own_hook(trainer, "log"))
             yield
@@ -455,6 +483,11 @@ class TransformersLoop(LibraryLoop):
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss
+
+
+def _hiding_new_bars() -> AbstractContextManager[Any]:
+    """Hide the bars that the library creates in this block: they would stand still while the network trains."""
+    return assigning(trainer_callback, tqdm=functools.partial(trainer_callback.tqdm, disable=True))
 
 
 def _unwrap_optimizer(optimizer: Any) -> Any:

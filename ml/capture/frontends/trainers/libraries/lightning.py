@@ -13,6 +13,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, redirect_stdout
 from functools import partial
+from pathlib import Path
 from typing import Any, cast
 from unittest import mock
 
@@ -54,6 +55,7 @@ from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.moved import forward
 from solvent.runtime.errors import SolventError
+from solvent.terminal import print_line
 
 __getattr__ = forward(__name__)
 
@@ -123,6 +125,11 @@ class LightningLoop(LibraryLoop):
     def list_local(self) -> dict[str, bool]:
         return list_local_callbacks(self.library, self._list_callbacks())
 
+    def may_intervene(self) -> bool:
+        # The module's hooks run in the dry run too, but without a validation or real metrics to decide by.
+        hooks = list_overridden(self.module, self.library.LightningModule)
+        return bool(self.list_local()) or any(is_users_hook(self.module, hook) for hook in hooks)
+
     def find_checkpoint(self) -> Any:
         # The quiet runs have no ModelCheckpoint, which knows what "last" and "best" are.
         fitting = self.library.trainer.states.TrainerFn.FITTING
@@ -130,6 +137,10 @@ class LightningLoop(LibraryLoop):
             return self.trainer._checkpoint_connector._select_ckpt_path(
                 fitting, self._keywords.get("ckpt_path"), model_provided=True, model_connected=True
             )
+
+    def locate_checkpoint(self, checkpoint: Any) -> Path | None:
+        is_local = isinstance(checkpoint, str | os.PathLike) and "://" not in str(checkpoint)
+        return Path(checkpoint) if is_local else None
 
     def prepare_undo(self) -> Callable[[], None]:
         trainer = self.trainer
@@ -205,6 +216,29 @@ class LightningLoop(LibraryLoop):
         stack.enter_context(assigning(self.module, log=partial(log_as_unknown, self.module.log)))
         stack.callback(self._metrics.end_replay, trainer)
         self._surround_callbacks(stack, trainer.callbacks)
+        stack.enter_context(surrounding(trainer.fit_loop, "on_run_end", self._ending))
+        save = trainer.save_checkpoint
+
+        def save_checkpoint(filepath: Any, *args: Any, **kwargs: Any) -> None:
+            with self._saving(self.locate_checkpoint(filepath)):
+                save(filepath, *args, **kwargs)
+
+        stack.enter_context(assigning(trainer, save_checkpoint=save_checkpoint))
+        bar = trainer.progress_bar_callback
+        if bar is not None and not is_users(type(bar).__module__) and bar.is_enabled:
+            # It would stand still while the network trains.
+            bar.disable()
+            stack.callback(bar.enable)
+            stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._printing_metrics))
+
+    @contextmanager
+    def _printing_metrics(self) -> Iterator[None]:
+        """Print the metrics that Lightning's progress bar would show after the validation in this block."""
+        yield
+        trainer = self.trainer
+        metrics = [f"{name}={value:.4g}" for name, value in trainer.progress_bar_metrics.items()]
+        if metrics and not trainer.sanity_checking:
+            print_line(f"Epoch {trainer.current_epoch}: {', '.join(metrics)}")
 
     @contextmanager
     def _aligning(self, stage: str) -> Iterator[None]:
