@@ -2,8 +2,9 @@
 
 `evidence` is what a certificate carries, and `collecting` gets it from a node. `finality` and `records` verify it and
 return what it proves. `statement` is the file format, and `parsing` reads it within limits. `weights` checks the model
-file, `folder` the other files, and `redirects` what they point to. `findings` and `card` put the result into words, and
-`verifying` runs all checks. Nothing here needs NumPy or PyTorch.
+file, `folder` the other files, and `redirects` what they point to. `scores` proves an evaluation's results, and
+`metrics` reduces them. `findings` and `card` put the result into words, and `verifying` runs all checks. Nothing here
+needs NumPy or PyTorch.
 """
 
 from solvent.certificates.evidence import InvalidCertificate

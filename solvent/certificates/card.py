@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings, show_some
 from solvent.certificates.records import Certified
+from solvent.formats.evaluation_format import is_evaluation
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
 from solvent.moved import forward
 
@@ -23,7 +24,7 @@ __getattr__ = forward(__name__)
 INTRODUCTION = """\
 # Model of Solvent task {short}
 
-`{weights}` was trained on a Solvent network. `certificate.json` holds the proofs. To check them offline, run:
+`{weights}` was {made} on a Solvent network. `certificate.json` holds the proofs. To check them offline, run:
 
     solvent verify . --genesis GENESIS_HASH
 
@@ -36,6 +37,7 @@ NOT_CHECKED = """\
 
 The certificate does not cover the model's accuracy or safety, or the origin and licence of its data. With the task file
 and the data, `solvent verify --task FILE` recomputes the held-out score, and `--replay all` repeats the training.
+A score in `evaluations/` is what its submitter's program gave; `--task` or `--spot-check` checks that program.
 """
 REPOSITORY = re.compile(r"(?:\w[\w.-]{0,95}/)?\w[\w.-]{0,95}", re.ASCII)
 HUB_HOST = "huggingface.co"
@@ -84,8 +86,12 @@ def render_card(
         "Established": map(_show_finding, findings.established),
         "Assumed": map(_show_finding, findings.assumed),
     }
+    made = "evaluated" if is_evaluation(certified.last.spec.scalar_names) else "trained"
     introduction = INTRODUCTION.format(
-        short=show_hash(certified.last.id[:4]), genesis=show_hash(certified.chain.genesis), weights=weights_file
+        made=made,
+        short=show_hash(certified.last.id[:4]),
+        genesis=show_hash(certified.chain.genesis),
+        weights=weights_file,
     )
     parts = [
         _render_front_matter(base_model, _name_library({weights_file, *details.files, *details.missing})),
@@ -174,6 +180,8 @@ def _describe_steps(certified: Certified) -> Iterator[str]:
     if certified.last.origins:  # the spec of a merge says nothing about the training of its shards
         return
     spec = certified.last.spec
+    if is_evaluation(spec.scalar_names):
+        return
     yield f"Last step of the program: {spec.first_step + spec.steps:,} of {spec.scalar_rows:,}"
     yield f"Stored samples in a step: {spec.data.batch_size:,} of {spec.data.sample_count:,}"
     yield f"Mode: {escape_markdown(spec.mode)}"

@@ -12,6 +12,7 @@ from solvent.certificates.pools import describe_pool, describe_replaced, is_narr
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
 from solvent.certificates.weights import Weights, is_partly_local
+from solvent.formats.evaluation_format import is_evaluation
 from solvent.formats.model_format import ADAPTER_FILE, PLAIN
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
@@ -94,6 +95,11 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
     )
     yield f"Block {chain.number:,} of the chain {quote(chain.id)} shows that settlement, and was {signed}."
     yield f"Account {to_ss58(last.task.submitter)} submitted that task."
+    if is_evaluation(last.spec.scalar_names):
+        yield "That task is an evaluation. The certificate says nothing about how the weights were trained."
+        for url in _list_base_models(certified):
+            yield f"The submitter named {quote(url)} as their source."
+        return
     if len(lineage) == 1:
         yield from _describe_task(last)
     else:

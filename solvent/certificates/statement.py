@@ -79,20 +79,30 @@ def parse_statement(text: bytes) -> Statement:
     return Statement(_read_subjects(document["subject"]), claims, _decode_evidence(encoded))
 
 
-def _split_evidence(text: bytes) -> tuple[bytes, memoryview]:
+def split_statement(text: bytes) -> tuple[dict[str, Any], Evidence]:
+    """Parse a statement of any predicate type into its other claims and its evidence. Raises `InvalidCertificate`."""
+    require(len(text) <= MAX_BYTES, f"the statement is larger than {MAX_BYTES:,} bytes")
+    plain, encoded = _split_evidence(text, "the statement")
+    document = parse_object(plain, "the statement")
+    claims = document.get("predicate")
+    require(isinstance(claims, dict) and claims.pop("evidence", None) == "", "the statement has no evidence")
+    return document, _decode_evidence(encoded, "the statement")
+
+
+def _split_evidence(text: bytes, file: str = CERTIFICATE_FILE) -> tuple[bytes, memoryview]:
     """Return a certificate with an empty string for its evidence, and that evidence, which is too large for JSON."""
     match = EVIDENCE_START.search(text)
     start = match.end() if match else 0
     end = max(text.find(b'"', start), start) if match else 0
     require(
         len(text) - (end - start) <= MAX_JSON_BYTES,
-        f"{CERTIFICATE_FILE} has more than {MAX_JSON_BYTES:,} bytes besides its evidence",
+        f"{file} has more than {MAX_JSON_BYTES:,} bytes besides its evidence",
     )
     return text[:start] + text[end:], memoryview(text)[start:end]
 
 
-def _decode_evidence(encoded: memoryview) -> Evidence:
-    source = f"the evidence in {CERTIFICATE_FILE}"
+def _decode_evidence(encoded: memoryview, file: str = CERTIFICATE_FILE) -> Evidence:
+    source = f"the evidence in {file}"
     try:
         data = binascii.a2b_base64(encoded, strict_mode=True)
         validate_packed_size(data, source)

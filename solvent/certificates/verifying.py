@@ -17,6 +17,7 @@ from solvent.certificates.evidence import InvalidCertificate, quote, require
 from solvent.certificates.findings import Findings, describe_training, show_some
 from solvent.certificates.folder import MAX_FILE_BYTES, Listing, list_others, read_file, require_file, scan_folder
 from solvent.certificates.folder import hash_file as hash_file
+from solvent.certificates.folder_scores import Anchor, report_index, verify_scores
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_json
 from solvent.certificates.records import Certified, verify_evidence
 from solvent.certificates.redirects import (
@@ -28,6 +29,7 @@ from solvent.certificates.redirects import (
     is_configuration,
     read_base_name,
 )
+from solvent.certificates.scores import Score, list_statements, name_results
 from solvent.certificates.stamps import find_malformed_stamps
 from solvent.certificates.statement import (
     CARD_FILE,
@@ -40,7 +42,7 @@ from solvent.certificates.statement import (
     validate_claims,
 )
 from solvent.certificates.trust import anchor_offline, renew, validate_origin
-from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, verify_weights
+from solvent.certificates.weights import MAX_WEIGHTS_BYTES, Weights, read_file_format, read_model_leaves, verify_weights
 from solvent.client import Client
 from solvent.formats.model_format import (
     ADAPTER_FILE,
@@ -77,6 +79,7 @@ class Verified:
     :ivar uncovered: The paths that the chain does not cover and that a loader might read, allowed or not.
     :ivar harmless: The other paths that the chain does not cover, such as the card and the licence.
     :ivar missing: The files of the tokenizer or processor that the task fixed and the folder lacks.
+    :ivar scores: The evaluations that settled with these weights. Each shows what its submitter's program gave.
     """
 
     folder: Path
@@ -87,6 +90,7 @@ class Verified:
     uncovered: list[str] = field(default_factory=list)
     harmless: list[str] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)
+    scores: list[Score] = field(default_factory=list)
 
     @property
     def ok(self) -> bool:
@@ -139,12 +143,22 @@ def verify_folder(
         else:
             trust = renew(certified, client, checkpoint, now)
         validate_claims(statement.claims, build_claims(certified))
-        verified = _verify_files(folder, statement.digests, certified, {Path(name).as_posix() for name in names})
+        allowed = {Path(name).as_posix() for name in names}
+        entries = scan_folder(folder)
+        evaluations = list_statements(entries)
+        verified = _verify_files(folder, entries, statement.digests, certified, allowed)
+        verified.findings.established += trust.established
+        verified.findings.assumed[:0] = trust.assumed
+        verified.findings.warnings += trust.warnings
+        if evaluations:
+            model = read_model_leaves(folder / verified.weights.model_format.weights_file, certified)
+            anchor = Anchor(genesis, checkpoint, client, now)
+            scores = verify_scores(folder, evaluations, model, certified.chain.genesis, anchor, verified.findings)
+            verified.scores.extend(scores)
+        if CARD_FILE in verified.harmless and len(verified.scores) == len(evaluations):
+            report_index(folder, verified.scores, allowed, verified.findings)
     except OSError as error:
         raise InvalidCertificate(f"cannot read {quote(str(error.filename))}: {error.strerror}") from None
-    verified.findings.established += trust.established
-    verified.findings.assumed[:0] = trust.assumed
-    verified.findings.warnings += trust.warnings
     if not verified.ok and not accept_unconfirmed:
         raise Unconfirmed(verified)
     return verified
@@ -163,9 +177,14 @@ def _name_weights_file(subjects: Collection[str]) -> str:
     return ADAPTER_FILE if ADAPTER_FILE in subjects else MODEL_FILE
 
 
-def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certified, allowed: set[str]) -> Verified:
+def _verify_files(
+    folder: Path,
+    entries: Mapping[str, os.DirEntry[str]],
+    subjects: Mapping[str, str],
+    certified: Certified,
+    allowed: set[str],
+) -> Verified:
     # Every limit is checked before a large weights file is hashed, so that a refusal never waits for that.
-    entries = scan_folder(folder)
     path = require_file(folder, _name_weights_file(subjects), MAX_WEIGHTS_BYTES)
     is_small = path.stat().st_size <= MAX_FILE_BYTES
     if is_small:  # a wrong digest is the clearest cause
@@ -185,7 +204,8 @@ def _verify_files(folder: Path, subjects: Mapping[str, str], certified: Certifie
     weights = verify_weights(path, certified)
     if not is_small:
         _validate_digest(folder, path.name, subjects)
-    others = list_others(entries, covered)
+    evaluations = list_statements(entries)
+    others = list_others(entries, {*covered, *evaluations, *map(name_results, evaluations)})
 
     findings = describe_training(certified, weights)
     if missing:

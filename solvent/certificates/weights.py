@@ -109,6 +109,16 @@ def read_file_format(path: Path, certified: Certified) -> ModelFormat:
     return _find_format(path, certified, _verify_state(path.name, metadata, certified))
 
 
+def read_model_leaves(path: Path, certified: Certified) -> dict[str, Leaf]:
+    """Return the settled leaves of the model in a file, by their names in the state. Raises `InvalidCertificate`.
+
+    They include the tensors that the file leaves out, such as an adapter's base.
+    """
+    metadata, _ = _read_header(path)
+    state = _verify_state(path.name, metadata, certified)
+    return {name: leaf for name, leaf in state.items() if name.startswith(MODEL_PREFIX)}
+
+
 def _find_format(path: Path, certified: Certified, state: Iterable[str]) -> ModelFormat:
     model_format = find_certified_format(certified, state)
     if path.name != model_format.weights_file:

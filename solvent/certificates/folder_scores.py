@@ -1,0 +1,104 @@
+"""The part of `verify_folder` that checks a folder's evaluations, and the scores in its card."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from solvent.certificates.evidence import Evidence, InvalidCertificate, quote
+from solvent.certificates.findings import Findings
+from solvent.certificates.folder import read_file
+from solvent.certificates.model_index import KEY, has_other_index
+from solvent.certificates.parsing import MAX_JSON_BYTES
+from solvent.certificates.records import Certified
+from solvent.certificates.score_findings import describe_score
+from solvent.certificates.scores import Score, read_statement, verify_score
+from solvent.certificates.statement import CARD_FILE
+from solvent.certificates.trust import anchor_offline, renew, validate_origin
+from solvent.certificates.weights import Leaf
+from solvent.client import Client
+from solvent.runtime.block import header_hash
+
+
+@dataclass(frozen=True)
+class Anchor:
+    """What the reader trusts, as in `verify_folder`. ``now`` is in seconds since 1970."""
+
+    genesis: bytes | None
+    checkpoint: bytes | None
+    client: Client | None
+    now: float
+
+
+def verify_scores(
+    folder: Path, paths: Sequence[str], model: Mapping[str, Leaf], genesis: bytes, anchor: Anchor, findings: Findings
+) -> list[Score]:
+    """Verify the evaluations at these paths, and add to the findings. Raises `InvalidCertificate`.
+
+    :param genesis: The hash of the chain on which the folder's weights are certified.
+    """
+    scores = []
+    for path in paths:
+        with _naming(path):
+            statement = read_statement(folder, path)
+            validate_origin(statement.evidence, genesis, None, None)
+            if not _is_anchored(statement.evidence, anchor):
+                findings.unconfirmed.append(
+                    f"The proof in {quote(path)} does not contain the checkpoint, so its score is not shown. Also pass "
+                    "--url or --genesis."
+                )
+                continue
+            score = verify_score(folder, statement, model)
+            trust = _describe_trust(score.certified, anchor)
+        scores.append(score)
+        described = describe_score(score)
+        findings.established += described.established
+        findings.unconfirmed += described.unconfirmed
+        for known, added in (
+            (findings.assumed, described.assumed + trust.assumed),
+            (findings.warnings, described.warnings + trust.warnings),
+        ):
+            known += [sentence for sentence in added if sentence not in known]
+    return scores
+
+
+@contextmanager
+def _naming(path: str) -> Iterator[None]:
+    try:
+        yield
+    except InvalidCertificate as error:
+        raise InvalidCertificate(f"{path} is invalid: {error}") from None
+
+
+def _is_anchored(evidence: Evidence, anchor: Anchor) -> bool:
+    """An evaluation has a proof block of its own. Former validators could forge one that bypasses the checkpoint."""
+    if anchor.client is not None or anchor.genesis is not None:
+        return True
+    headers = [evidence.genesis, *(block.header for block in evidence.blocks)]
+    return anchor.checkpoint in map(header_hash, headers)
+
+
+def _describe_trust(certified: Certified, anchor: Anchor) -> Findings:
+    if anchor.client is not None:
+        return renew(certified, anchor.client, anchor.checkpoint, anchor.now)
+    checkpoint = anchor.checkpoint if anchor.checkpoint in certified.chain.anchors else None
+    return anchor_offline(certified, checkpoint, anchor.now)
+
+
+def report_index(folder: Path, scores: Sequence[Score], allowed: Collection[str], findings: Findings) -> None:
+    """Add a finding if the card may show other scores than the certified ones."""
+    is_readable = (folder / CARD_FILE).stat().st_size <= MAX_JSON_BYTES
+    card = read_file(folder, CARD_FILE).decode(errors="replace") if is_readable else ""
+    if not scores:
+        if KEY in card:
+            findings.warnings.append(f"{CARD_FILE} has a {KEY}, but the folder has no certified score.")
+        return
+    if is_readable and not has_other_index(card, scores):
+        return
+    doubt = f"The {KEY} in {CARD_FILE} differs from the certified scores, or its front matter is not plain YAML."
+    if CARD_FILE in allowed:
+        findings.warnings.append(f"{doubt} You allowed {quote(CARD_FILE)}.")
+    else:
+        findings.unconfirmed.append(f"{doubt} Rely on this output, and accept the card with --allow {CARD_FILE}.")

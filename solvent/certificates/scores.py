@@ -1,0 +1,259 @@
+"""Certified scores: the evaluations in a model's folder, each a statement and a file of per-row results.
+
+The statement has no list of tensors. The reader joins the *folder's* weights with the results into a state, and that
+must hash to the root in which the evaluation settled. So a score cannot be moved to other weights. Every checkpoint is
+rebuilt in the same way, which shows that the weights never changed, and that no segment wrote another's rows.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import struct
+import sys
+from array import array
+from base64 import b64encode
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from solvent.certificates.evidence import Evidence, require, show_hash
+from solvent.certificates.folder import read_file
+from solvent.certificates.metrics import compute_metrics
+from solvent.certificates.records import Certified, SettledTask, verify_evidence
+from solvent.certificates.statement import (
+    MAX_BYTES,
+    STATEMENT_KEYS,
+    STATEMENT_TYPE,
+    build_claims,
+    split_statement,
+    validate_claims,
+)
+from solvent.certificates.weights import Leaf
+from solvent.formats.evaluation_format import (
+    COLUMNS,
+    DONE,
+    MAX_CELLS,
+    MAX_SEGMENTS,
+    REGRESSION,
+    TABLE_PREFIX,
+    TRACE,
+    count_steps,
+    is_evaluation,
+)
+from solvent.runtime.codec import encode
+from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, state_leaf, state_tree, tensor_root
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.spec import segment_count
+from solvent.runtime.trees import HASH_BYTES, root_of_joined
+
+FOLDER = "evaluations"
+STATEMENT_PATH = re.compile(rf"{FOLDER}/[0-9a-f]{{16}}\.json")
+PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v1"
+MAX_EVALUATIONS = 64
+CELL_BYTES = 4
+MAX_RESULTS_BYTES = 3 * CELL_BYTES * MAX_CELLS
+DATASET_NAME = re.compile(r"\w[\w ./-]{0,95}", re.ASCII)
+UNNAMED = "unnamed"
+
+
+@dataclass(frozen=True)
+class Score:
+    """An evaluation that settled with a folder's weights.
+
+    :ivar certified: The chain, the evaluation's task, and the tasks that it took the weights from.
+    :ivar scorer: ``classification``, ``regression`` or ``tokens``.
+    :ivar results: The scorer's tables as little-endian float32, one after the other.
+    :ivar weights_root: The root of a state that has only the model's tensors.
+    :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
+    """
+
+    certified: Certified
+    scorer: str
+    results: bytes
+    weights_root: bytes
+    dataset: str
+
+    @property
+    def task(self) -> SettledTask:
+        """The evaluation's task."""
+        return self.certified.last
+
+    @property
+    def rows(self) -> int:
+        """The number of evaluated rows."""
+        return self.task.spec.data.sample_count
+
+    @property
+    def path(self) -> str:
+        """The path of its statement in the folder."""
+        return name_statement(self.task.id)
+
+    @property
+    def tables(self) -> dict[str, bytes]:
+        """The bytes of each column, in the order in which the task read the rows."""
+        names = COLUMNS[self.scorer]
+        size = len(self.results) // len(names)
+        return {name: self.results[index * size : (index + 1) * size] for index, name in enumerate(names)}
+
+    @cached_property
+    def metrics(self) -> dict[str, float]:
+        """The metrics of the results."""
+        columns = {name: array("f", table) for name, table in self.tables.items()}
+        if sys.byteorder == "big":
+            for column in columns.values():
+                column.byteswap()
+        return compute_metrics(self.scorer, columns, self.rows)
+
+
+class ScoreStatement(NamedTuple):
+    """An evaluation's parsed statement, not verified yet."""
+
+    path: str
+    document: dict[str, Any]
+    evidence: Evidence
+
+
+def name_statement(task_id: bytes) -> str:
+    """Return the path of an evaluation's statement. Hex digits are no name that a loader searches for."""
+    return f"{FOLDER}/{task_id[:8].hex()}.json"
+
+
+def name_results(statement_path: str) -> str:
+    """Return the path of the results that belong to a statement."""
+    return statement_path.removesuffix(".json") + ".bin"
+
+
+def list_statements(paths: Iterable[str]) -> list[str]:
+    """Return the statements among a folder's paths, sorted. Raises `InvalidCertificate` for too many."""
+    statements = sorted(filter(STATEMENT_PATH.fullmatch, paths))
+    require(len(statements) <= MAX_EVALUATIONS, f"the folder has more than {MAX_EVALUATIONS} evaluations")
+    return statements
+
+
+def encode_score(score: Score, evidence: Evidence) -> bytes:
+    """Return the text of a score's statement. Raises `InvalidCertificate` if it exceeds the limits of its readers."""
+    document = _build_document(score)
+    document["predicate"]["evidence"] = b64encode(encode(evidence)).decode()
+    text = json.dumps(document, indent=1).encode() + b"\n"
+    split_statement(text)
+    return text
+
+
+def render_score(score: Score) -> dict[str, Any]:
+    """Return a score as JSON. A metric that is not finite is null."""
+    spec = score.task.spec
+    return {
+        "task": show_hash(score.task.id),
+        "program": show_hash(spec.program),
+        "weights": show_hash(score.weights_root),
+        "data": show_hash(spec.data.root),
+        "rows": score.rows,
+        "scorer": score.scorer,
+        "metrics": {name: value if math.isfinite(value) else None for name, value in score.metrics.items()},
+    }
+
+
+def _build_document(score: Score) -> dict[str, Any]:
+    predicate = {"score": render_score(score), "stated": {"dataset": score.dataset}, **build_claims(score.certified)}
+    return {
+        "_type": STATEMENT_TYPE,
+        "subject": _build_subject(score.path, score.results),
+        "predicateType": PREDICATE_TYPE,
+        "predicate": predicate,
+    }
+
+
+def _build_subject(statement_path: str, results: bytes) -> list[dict[str, Any]]:
+    return [{"name": name_results(statement_path), "digest": {"sha256": sha256(results).hexdigest()}}]
+
+
+def read_statement(folder: Path, path: str) -> ScoreStatement:
+    """Parse the statement at a path of a stranger's folder. Raises `InvalidCertificate`."""
+    document, evidence = split_statement(read_file(folder, path, MAX_BYTES))
+    is_known = document.keys() == STATEMENT_KEYS and document["predicateType"] == PREDICATE_TYPE
+    require(is_known, f"it is not of type {PREDICATE_TYPE}; a later release of Solvent may read it")
+    require(path == name_statement(evidence.task), "it is not named after its task")
+    return ScoreStatement(path, document, evidence)
+
+
+def verify_score(folder: Path, statement: ScoreStatement, model: Mapping[str, Leaf]) -> Score:
+    """Verify a statement against a folder's results and its ``model``'s leaves. Raises `InvalidCertificate`.
+
+    The caller must trust the evidence's chain.
+    """
+    document = statement.document
+    results = read_file(folder, name_results(statement.path), MAX_RESULTS_BYTES)
+    is_unchanged = document["subject"] == _build_subject(statement.path, results)
+    require(is_unchanged, f"{name_results(statement.path)} was changed: its SHA-256 digest differs")
+    match document["predicate"]:
+        case {"score": {"scorer": str(scorer)}, "stated": {"dataset": str(dataset)}}:
+            pass
+        case _:
+            scorer = dataset = ""
+    require(scorer in COLUMNS and DATASET_NAME.fullmatch(dataset), "it names no valid scorer or dataset")
+    score = prove_score(verify_evidence(statement.evidence), scorer, results, model, dataset)
+    validate_claims(document, _build_document(score), "statement")
+    return score
+
+
+def prove_score(certified: Certified, scorer: str, results: bytes, model: Mapping[str, Leaf], dataset: str) -> Score:
+    """Prove results and a model's leaves into a task's final root and checkpoints. Raises `InvalidCertificate`."""
+    task = certified.last
+    spec = task.spec
+    rows = spec.data.sample_count
+    require(is_evaluation(spec.scalar_names) and spec.mode == tasks.EXACT, "its task is not an exact evaluation")
+    is_one_pass = rows > 0 and spec.first_step == 0 and spec.steps == count_steps(rows, spec.data.batch_size)
+    require(is_one_pass, "its task is not one pass over its data")
+    require(segment_count(spec) <= MAX_SEGMENTS + 1, f"its task has more than {MAX_SEGMENTS} segments")
+    width, surplus = divmod(len(results), CELL_BYTES * rows * len(COLUMNS[scorer]))
+    has_shape = not surplus and (width == 1 or (width > 1 and scorer == REGRESSION))
+    require(has_shape and rows * width <= MAX_CELLS, "its results do not have the shape of its task's tables")
+
+    score = Score(certified, scorer, results, compute_weights_root(model), dataset)
+    states = _States(model, score.tables, rows, width)
+    require(
+        states.compute_root(rows) == task.task.final_root,
+        f"task {show_hash(task.id)} evaluated other weights than the folder's, or gave other results",
+    )
+    for number, root in enumerate(task.checkpoints or ()):
+        done = min(number * spec.checkpoint_interval * spec.data.batch_size, rows)
+        require(states.compute_root(done) == root, f"checkpoint {number} of its task has other weights or results")
+    return score
+
+
+def compute_weights_root(model: Mapping[str, Leaf]) -> bytes:
+    """Return the root of a state that has only a model's tensors."""
+    return state_tree((name, *model[name]) for name in sorted(model)).root
+
+
+class _States:
+    """The states of an evaluation between its segments. Whatever they share is hashed once."""
+
+    def __init__(self, model: Mapping[str, Leaf], tables: Mapping[str, bytes], rows: int, width: int) -> None:
+        self._shape = (rows, width)
+        self._tables = tables
+        self._filled = {name: chunk_leaves(table) for name, table in tables.items()}
+        self._empty = chunk_leaves(bytes(CELL_BYTES * rows * width))
+        self._constant = {name: state_leaf(name, *leaf) for name, leaf in model.items()}
+        self._constant[TRACE] = state_leaf(TRACE, "f32", (), tensor_root(bytes(CELL_BYTES)))
+
+    def compute_root(self, done: int) -> bytes:
+        """Return the root of the state in which the first ``done`` rows have their results."""
+        leaves = self._constant | {DONE: state_leaf(DONE, "i32", (), tensor_root(struct.pack("<i", done)))}
+        for column in self._tables:
+            name = TABLE_PREFIX + column
+            leaves[name] = state_leaf(name, "f32", self._shape, self._hash_table(column, done))
+        return root_of_joined(b"".join(leaves[name] for name in sorted(leaves)))
+
+    def _hash_table(self, column: str, done: int) -> bytes:
+        full_chunks, filled_bytes = divmod(CELL_BYTES * done * self._shape[1], CHUNK_BYTES)
+        chunk = self._tables[column][full_chunks * CHUNK_BYTES : (full_chunks + 1) * CHUNK_BYTES]
+        before = self._filled[column][: full_chunks * HASH_BYTES]
+        boundary = chunk_leaves(chunk[:filled_bytes].ljust(len(chunk), b"\0")) if chunk else b""
+        after = self._empty[(full_chunks + 1) * HASH_BYTES :]
+        return root_of_joined(before + boundary + after)
