@@ -31,15 +31,20 @@ TRANSACTION_LOGS = ("_delta_log", ".hoodie")
 """Mark a table of Delta Lake or Hudi, whose folder also holds the rows that were deleted or replaced."""
 
 
-def load_path(source: str | Path, beside: Path, target: str | None = None) -> tuple[Dataset, Dataset]:
-    """Load (train, test) from a path relative to ``beside``. ``target`` names a table's target column."""
+def load_path(
+    source: str | Path, beside: Path, target: str | None = None, holds_out: bool = True
+) -> tuple[Dataset, Dataset]:
+    """Load (train, test) from a path relative to ``beside``. ``target`` names a table's target column.
+
+    Unless it ``holds_out``, a table, a folder of them or an .npz file without a test set keeps all samples, in order.
+    """
     if source == "mnist":
         return load_mnist()
     path = beside / Path(source).expanduser()
     if tables.is_table(path) and not path.is_dir():
         train, test = tables.build_parts(tables.read_table(path, target), None, target)
     elif path.suffix.lower() == ".npz":
-        return load_arrays(path)
+        return load_arrays(path, holds_out)
     elif path.is_dir():
         splits = _read_folder(path, target)
         if splits is None:
@@ -53,6 +58,8 @@ def load_path(source: str | Path, beside: Path, target: str | None = None) -> tu
         raise DataMissing(f"there is no file or folder {path}")
     if test is not None:
         return train, test
+    if not holds_out:
+        return train, train.take(slice(0))
     if len(train) < 2:
         raise DataMalformed(
             f"{path} has {len(train)} samples; at least two are needed, because one is held out for testing"

@@ -164,11 +164,11 @@ def load_mnist(path: str | Path | None = None) -> tuple[Dataset, Dataset]:
     return _load_idx_folder(DIGITS if path is None else Path(path))
 
 
-def load_arrays(path: Path) -> tuple[Dataset, Dataset]:
+def load_arrays(path: Path, holds_out: bool = True) -> tuple[Dataset, Dataset]:
     """Load (train, test) from an .npz file, whose first array is the input and second the target.
 
     Arrays named test_... or ..._test are held out. Without any, the last fifth of the samples is, after a shuffle if
-    they are sorted by class.
+    they are sorted by class; or none, unless it ``holds_out``.
     """
     try:
         stored = read_npz(path)
@@ -181,6 +181,8 @@ def load_arrays(path: Path) -> tuple[Dataset, Dataset]:
     train = Dataset({fields[name]: array for name, array in arrays.items() if name not in held_out}, types)
     if held_out:
         return train, Dataset({fields[name]: array for name, array in arrays.items() if name in held_out})
+    if not holds_out:
+        return train, train.take(slice(0))
     is_sorted = any(map(_is_sorted_by_class, train.fields.values()))
     return split(shuffled(train) if is_sorted else train, max(1, len(train) // TEST_FRACTION))
 

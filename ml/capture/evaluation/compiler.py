@@ -1,0 +1,92 @@
+"""The compiler's driver for an evaluation: traces and checks an `EvaluationConfig`, and writes an ordinary bundle."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+
+from solvent.formats.evaluation_format import KEEP, MAX_SEGMENTS, MIN_STEPS, count_steps
+from solvent.ml.capture.companions import fix_companions
+from solvent.ml.capture.compiler import build_record
+from solvent.ml.capture.evaluation.checks import check_step
+from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, as_evaluated
+from solvent.ml.capture.evaluation.programs import build_init, build_step, list_tensors
+from solvent.ml.capture.half_weights import build_start, choose_halves, formats_of
+from solvent.ml.capture.init.base_models import find_repository
+from solvent.ml.capture.reloading import check_reloading
+from solvent.ml.capture.saving import describe_format
+from solvent.ml.capture.task import CapturedTask, _as_kept, no_evaluation
+from solvent.ml.progress import stage
+from solvent.ml.training.bundle import (
+    COMPANIONS,
+    Bundle,
+    BundleRecord,
+    narrow_record,
+    save_bundle,
+    save_comparison,
+    save_format,
+    save_repository,
+)
+from solvent.ml.training.updates import RECORDED
+
+DEFAULT_SEGMENTS = 10
+"""A full audit replays everything, so more segments would only add checkpoints."""
+
+
+def choose_interval(config: EvaluationConfig, requested: int | None = None) -> int:
+    """Return the steps of a segment, so that none has a single step. Raises `CannotEvaluate` for too many segments."""
+    steps = count_steps(len(config.rows), config.batch_size)
+    interval = max(requested or -(-steps // DEFAULT_SEGMENTS), MIN_STEPS)
+    if steps > interval * MAX_SEGMENTS:
+        raise CannotEvaluate(
+            f"an evaluation has at most {MAX_SEGMENTS} segments, so for {steps:,} steps `checkpoint_interval` must be "
+            f"at least {-(-steps // MAX_SEGMENTS):,}"
+        )
+    while steps % interval == 1:
+        interval += 1
+    return min(interval, steps)
+
+
+def compile_evaluation(config: EvaluationConfig, folder: Path, interval: int, compare: bool = True) -> Bundle:
+    """Compile an evaluation whose task has this checkpoint ``interval``. The model is not changed.
+
+    :raises SolventError: if the model cannot be traced, or a check of `check_step` fails.
+    """
+    data = config.rows.data
+    steps = count_steps(len(data), config.batch_size)
+    scalars = np.zeros((steps, 2), "<f4")
+    scalars[:, 0] = [done % interval != 0 and done != steps for done in range(1, steps + 1)]
+    with as_evaluated(config.model) as seen:
+        tensors = list_tensors(config.model)
+        with stage("tracing"):
+            step = build_step(config, len(data), config.batch_size)
+        names = {f"model.{name}": name for name in sorted(tensors)}
+        weights = {state_name: _as_kept(name, tensors[name]) for state_name, name in names.items()}
+        # A recording's order does not depend on the task's seed, so every batch size settles in the same state.
+        captured = CapturedTask(step, build_init(config), no_evaluation(), (KEEP, RECORDED), scalars, names, weights)
+        halves = choose_halves(captured, tensors, seen.halves)
+        start = build_start(captured, tensors, halves)
+        compared_rows = check_step(config, step, start, formats_of(halves)) if compare else 0
+
+    no_rows = data.take(slice(0))
+    record = build_record(captured, data, no_rows, config.batch_size, steps, config.batch_size)
+    with stage("writing the compiled task"):
+        folder.mkdir(parents=True, exist_ok=True)
+        record, warning = _fix_format(config, narrow_record(record, formats_of(halves)), folder)
+        save_bundle(folder, record, data.fields, no_rows.fields, scalars.tobytes(), start)
+        agreement = (
+            f"The program agrees with PyTorch on {compared_rows} rows, and gives the same bits in another batch."
+        )
+        save_comparison(folder, 0, f"{agreement} {warning}".strip() if compare else warning)
+        save_repository(folder, find_repository(config.model))
+    return Bundle(folder, record)
+
+
+def _fix_format(config: EvaluationConfig, record: BundleRecord, folder: Path) -> tuple[BundleRecord, str]:
+    """Store how the model is saved, for a model without a certificate of its training. Also return a warning."""
+    model = config.model
+    names = [tensor.name for tensor in record.model_tensors]
+    model_format = fix_companions(model, config.processor, names, describe_format(model, names), folder / COMPANIONS)
+    model_format, warning = check_reloading(model, config.processor, model_format, folder / COMPANIONS)
+    return save_format(folder, record, model_format), warning

@@ -1,0 +1,135 @@
+"""Reading the rows of an evaluation: each once, in the order of the data, and padded on the right to the longest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from torch import nn
+from torch.utils.data import DataLoader, IterableDataset, RandomSampler, SequentialSampler, default_collate
+from torch.utils.data import Dataset as TorchDataset
+
+from solvent.ml.capture.batches.padding import conventional_padding
+from solvent.ml.samples import hugging_face
+from solvent.ml.samples.paths import load_path
+from solvent.ml.samples.recording import seeded
+from solvent.ml.samples.sample_fields import Array, build_fields, parts_of
+from solvent.ml.samples.sources import call_source, load_data, split_source
+from solvent.ml.training.datasets.data import DataMalformed, Dataset
+from solvent.ml.training.tensor_files import map_file
+
+TOKEN_IDS = "input_ids"
+READING_SEED = 0
+"""The seed of whatever a dataset or a collator draws, so that the same data always has the same root."""
+
+
+@dataclass(frozen=True)
+class Rows:
+    """Rows of one shape. For each field that was padded, ``lengths`` has the length of every row before that."""
+
+    data: Dataset
+    lengths: Mapping[str, Array] = field(default_factory=dict)
+
+    def __len__(self) -> int:
+        return len(self.data)
+
+    def take_unpadded(self, row: int) -> dict[str, Array]:
+        """Return one row as a batch of its own."""
+        batch = {name: array[row : row + 1] for name, array in self.data.fields.items()}
+        return batch | {name: batch[name][:, : lengths[row]] for name, lengths in self.lengths.items()}
+
+
+def read_rows(source: Any, model: nn.Module, beside: Path, target: str | None = None, is_split: bool = False) -> Rows:
+    """Read data in any form that a training takes. Of (train, test), only the test set counts. Raises `SolventError`.
+
+    :param is_split: whether a training reads the same source, and so holds out a fifth of a file without a test set.
+    """
+    source = call_source(source)
+    if isinstance(source, str | Path):
+        path = beside / Path(source).expanduser()
+        if path.suffix == ".safetensors" and path.is_file():
+            return Rows(build_fields(map_file(path), of_torch=False))
+        if is_split or not hugging_face.is_saved(path):
+            return Rows(_choose_test(*load_path(source, beside, target, holds_out=is_split)))
+        source = hugging_face.load_saved(path)
+    train, test = split_source(source)
+    rows = train if test is None else test
+    if _is_read_by_row(rows):
+        with seeded(READING_SEED):
+            return _pad(_read_each(rows), model)
+    return Rows(_choose_test(*load_data(source, beside, target)))
+
+
+def _choose_test(train: Dataset, test: Dataset) -> Dataset:
+    return test if len(test) else train
+
+
+def _is_read_by_row(rows: Any) -> bool:
+    """Return whether the data is a sequence of samples, which may differ in length."""
+    if hugging_face.is_stored(rows):
+        return TOKEN_IDS in rows.column_names
+    is_samples = isinstance(rows, list) and bool(rows) and isinstance(rows[0], Mapping)
+    return is_samples or isinstance(rows, DataLoader | TorchDataset)
+
+
+def _read_each(source: Any) -> list[dict[str, Array]]:
+    """Return the numeric fields of every row. A loader's rows are collated alone, so none is padded for another."""
+    if not isinstance(source, DataLoader):
+        return [_drop_text(sample) for sample in _iterate(source)]
+    if source.batch_sampler is None:
+        raise DataMalformed("the loader has batch_size=None, so its rows cannot be told apart: pass the dataset")
+    samples = _iterate(source.dataset, _list_sampled(source))
+    if source.collate_fn is default_collate:
+        return [_drop_text(sample) for sample in samples]
+    rows = []
+    for sample in samples:
+        batch = _drop_text(source.collate_fn([sample]))
+        if any(array.shape[:1] != (1,) for array in batch.values()):
+            raise DataMalformed("the collator does not turn one sample into a batch of one row: pass the rows instead")
+        rows.append({name: array[0] for name, array in batch.items()})
+    return rows
+
+
+def _iterate(samples: Any, indices: Iterable[int] | None = None) -> Iterable[Any]:
+    if isinstance(samples, IterableDataset) or (indices is None and hugging_face.is_hugging_face(samples)):
+        return samples  # type: ignore[no-any-return]
+    return (samples[index] for index in (range(len(samples)) if indices is None else indices))
+
+
+def _list_sampled(loader: DataLoader[Any]) -> list[int] | None:
+    """Return the rows that a loader's own sampler picks, in the order of the data; None if it takes all."""
+    sampler = getattr(loader.batch_sampler, "sampler", None)
+    if isinstance(loader.dataset, IterableDataset) or type(sampler) in (SequentialSampler, RandomSampler):
+        return None
+    batches: Any = loader.batch_sampler if sampler is None else [sampler]
+    return sorted({int(index) for batch in batches for index in batch})
+
+
+def _drop_text(sample: Any) -> dict[str, Array]:
+    return {name: array for name, array in parts_of(sample).items() if array.dtype.kind in "biuf"}
+
+
+def _pad(rows: list[dict[str, Array]], model: nn.Module) -> Rows:
+    if not rows or not rows[0]:
+        raise DataMalformed("the data has no rows with numbers; if it is text, tokenize it first")
+    if any(row.keys() != rows[0].keys() for row in rows):
+        raise DataMalformed(f"not all rows have the fields {', '.join(rows[0])}")
+    fields = {}
+    lengths = {}
+    for name in rows[0]:
+        cells = [row[name] for row in rows]
+        if len({cell.shape for cell in cells}) == 1:
+            fields[name] = np.stack(cells)
+            continue
+        if len({(cell.ndim, cell.shape[1:]) for cell in cells}) > 1:
+            raise DataMalformed(f"the rows of {name} differ in more than their length: resize them to one shape")
+        lengths[name] = np.array([len(cell) for cell in cells])
+        longest = cells[int(lengths[name].argmax())]
+        filler = conventional_padding(name, longest, model)
+        fields[name] = np.full((len(cells), *longest.shape), filler, np.result_type(*{cell.dtype for cell in cells}))
+        for padded, cell in zip(fields[name], cells, strict=True):
+            padded[: len(cell)] = cell
+    return Rows(build_fields(fields, of_torch=True), lengths)

@@ -1,0 +1,106 @@
+"""The evaluation that a task file describes: the model that ``build`` returns, on the test set of its ``DATA``.
+
+A training's file serves as it is. For an evaluation alone, ``build`` returns only the model, and every row counts.
+"""
+
+from __future__ import annotations
+
+import runpy
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, redirect_stdout
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import nn
+
+from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION
+from solvent.ml.capture.compiler import describe_error
+from solvent.ml.capture.evaluation.config import EvaluationConfig, describe_evaluation, is_trainer, split_trainer
+from solvent.ml.capture.frontends.settings import TaskFile
+from solvent.ml.capture.process import warn
+from solvent.ml.capture.task_file import split_parts
+from solvent.ml.progress import stage
+from solvent.ml.samples.sources import TaskFileError, call_source, split_source
+from solvent.runtime.errors import SolventError
+
+REGRESSION_LOSSES = (nn.MSELoss, nn.L1Loss, nn.SmoothL1Loss, nn.HuberLoss)
+
+
+@dataclass(frozen=True)
+class EvaluationFile:
+    """What a task file has built. ``data`` is None if it has no rows to evaluate."""
+
+    path: Path
+    model: nn.Module
+    data: Any
+    trains: bool
+    """Whether the file also describes a training."""
+    settings: Mapping[str, Any]
+    """Keywords of `describe_evaluation`."""
+
+    def describe(self, model: nn.Module | None = None, data: Path | None = None, **settings: Any) -> EvaluationConfig:
+        """Return the file's evaluation, or that of another ``model`` or other ``data``. Raises `SolventError`."""
+        if data is None and self.data is None:
+            raise TaskFileError(f"{self.path} has no test set: make DATA a pair (train, test), or pass --data")
+        overrides = {name: value for name, value in settings.items() if value is not None}
+        source = {"beside": self.path.parent, "is_split": self.trains} if data is None else {}
+        with _running(self.path):
+            return describe_evaluation(
+                self.model if model is None else model, data or self.data, **{**self.settings, **source, **overrides}
+            )
+
+
+def read_evaluation_file(path: Path) -> EvaluationFile:
+    """Run a task file in this process, and build its model. Raises `TaskFileError`."""
+    with stage(f"running {path.name}"), _running(path):
+        names = TaskFile(runpy.run_path(str(path)), partial(warn, str(path)), has_steps=True).names
+        if not callable(names.get("build")):
+            raise TaskFileError(f"{path} has no function build() that returns the model")
+        built = names["build"]()
+        settings = {"scorer": names.get("SOLVENT_SCORER"), "batch_size": names.get("EVALUATION_BATCH")}
+        if is_trainer(built):
+            trains = built.train_dataset is not None
+            if built.eval_dataset is None:
+                return EvaluationFile(path, built.model, None, trains, settings)
+            model, loader, processor = split_trainer(built)
+            return EvaluationFile(path, model, loader, trains, settings | {"processor": processor})
+
+        settings |= {"target": names.get("TARGET"), "preprocess": names.get("PREPROCESS")}
+        if isinstance(built, nn.Module):
+            return EvaluationFile(path, built, call_source(names.get("DATA")), False, settings)
+        model, loss, *_ = split_parts(built)
+        settings["scorer"] = settings["scorer"] or _name_scorer(loss)
+        data = call_source(names.get("DATA", "mnist"))
+        return EvaluationFile(path, model, data if _has_test_set(data) else None, True, settings)
+
+
+def _has_test_set(data: Any) -> bool:
+    """Return whether a training holds rows out. It always does so with files."""
+    parts = data if isinstance(data, tuple) else (data,)
+    return all(isinstance(part, str | Path) for part in parts) or split_source(data)[1] is not None
+
+
+def _name_scorer(loss: Any) -> str | None:
+    if isinstance(loss, nn.BCEWithLogitsLoss) or loss is torch.nn.functional.binary_cross_entropy_with_logits:
+        return CLASSIFICATION
+    return REGRESSION if isinstance(loss, REGRESSION_LOSSES) else None
+
+
+@contextmanager
+def _running(path: Path) -> Iterator[None]:
+    """Let a file's code import its neighbours, keep what it prints out of a command's output, and report its errors."""
+    folder = str(path.resolve().parent)
+    sys.path.append(folder)
+    try:
+        with redirect_stdout(sys.stderr):
+            yield
+    except SolventError:
+        raise
+    except (Exception, SystemExit) as error:  # an exit must not pass for the command's own exit code
+        raise TaskFileError(f"{path} raised an error:\n{describe_error(error, path)}") from None
+    finally:
+        sys.path.remove(folder)
