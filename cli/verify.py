@@ -15,9 +15,11 @@ from solvent.certificates import Unconfirmed, Verified, verify_folder
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings
 from solvent.certificates.pools import render_drawn
+from solvent.certificates.scores import render_score
 from solvent.cli.output import BlockHashType, print_json, say
 from solvent.cli.paths import UserPath
 from solvent.client import Client
+from solvent.formats.evaluation_format import is_evaluation
 from solvent.runtime.errors import SolventError
 
 FILE = UserPath(exists=True, dir_okay=False)
@@ -53,7 +55,14 @@ def _parse_replay(context: click.Context, option: click.Parameter, text: str | N
     metavar="FILE",
     type=UserPath(exists=True),
     help="Confirm that this task file or compiled folder gives the certified program, data, base model, configuration "
-    "and tokenizer, and score the model. A task file is run as Python.",
+    "and tokenizer, and score the model. A task file is run as Python; its test set must give each certified score's "
+    "data and program.",
+)
+@click.option(
+    "--spot-check",
+    metavar="N",
+    type=click.IntRange(1),
+    help="Run N random rows of each certified score in PyTorch, and compare the results. Needs --task or --data.",
 )
 @click.option(
     "--replay",
@@ -62,7 +71,11 @@ def _parse_replay(context: click.Context, option: click.Parameter, text: str | N
     help="Train the first N segments again, or all, and compare bits. The initialization is the first. Needs --task or "
     "--data.",
 )
-@click.option("--data", type=FILE, help="Replay on these samples: a compiled task's data.safetensors.")
+@click.option(
+    "--data",
+    type=UserPath(exists=True),
+    help="With --replay, the training samples: a compiled task's data.safetensors. Otherwise the rows of the scores.",
+)
 @click.option("--base", type=FILE, help="Replay from this state: start.safetensors, or a `task result --state` file.")
 @click.option(
     "--threads", default=2, show_default=True, type=click.IntRange(1, 256), help="Threads for scoring and replaying."
@@ -75,21 +88,23 @@ def command(
     url: str | None,
     allow: tuple[str, ...],
     as_json: bool,
+    spot_check: int | None,
     **inputs: Any,
 ) -> None:
     """Verify the certificate of the model in DIR, and print what is established and what is assumed.
 
     DIR is a folder from `solvent task result --folder`. Name what you trust with --genesis, --checkpoint or --url. Only
-    --url uses the network, and only --task and --replay need the ML dependencies.
+    --url uses the network, and only --task, --spot-check and --replay need the ML dependencies.
 
     Exits with 0 if DIR is verified, with 3 if its weights are certified but something that is present or was asked for
     is not confirmed, and with 1 if a check fails.
     """
-    if (inputs["data"] or inputs["base"]) and not inputs["replay"]:
-        raise click.UsageError("--data and --base are inputs of --replay")
+    _validate_inputs(spot_check, **inputs)
     try:
         with Client(url) if url else nullcontext() as client:
             verified = verify_folder(folder, genesis, checkpoint, client, allow=allow, accept_unconfirmed=True)
+        if not _check_scores(verified, spot_check, allow, **inputs):
+            inputs["source"] = None
         measured = _check_inputs(verified, **inputs) if inputs["source"] or inputs["replay"] else {}
     except SolventError as error:
         if not as_json:
@@ -106,6 +121,36 @@ def command(
         say(verdict, *format_findings(verified.findings))
     if not verified.ok:
         sys.exit(UNCONFIRMED_EXIT_CODE)
+
+
+def _validate_inputs(
+    spot_check: int | None, source: Path | None, replay: str | None, data: Path | None, base: Path | None, **_: Any
+) -> None:
+    if not replay and (base or (data and not spot_check and not source)):
+        raise click.UsageError(
+            "--data and --base are inputs of --replay; --data is also one of --spot-check and --task"
+        )
+    if spot_check and not source and (replay or not data):
+        raise click.UsageError("--spot-check needs the rows: pass --task, or --data without --replay")
+
+
+def _check_scores(
+    verified: Verified,
+    spot_check: int | None,
+    allow: tuple[str, ...],
+    source: Path | None,
+    replay: str | None,
+    data: Path | None,
+    **_: Any,
+) -> bool:
+    """Check the folder's scores if that was asked for. Return whether the training is to be compared with --task."""
+    rows = None if replay else data
+    has_scores = verified.scores or is_evaluation(verified.certified.last.spec.scalar_names)
+    if not spot_check and not rows and not (source and has_scores):
+        return True
+    from solvent.ml.certificates.scores import ScoreCheck, confirm_scores
+
+    return confirm_scores(verified, ScoreCheck(source, rows, spot_check, {Path(name).as_posix() for name in allow}))
 
 
 def _check_inputs(
@@ -175,6 +220,7 @@ def build_document(verified: Verified) -> dict[str, Any]:
         "uncovered": verified.uncovered,
         "harmless": verified.harmless,
         "missing": verified.missing,
+        "scores": [render_score(score) for score in verified.scores],
         **asdict(verified.findings),
     }
     if not verified.ok:  # programs read this key whenever ``ok`` is false

@@ -1,7 +1,8 @@
 """The Solvent Python SDK.
 
-`solvent.train` trains a model in one call, and `solvent.submit` starts a `Run` with any plan. `solvent.Client` is the
-JSON-RPC client: it reads the chain, signs and submits extrinsics, transfers blobs and verifies storage proofs.
+`solvent.train` trains a model in one call, `solvent.evaluate` scores one, and `solvent.submit` starts a `Run` with any
+plan. `solvent.Client` is the JSON-RPC client: it reads the chain, signs and submits extrinsics, transfers blobs and
+verifies storage proofs.
 """
 
 from importlib import import_module
@@ -11,16 +12,31 @@ from solvent import moved
 
 if TYPE_CHECKING:
     from solvent.client import Client, Outcome, Submitted
+    from solvent.ml.submitter.evaluate import evaluate
     from solvent.ml.submitter.plan import Parts, Rule, Single
     from solvent.ml.submitter.run import Run, submit
     from solvent.ml.submitter.train import train
     from solvent.ml.workloads.shards import Shards
     from solvent.ml.workloads.sweep import Sweep
 
-__all__ = ["Client", "Outcome", "Parts", "Rule", "Run", "Shards", "Single", "Submitted", "Sweep", "submit", "train"]
+__all__ = [
+    "Client",
+    "Outcome",
+    "Parts",
+    "Rule",
+    "Run",
+    "Shards",
+    "Single",
+    "Submitted",
+    "Sweep",
+    "evaluate",
+    "submit",
+    "train",
+]
 
 _MODULES = {
     "ml.submitter.train": ("train",),
+    "ml.submitter.evaluate": ("evaluate",),
     "ml.submitter.plan": ("Parts", "Rule", "Single"),
     "ml.submitter.run": ("Run", "submit"),
     "ml.workloads.shards": ("Shards",),

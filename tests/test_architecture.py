@@ -30,6 +30,7 @@ ON_DEMAND = {
     ("solvent/__init__.py", f"ml.{name}")
     for name in (
         "submitter.train.train",
+        "submitter.evaluate.evaluate",
         "submitter.plan.Parts",
         "submitter.plan.Rule",
         "submitter.plan.Single",
@@ -57,7 +58,10 @@ HOMES: dict[str, set[str]] = {
     "transformers": {
         "ml/capture/frontends/trainers/libraries/hugging_face.py",
         "ml/capture/frontends/trainers/libraries/hugging_face_support.py",
+        "ml/certificates/loading.py",
     },
+    "peft": {"ml/certificates/loading.py"},
+    "lm_eval": {"ml/harness.py"},
     "trio": {"node", "p2p", "rpc"},
     "libp2p": {"p2p"},
     "multiaddr": {"p2p"},

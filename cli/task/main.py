@@ -8,6 +8,7 @@ from solvent.cli.task.cancel import cancel
 from solvent.cli.task.compile import compile_file
 from solvent.cli.task.disputes import disputes
 from solvent.cli.task.estimate import estimate
+from solvent.cli.task.evaluate import evaluate
 from solvent.cli.task.keys import keys_command
 from solvent.cli.task.lineage import lineage
 from solvent.cli.task.list import list_tasks
@@ -26,7 +27,7 @@ from solvent.moved import forward
 __getattr__ = forward(__name__)
 
 LOCAL = (compile_file, run_program, measure_tolerance)
-SUBMITTING = (estimate, submit, train, sweep, resume)
+SUBMITTING = (estimate, submit, train, sweep, evaluate, resume)
 ON_CHAIN = (watch, list_tasks, cancel, disputes, lineage, losses, verify, result, keys_command)
 
 

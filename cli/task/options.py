@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
@@ -266,6 +266,11 @@ def _declared_option(name: str) -> Decorator:
     elif default not in (None, ()):
         settings.update(default=default, show_default=True)
     return option(_flag_of(name), name, help=declaration.help, metavar=declaration.metavar, **settings)
+
+
+def declared_options(names: Iterable[str]) -> Decorator:
+    """Return the click options of some fields of `Request`."""
+    return combine(*map(_declared_option, names))
 
 
 def _parser_settings(values: option_declarations.Values) -> dict[str, Any]:

@@ -47,13 +47,13 @@ def confirm_price(run: Run, cap: Cap, public_name: str, allowlist: Allowlist | N
         offer.needs.int8_advice,
         *describe_guarantees(run.quote.guarantees),
         describe_readers(allowlist, keeps_samples_local(offer.bundle)),
-        _describe_obstacle(offer),
+        describe_obstacle(offer),
     )
     for note in notes:
         if note:
             print_line(note)
     if not cap.is_set:
-        _ask_user(maximum)
+        ask_user(maximum)
     return limit, covers_fees
 
 
@@ -80,21 +80,21 @@ def _describe_work(offers: Sequence[Offer]) -> str:
     return f"{len(update_ends):,} steps on recorded batches ({size}){parts}"
 
 
-def _describe_obstacle(offer: Offer) -> str:
+def describe_obstacle(offer: Offer) -> str:
     """Explain why a task would have to wait; empty if it would not."""
     if not offer.needs.solvers or not offer.needs.verifiers:
         return "No workers can take it yet. Start them with `solvent worker solver` and `solvent worker verifier`."
     return offer.needs.obstacle
 
 
-def _ask_user(maximum: int) -> None:
+def ask_user(maximum: int, verb: str = "train") -> None:
     """Ask whether to pay up to ``maximum`` nano-SOLV. Raises as `confirm_price`."""
     try:
-        answer = input("Train? [y/N] ")
+        answer = input(f"{verb.capitalize()}? [y/N] ")
     except (EOFError, OSError, RuntimeError):
         hundredths = (maximum * 100 + TOKEN - 1) // TOKEN  # rounded up
         suggested = f"{hundredths // 100}.{hundredths % 100:02}"
-        raise InvalidRequest(f"cannot ask for confirmation here; `budget={suggested}` trains without asking") from None
+        raise InvalidRequest(f"cannot ask for confirmation here; `budget={suggested}` {verb}s without asking") from None
     if answer.strip().lower() not in ("y", "yes"):
         raise BudgetExceeded("nothing was submitted")
 

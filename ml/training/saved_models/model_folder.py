@@ -37,6 +37,7 @@ from solvent.ml.training.saved_models.companions import (
     read_companions,
     sha256_of,
 )
+from solvent.ml.training.saved_models.evaluations import restore_index
 from solvent.ml.training.saved_models.folder_update import (
     WEIGHTS_FILES,
     EarlierResult,
@@ -113,6 +114,7 @@ def write_model_folder(
             for path, data in written.items():
                 write_atomically(staging / path, data)
             backup = move_into_place(staging, folder, earlier, same_task is not None, discards_earlier)
+        restore_index(folder, warn)
     except OSError as error:
         raise ArtifactError(f"cannot write to {folder}: {error.strerror}") from None
     if backup is not None:

@@ -1,0 +1,99 @@
+"""``solvent task evaluate``: score a model on the network."""
+
+from __future__ import annotations
+
+import math
+import sys
+from contextlib import nullcontext, redirect_stdout
+from pathlib import Path
+from typing import Any
+
+import click
+from click import option
+
+from solvent.cli.options import NODE_URL
+from solvent.cli.output import AMOUNT, fail, print_json, show_amount
+from solvent.cli.paths import UserPath
+from solvent.cli.prompts import confirm
+from solvent.cli.suri import SURI_HELP, read_secret
+from solvent.cli.task.options import COUNT, JSON, ExistingPath, TaskType, declared_options, in_options, take
+from solvent.client import Client
+from solvent.ml.submitter import Request, Start
+
+TERMS = (
+    "checkpoint_interval",
+    "audits",
+    "verifiers",
+    "value",
+    "price_limit",
+    "challenge_blocks",
+    "min_speed",
+    "readers",
+)
+
+
+@click.command()
+@click.argument("file", type=ExistingPath(dir_okay=False))
+@option("--weights", type=TaskType(), help="Evaluate this settled task's weights. Default: those that FILE builds.")
+@option("--data", type=UserPath(exists=True), help="Evaluate these rows instead of FILE's test set.")
+@option("--certify", metavar="DIR", type=UserPath(), help="Add the score to this certified folder, or write a new one.")
+@option("--dataset", help="What the model card calls the data.")
+@option("--batch-size", type=COUNT, help="Rows per step; it changes no result. Default: EVALUATION_BATCH, or up to 32.")
+@option(
+    "--assurance",
+    type=click.Choice(["sampled", "full"]),
+    default="full",
+    show_default=True,
+    help="full: verifiers replay every segment. sampled: only a few, for about half the fee.",
+)
+@declared_options(TERMS)
+@option("--suri", required=True, help=f"Secret of the paying account: {SURI_HELP}.")
+@option("--budget", type=AMOUNT, help="The most that may leave the account, in SOLV, transaction fees included.")
+@option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@NODE_URL
+@JSON
+@in_options()
+def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
+    """Score the model that FILE builds on every row of its test set, and print the metrics.
+
+    FILE is a training's task file, or one whose build() returns only the model. The rows, their labels and the weights
+    become public. The same command again resumes an interrupted evaluation, and pays nothing again. With --json, the
+    output also has each row's results.
+    """
+    from solvent.ml.capture.evaluation.task_files import read_evaluation_file
+    from solvent.ml.submitter.evaluate_call.runs import Payment
+    from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluations, with_requested_weights
+
+    def confirm_price(maximum: int) -> None:
+        if as_json or options["yes"]:
+            return
+        if not confirm(f"Spend up to {show_amount(maximum, 'up')}?", "--yes submits without asking"):
+            fail("nothing was submitted")
+
+    seed = read_secret(options["suri"])
+    request = take(Request, options, start=Start(fine_tunes=options["weights"]))
+    folder = open_folder(options["certify"], options["dataset"])
+    with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
+        built = read_evaluation_file(file)
+        model = with_requested_weights(client, built.model, request)
+        config = built.describe(model, options["data"], batch_size=options["batch_size"])
+        payment = Payment(seed, client, options["budget"], confirm_price)
+        (evaluation,) = run_evaluations(payment, [config], request, folder)
+    if as_json:
+        print_json(
+            {
+                "task": "0x" + evaluation.task.hex(),
+                "scorer": evaluation.scorer,
+                "metrics": {name: _as_json(value) for name, value in evaluation.metrics.items()},
+                "data": "0x" + evaluation.data_root.hex(),
+                "rows": {name: _as_json(column.tolist()) for name, column in evaluation.rows.items()},
+                "cost": str(evaluation.cost),
+            }
+        )
+
+
+def _as_json(value: Any) -> Any:
+    """Return a number, or nested lists of them, with null for what is not finite."""
+    if isinstance(value, list):
+        return [_as_json(item) for item in value]
+    return value if math.isfinite(value) else None

@@ -1,0 +1,98 @@
+"""Loading the model of a verified folder into PyTorch, for a spot check."""
+
+from __future__ import annotations
+
+import copy
+import json
+from typing import Any
+
+import torch
+from torch import nn
+
+from solvent.certificates import Verified
+from solvent.certificates.findings import show_some
+from solvent.certificates.redirects import MODULES_FILE
+from solvent.formats.half_precision import split_name
+from solvent.formats.model_format import ADAPTER_FILE, MODEL_CONFIG
+from solvent.ml.capture.evaluation.programs import list_tensors
+from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.certificates.inputs import _map_model
+from solvent.ml.submitter.outputs.results import MODEL, Trained
+from solvent.runtime.errors import SolventError
+
+HEADS = ("classifier.weight", "classifier.out_proj.weight", "score.weight")
+"""How the name of a classifier's last matrix ends in Transformers."""
+
+
+class CannotLoad(SolventError):
+    """A folder's model cannot be loaded on this machine. That proves nothing about it."""
+
+
+def has_library(verified: Verified) -> bool:
+    """Return whether Transformers or PEFT loads a folder's model from its certified configuration."""
+    model_format = verified.weights.model_format
+    return model_format.has_configuration and MODULES_FILE not in model_format.companions
+
+
+def load_with_library(verified: Verified) -> nn.Module:
+    """Load a folder as its users would, in float32 and without code from it. Raises `CannotLoad`.
+
+    An adapter's base model comes from where its configuration says.
+    """
+    try:
+        import transformers
+
+        if verified.weights.model_format.weights_file == ADAPTER_FILE:
+            return _load_adapter(verified)
+        architecture = json.loads((verified.folder / MODEL_CONFIG).read_bytes())["architectures"][0]
+        model_class = getattr(transformers, architecture)
+        if not issubclass(model_class, transformers.PreTrainedModel):
+            raise TypeError("its architecture is no model")
+        model: nn.Module = model_class.from_pretrained(verified.folder.absolute(), dtype=torch.float32)
+    except Exception as error:  # a loader may raise anything
+        cause = str(error).partition("\n")[0]
+        raise CannotLoad(f"the library does not load the folder: {type(error).__name__}: {cause}") from None
+    return model
+
+
+def _load_adapter(verified: Verified) -> nn.Module:
+    import peft
+
+    options: dict[str, Any] = {"dtype": torch.float32}
+    heads = [tensor for name, tensor in _map_saved(verified).items() if name.endswith(HEADS)]
+    if heads:  # the base model's configuration does not have their number
+        options["num_labels"] = len(heads[0])
+    task_type = peft.PeftConfig.from_pretrained(str(verified.folder.absolute())).task_type
+    loaders = {
+        "CAUSAL_LM": peft.AutoPeftModelForCausalLM,
+        "SEQ_2_SEQ_LM": peft.AutoPeftModelForSeq2SeqLM,
+        "SEQ_CLS": peft.AutoPeftModelForSequenceClassification,
+        "TOKEN_CLS": peft.AutoPeftModelForTokenClassification,
+    }
+    loader = loaders.get(task_type, peft.AutoPeftModel)
+    model: nn.Module = loader.from_pretrained(str(verified.folder.absolute()), **options)
+    return model
+
+
+def _map_saved(verified: Verified) -> dict[str, Any]:
+    tensors = _map_model(verified)
+    return {name: tensors[source] for name, source in verified.weights.certified.items()}
+
+
+def with_certified_weights(verified: Verified, model: nn.Module) -> nn.Module:
+    """Return a float32 copy of a task file's model with the folder's weights. Raises `CannotLoad`."""
+    loaded: nn.Module = copy.deepcopy(unwrap(model)).float()
+    targets = list_tensors(loaded)
+    certified = Trained(verified.certified.last.id, _map_model(verified), None).model()
+    omitted = {
+        split_name(name, leaf.dtype, leaf.shape)[0].removeprefix(MODEL)
+        for name, leaf in verified.weights.omitted.items()
+    }
+    shapes = {(name, tensor.shape) for name, tensor in targets.items() if name not in omitted}
+    differing = shapes ^ {(name, tensor.shape) for name, tensor in certified.items()}
+    if differing:
+        raise CannotLoad(f"the task file's model has other tensors: {show_some(sorted(dict(differing)))}")
+    with torch.no_grad():
+        for name, tensor in certified.items():
+            targets[name].copy_(tensor)
+    return loaded

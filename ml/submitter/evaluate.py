@@ -1,0 +1,86 @@
+"""`solvent.evaluate`: score a model on the network in one call, which can be repeated without paying twice.
+
+This module checks the arguments and connects. `solvent.ml.submitter.evaluate_call.stages` shows what happens then.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
+from solvent.ml.submitter.train import _connected, without_traceback
+from solvent.ml.torch_version import warn_if_torch_is_untested
+
+if TYPE_CHECKING:
+    import torch
+
+    from solvent.ml.submitter.evaluate_call.results import Evaluation
+
+
+@without_traceback
+def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
+    model: Any,
+    data: Any = None,
+    *,
+    budget: float | str | None = None,
+    certify: str | os.PathLike[str] | None = None,
+    dataset: str | None = None,
+    scorer: str | None = None,
+    batch_size: int | None = None,
+    target: str | None = None,
+    preprocess: Callable[[torch.Tensor], torch.Tensor] | None = None,
+    account: Submitter | str | None = None,
+    request: Request = DEFAULT_REQUEST,
+) -> Evaluation:
+    """Score ``model`` on every row of ``data`` once, on the network, and return the metrics and each row's results.
+
+    The price is shown first. **The rows, their labels and the weights become public.** The same call again resumes an
+    interrupted evaluation, or returns a finished one at no cost. The model is not changed.
+
+    :param model: a module that returns logits or predictions, or a ``Trainer`` of Transformers.
+    :param data: any form that `solvent.train` takes; of a pair (train, test), the test set. Rows of different lengths
+        are padded on the right. By default a trainer's ``eval_dataset``.
+    :param budget: the most that the call may take from the account, in SOLV. Without it, you are asked.
+    :param certify: the certified folder of these weights, or a new folder, which then gets the model too. The score
+        joins its certificate and its model card (docs/evaluation.md).
+    :param dataset: what the model card calls the data. Nothing proves this name.
+    :param scorer: ``classification``, ``regression`` or ``tokens``; by default the one that fits outputs and targets.
+    :param batch_size: the rows of a step; at most 32 by default. It changes no bit of the results.
+    :param target: the column of a table to predict.
+    :param preprocess: turns a batch of the first field into the model's input, as in `solvent.train`.
+    :param account: as in `solvent.train`.
+    :param request: the task's terms. ``assurance`` is ``full`` by default. With ``start=Start(fine_tunes=TASK)``, that
+        task's weights are evaluated instead of the model's own.
+    :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
+    :raises NoResult: if the task ends without results, or the ``certify`` folder cannot be written afterwards.
+    :raises SolventError: for unreadable data, or a model that is unsupported or whose results depend on the batch;
+        nothing was paid.
+    """
+    warn_if_torch_is_untested()
+    # These import PyTorch, which must come after the check of its version.
+    from solvent.ml.capture.evaluation.config import describe_evaluation, is_trainer, split_trainer
+    from solvent.ml.submitter.evaluate_call.runs import Payment
+    from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluations, with_requested_weights
+    from solvent.ml.submitter.train_call.confirmation import ask_user
+
+    limit = None if budget is None else parse_solv(budget, "budget")
+    confirm = partial(ask_user, verb="evaluate") if limit is None else lambda _: None
+    folder = open_folder(certify, dataset, model if is_trainer(model) else None)
+    processor = None
+    if is_trainer(model):
+        model, data, processor = split_trainer(model, data)
+    with _connected(account) as (seed, client):
+        config = describe_evaluation(
+            with_requested_weights(client, model, request),
+            data,
+            scorer=scorer,
+            batch_size=batch_size,
+            target=target,
+            preprocess=preprocess,
+            processor=processor,
+        )
+        return run_evaluations(Payment(seed, client, limit, confirm), [config], request, folder)[0]

@@ -1,0 +1,139 @@
+"""The runs of one or several evaluations: finding those of an earlier call, and fitting all into one budget.
+
+A run's journal has the digest of its evaluation, and is written before anything is paid. So a repeated call reopens the
+run, and `Run` sees to it that its task is paid once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, fields
+from hashlib import blake2b
+
+from solvent.amounts import format_amount, show_amount
+from solvent.client import Client
+from solvent.keys import account_of
+from solvent.ml.submitter.engine.cost_cap import describe_excess, quote_maximum
+from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, list_runs
+from solvent.ml.submitter.errors import BudgetExceeded
+from solvent.ml.submitter.inputs.private_tasks import describe_readers, resolve_allowlist
+from solvent.ml.submitter.inputs.task_files import as_compiled
+from solvent.ml.submitter.pricing.detection_guarantee import describe_guarantees
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.train_call.confirmation import describe_obstacle
+from solvent.ml.training.bundle import Bundle
+from solvent.runtime.codec import encode
+from solvent.runtime.pallets import tasks
+from solvent.terminal import print_line
+
+DIGEST = "evaluation"
+"""The key of an evaluation's digest among its journal's extras."""
+PUBLIC = "The rows, their labels and the weights become public."
+PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."
+
+
+@dataclass(frozen=True)
+class Payment:
+    """Who pays for some evaluations, and at most how much for all of them together, in nano-SOLV."""
+
+    seed: bytes
+    client: Client
+    budget: int | None
+    confirm: Callable[[int], None]
+    """Gets the most that is still to pay, before any of it is. It raises to decline."""
+
+
+def digest_evaluation(bundle: Bundle, request: Request) -> str:
+    """Return what a repeated evaluation has in common with the first: program, rows, weights and terms."""
+    terms = [
+        (option.name, getattr(request, option.name))
+        for option in fields(Request)
+        if option.name not in ("start", "hosting")
+        and getattr(request, option.name) != getattr(DEFAULT_REQUEST, option.name)
+    ]
+    record = bundle.record
+    identity = (record.train, record.data_root, record.fields, bundle.start_root, repr(sorted(terms)))
+    return blake2b(encode(identity), digest_size=32).hexdigest()
+
+
+def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: str, name: str) -> Run:
+    """Return the run of an earlier call with this digest, or else a new one that has not started. Neither pays."""
+    client = payment.client
+    owner = (client.genesis_hash(), account_of(payment.seed))
+    for folder, journal in list_runs().items():
+        if journal.extras.get(DIGEST) != digest or (journal.chain, journal.account) != owner:
+            continue
+        run = Run.open(folder, payment.seed, client)
+        if journal.is_finished and client.read(tasks.TASKS, journal.latest) is None:
+            continue  # a development chain began again
+        if not journal.is_finished:
+            run.retry()
+        if any(entry.state is EntryState.SUBMITTED for entry in run.journal.get_round(0).values()):
+            print_line(f"{run.name!r} was submitted before, so it is not paid again.")
+        return run
+    run = Run.create(payment.seed, client, as_compiled(bundle), SINGLE, request, name)
+    run.journal.extras[DIGEST] = digest
+    return run
+
+
+def start_within_budget(payment: Payment, runs: Sequence[Run]) -> None:
+    """Show what the runs may still cost and, if the budget covers all of them, give each its share. Nothing is paid.
+
+    :raises BudgetExceeded: if it does not, or the user declines.
+    """
+    unpaid = {run: amount for run in runs if (amount := _quote_rest(run))}
+    if not unpaid:
+        return
+    to_pay = sum(unpaid.values())
+    total = to_pay + sum(map(count_spent, runs))
+    budget = total if payment.budget is None else payment.budget
+    if total > budget:
+        earlier = f", of which {show_amount(total - to_pay)} was paid before" if total > to_pay else ""
+        raise BudgetExceeded(
+            f"it may cost {show_amount(total, 'up')} with transaction fees{earlier}, more than `budget` "
+            f"{format_amount(budget)}"
+        )
+    _show_price(list(unpaid), to_pay, describe_excess(total, budget, True, "`budget`"))
+    payment.confirm(to_pay)
+
+    for run, amount in unpaid.items():
+        limit = count_spent(run) + amount + (budget - total) * amount // to_pay
+        if (run.folder / JOURNAL_FILE).exists():
+            with run.editing() as journal:
+                journal.set_budget(limit)
+        else:
+            run.start(limit, True, **run.journal.extras)
+
+
+def count_spent(run: Run) -> int:
+    """Return the most that a run has taken from the account so far, in nano-SOLV."""
+    return run.journal.fees + sum(entry.max_cost for entry in run.journal.entries)
+
+
+def _quote_rest(run: Run) -> int:
+    """Return the most that a run may take besides `count_spent`."""
+    entries = run.journal.get_round(0).values()
+    if not entries:
+        return quote_maximum(run)
+    return run.quote.fees if any(entry.state is EntryState.SENDING for entry in entries) else 0
+
+
+def _show_price(runs: Sequence[Run], maximum: int, excess: str) -> None:
+    offers = [run.quote.prices[0].offer for run in runs]
+    rows = sum(offer.spec.data.sample_count for offer in offers)
+    parts = f" in {len(runs):,} tasks" if len(runs) > 1 else ""
+    print_line(
+        f"Evaluating {rows:,} rows{parts} costs at most {show_amount(maximum, 'up')} with transaction fees; the unused "
+        "part is refunded."
+    )
+    allowlist = resolve_allowlist(runs[0].client, runs[0].request.readers, runs[0].journal.account)
+    notes = (
+        excess,
+        offers[0].needs.base_model,
+        *describe_guarantees([offer.guarantee for offer in offers]),
+        f"{describe_readers(allowlist, False)} {PRIVATE}" if allowlist else PUBLIC,
+        *map(describe_obstacle, offers),
+    )
+    for note in dict.fromkeys(filter(None, notes)):
+        print_line(note)

@@ -1,0 +1,93 @@
+"""The folder that gets an evaluation's score: checking it before anything is paid, and writing it afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from shlex import quote
+
+from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates.findings import show_some
+from solvent.certificates.scores import MAX_EVALUATIONS
+from solvent.certificates.weights import Leaf
+from solvent.client import Client
+from solvent.formats.half_precision import find_halves
+from solvent.ml.submitter.engine.retry import patiently
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.outputs.results import Trained, fetch_trained
+from solvent.ml.submitter.request import Request
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.saved_models.evaluations import add_evaluation, list_evaluations, read_leaves
+from solvent.ml.training.saved_models.folder_update import EarlierResult
+from solvent.ml.training.saved_models.model_folder import write_model_folder
+from solvent.runtime.errors import SolventError
+from solvent.terminal import print_line
+
+
+@dataclass(frozen=True)
+class ScoreFolder:
+    """A new folder, or the certified folder of the evaluated weights. ``dataset`` is the user's name for the data."""
+
+    path: Path
+    dataset: str
+
+    def fit(self, client: Client, bundles: Sequence[Bundle], request: Request) -> list[Bundle]:
+        """Return the bundles with the same half-precision weights as the folder's model has.
+
+        :raises InvalidRequest: if the folder does not verify, or has other weights.
+        """
+        if EarlierResult.read(self.path) is None:
+            return list(bundles)
+        try:
+            certified = verify_folder(self.path, client.genesis_hash(), accept_unconfirmed=True).certified
+        except InvalidCertificate as error:
+            raise InvalidRequest(f"`certify`: {self.path} does not verify: {error}. Nothing was paid") from None
+        if certified.last.is_private and not request.readers:
+            raise InvalidRequest(f"the model in {self.path} is private, and this would publish it: give `readers`")
+        if request.start.base == certified.last.id:
+            return list(bundles)
+
+        leaves = read_leaves(self.path)
+        halves = find_halves({name: (leaf.dtype, leaf.shape) for name, leaf in leaves.items()})
+        fitted = [bundle.with_halves(dict(halves.items() & bundle.halves.items())) for bundle in bundles]
+        own = {name: Leaf(*kind, fitted[0].start_roots[name]) for name, kind in fitted[0].start_layout.items()}
+        differing = sorted({name.removeprefix("model.") for name, _ in own.items() ^ leaves.items()})
+        if differing:
+            raise InvalidRequest(
+                f"`certify`: {self.path} holds other weights than those to evaluate: {show_some(differing)} differ. "
+                "Nothing was paid; evaluate that model, or choose another folder"
+            )
+        return fitted
+
+    def require_room(self, new_evaluations: int) -> None:
+        """Raise `InvalidRequest` if the folder cannot take so many more evaluations."""
+        if len(list_evaluations(self.path)) + new_evaluations > MAX_EVALUATIONS:
+            raise InvalidRequest(
+                f"`certify`: a folder has at most {MAX_EVALUATIONS} evaluations. Nothing was paid; remove some from "
+                f"{self.path}, or choose another folder"
+            )
+
+    def add(self, client: Client, evaluated: Trained, training: bytes, scorer: str, results: bytes) -> None:
+        """Write a score, and first the model if the folder is new: with the certificate of its ``training``, if any.
+
+        :raises NoResult: if the folder cannot be written.
+        """
+        try:
+            if EarlierResult.read(self.path) is None:
+                model = evaluated
+                if training:
+                    model = patiently(client, partial(fetch_trained, client, training, kept_bundle(training)))
+                write_model_folder(client, model.name, model.state, model.bundle, self.path, warn=print_line)
+            add_evaluation(client, evaluated.name, scorer, results, self.dataset, self.path, print_line)
+        except SolventError as error:
+            raise NoResult(
+                f"the evaluation has settled, but {self.path} was not written: {error}. Repeating it pays nothing"
+            ) from error
+
+    def report(self, client: Client) -> None:
+        """Print how to check the folder."""
+        command = f"solvent verify {quote(str(self.path))} --genesis 0x{client.genesis_hash().hex()}"
+        print_line(f"Wrote the score and its certificate. Anybody can check them: {command}")

@@ -1,0 +1,130 @@
+"""The way of a model through `solvent.evaluate`, stage by stage. Start reading at `run_evaluations`."""
+
+from __future__ import annotations
+
+import copy
+import os
+import tempfile
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from torch import nn
+
+from solvent.certificates.metrics import show_metrics
+from solvent.certificates.scores import DATASET_NAME, UNNAMED, name_statement
+from solvent.client import Client
+from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
+from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
+from solvent.ml.capture.evaluation.config import EvaluationConfig
+from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.submitter.engine.retry import patiently
+from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.submitter.evaluate_call.runs import (
+    Payment,
+    count_spent,
+    digest_evaluation,
+    open_evaluation,
+    start_within_budget,
+)
+from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
+from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
+from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.train_call.call import follow_round
+from solvent.ml.submitter.train_call.confirmation import describe_cost
+from solvent.ml.submitter.train_call.model_origin import Origin
+from solvent.runtime.pallets import tasks
+from solvent.terminal import print_line
+
+
+def open_folder(certify: str | os.PathLike[str] | None, dataset: str | None, trainer: Any = None) -> ScoreFolder | None:
+    """Return the folder that the user named, if any. Raises `InvalidRequest` if it cannot hold a certified model."""
+    if dataset is not None and not (isinstance(dataset, str) and DATASET_NAME.fullmatch(dataset)):
+        raise InvalidRequest(f"`dataset` is {dataset!r}; it must have up to 96 letters, digits, spaces and ./-_")
+    path = CertifiedFolder.of(certify, trainer).path
+    return None if path is None else ScoreFolder(path, dataset or UNNAMED)
+
+
+def with_requested_weights(client: Client, model: Any, request: Request) -> Any:
+    """Return the model or, if the request names a task's weights, a copy that has them. Raises `SolventError`."""
+    if request.mode != tasks.EXACT:
+        raise InvalidRequest("an evaluation needs `mode=exact`: only that gives the same score on every machine")
+    if request.start != Start(fine_tunes=request.start.fine_tunes):
+        raise InvalidRequest("an evaluation runs all its steps: of `start`, it takes only `fine_tunes`")
+    task_id = request.start.base
+    if task_id is None or not isinstance(model, nn.Module):
+        return model
+    trained = patiently(client, partial(fetch_trained, client, task_id, kept_bundle(task_id)))
+    return trained.load_into(copy.deepcopy(unwrap(model)))
+
+
+def run_evaluations(
+    payment: Payment, configs: Sequence[EvaluationConfig], request: Request, folder: ScoreFolder | None
+) -> list[Evaluation]:
+    """Evaluate one model on several sets of rows, side by side and within one budget. Raises as `solvent.evaluate`."""
+    client = payment.client
+    model = configs[0].model
+    request = replace(request, assurance=request.assurance or tasks.FULL)
+    if request.start.base is None:  # the weights of a model that Solvent trained come from its settled state
+        request = replace(request, start=Start(fine_tunes=Origin.of(client, model).task))
+
+    with tempfile.TemporaryDirectory(prefix="solvent-") as scratch:
+        # 1. Compile, and compare with PyTorch. A refusal costs nothing.
+        print_line("Comparing a few rows with PyTorch ...")
+        intervals = [choose_interval(config, request.checkpoint_interval) for config in configs]
+        bundles = [
+            compile_evaluation(config, Path(scratch, str(number)), intervals[number])
+            for number, config in enumerate(configs)
+        ]
+        for note in dict.fromkeys(bundle.comparison_note for bundle in bundles):
+            print_line(note)
+        digests = [digest_evaluation(bundle, request) for bundle in bundles]
+        if folder is not None:
+            bundles = folder.fit(client, bundles, request)
+
+        # 2. Find the runs of an earlier call, or create them. The trace's resets have fixed the checkpoints.
+        name = f"{type(model).__name__}-evaluation"
+        runs = [
+            open_evaluation(payment, bundle, replace(request, checkpoint_interval=interval), digest, name)
+            for bundle, interval, digest in zip(bundles, intervals, digests, strict=True)
+        ]
+
+    # 3. Price all of them, before the first is paid.
+    if folder is not None:
+        folder.require_room(sum(not _is_in_folder(run, folder) for run in runs))
+    start_within_budget(payment, runs)
+
+    # 4. Run. Only this pays.
+    for run in runs:
+        if not run.journal.rounds:
+            run.submit_round()
+    evaluations = [_finish(run, config.scorer, folder) for run, config in zip(runs, configs, strict=True)]
+    if folder is not None:
+        folder.report(client)
+    return evaluations
+
+
+def _is_in_folder(run: Run, folder: ScoreFolder) -> bool:
+    task_id = run.journal.latest
+    return task_id is not None and (folder.path / name_statement(task_id)).exists()
+
+
+def _finish(run: Run, scorer: str, folder: ScoreFolder | None) -> Evaluation:
+    """Follow a run until it has settled, and certify its score. That costs nothing, so it can be repeated."""
+    evaluated = follow_round(run, 0, Display())
+    spec = patiently(run.client, partial(take_snapshot, run.client, evaluated.name)).task.spec
+    tables = {name: evaluated.state[TABLE_PREFIX + name].astype("<f4").tobytes() for name in COLUMNS[scorer]}
+    evaluation = Evaluation.of(evaluated.name, scorer, tables, spec.data, count_spent(run))
+    print_line(f"On {spec.data.sample_count:,} rows: {show_metrics(evaluation.metrics)}. {describe_cost(run)}.")
+    if folder is not None:
+        folder.add(run.client, evaluated, spec.base, scorer, b"".join(tables.values()))
+    return evaluation

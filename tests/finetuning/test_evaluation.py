@@ -1,0 +1,122 @@
+"""Certified scores of Hugging Face models equal the library's own, and its loader refuses false ones."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+import transformers
+from datasets import Dataset
+from peft import LoraConfig, get_peft_model
+
+import solvent
+from solvent.certificates import verify_folder
+from solvent.ml.capture.evaluation.config import split_trainer
+from tests.finetuning import tiny
+from tests.solvent.certificates.test_command import verify
+from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+OPTIONS = {"use_cpu": True, "save_strategy": "no", "disable_tqdm": True, "report_to": [], "output_dir": "out"}
+
+
+def make_reviews(count: int) -> Any:
+    """Tokenized texts of several lengths. Every fourth label is wrong, so that no model scores 1."""
+    tokenizer = tiny.build_tokenizer()
+    rows = [row | {"label": row["label"] ^ (at % 4 == 0)} for at, row in enumerate(tiny.list_rows("reviews", count))]
+    return Dataset.from_list([row | dict(tokenizer(row["text"])) for row in rows])
+
+
+def make_trainer(model: Any, rows: Any, **options: Any) -> Any:
+    arguments = transformers.TrainingArguments(**OPTIONS, max_steps=6, learning_rate=0.003)
+    return transformers.Trainer(
+        model, arguments, train_dataset=rows, eval_dataset=rows, processing_class=tiny.build_tokenizer(), **options
+    )
+
+
+def compute_accuracy(prediction: Any) -> dict[str, float]:
+    return {"accuracy": float((prediction.predictions.argmax(-1) == prediction.label_ids).mean())}
+
+
+def test_a_fine_tuned_classifier_has_the_trainers_accuracy_and_its_loader_refuses_false_scores(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    rows = make_reviews(45)
+    rows.save_to_disk("rows")
+    trainer = make_trainer(tiny.build_bert(), rows, compute_metrics=compute_accuracy)
+    solvent.train(trainer, certify="model", **notebook.terms)
+    evaluation = solvent.evaluate(trainer, certify="model", **terms_of(notebook))
+
+    own = trainer.evaluate()
+    (score,) = verify_folder("model", notebook.site.genesis).scores
+    assert score.metrics["accuracy"] == own["eval_accuracy"] < 1
+    assert score.metrics["loss"] == pytest.approx(own["eval_loss"], abs=1e-5)
+    assert score.task.spec.base in notebook.tasks
+    spot_check = ("--data", "rows", "--spot-check", 45)
+    document = verify(notebook.site, Path("model"), *spot_check)
+    assert document["ok"]
+    assert "that its library loads from this folder" in " ".join(document["established"])
+
+    with copying_labels():
+        solvent.evaluate(trainer, certify="copied", **terms_of(notebook))
+    assert "differs from PyTorch" in verify(notebook.site, Path("copied"), *spot_check)["error"]
+    changed = rows.remove_columns("label").add_column("label", evaluation.rows["predicted"].tolist())
+    assert solvent.evaluate(trainer, changed, certify="changed", **terms_of(notebook)).metrics["accuracy"] == 1
+    assert "no score is of this data" in verify(notebook.site, Path("changed"), *spot_check)["error"]
+
+
+def test_a_language_model_has_the_same_bits_in_any_batch_and_the_librarys_loss() -> None:
+    model = tiny.build_llama()
+    rows = make_reviews(19).remove_columns("label")
+    first, *others = (evaluate_locally(model, rows, batch_size=size) for size in (1, 4, 9))
+    for other in others:
+        assert all(other.rows[name].tobytes() == first.rows[name].tobytes() for name in first.rows)
+    texts = [torch.tensor([tokens]) for tokens in rows["input_ids"]]
+    losses = [model(text, labels=text).loss.item() * (text.numel() - 1) for text in texts]
+    np.testing.assert_allclose(first.rows["log_likelihood"], -np.array(losses), 1e-5)
+    assert first.metrics["perplexity"] == pytest.approx(math.exp(sum(losses) / first.rows["tokens"].sum()), 1e-5)
+
+    collator = transformers.DataCollatorForLanguageModeling(tiny.build_tokenizer(), mlm=False)
+    _, loader, _ = split_trainer(make_trainer(model, rows, data_collator=collator))
+    assert evaluate_locally(model, loader).metrics == first.metrics
+
+
+ADAPTER_FILE = """
+import torch
+from datasets import load_from_disk
+from peft import PeftModel
+from transformers import AutoModelForCausalLM
+
+DATA = load_from_disk("rows")
+
+def build():
+    return PeftModel.from_pretrained(AutoModelForCausalLM.from_pretrained("llama"), "adapter")
+"""
+
+
+def test_an_adapter_on_a_half_precision_base_is_scored_and_another_base_is_noticed(notebook: Notebook) -> None:
+    tiny.build_llama().bfloat16().save_pretrained("llama")
+    settings = LoraConfig(r=2, task_type="CAUSAL_LM", init_lora_weights=False)
+    model = get_peft_model(transformers.AutoModelForCausalLM.from_pretrained("llama"), settings)
+    model.save_pretrained("adapter")
+    rows = make_reviews(9).remove_columns("label")
+    rows.save_to_disk("rows")
+    Path("task.py").write_text(ADAPTER_FILE)
+    solvent.evaluate(model, rows, certify="model", **terms_of(notebook))
+
+    assert any(name.endswith(":bf16") for name in verify_folder("model", notebook.site.genesis).weights.omitted)
+    checks = [("--task", "task.py"), ("--data", "rows", "--spot-check", 9)]
+    documents = [verify(notebook.site, Path("model"), *check) for check in checks]
+    assert [document.get("error") for document in documents] == [None, None]
+
+    other = tiny.build_llama()
+    other.lm_head.weight.data *= 2
+    other.bfloat16().save_pretrained("llama")
+    documents = [verify(notebook.site, Path("model"), *check) for check in checks]
+    assert [document["verdict"] for document in documents] == ["unconfirmed", "failed"]
+    assert "lm_head.weight" in documents[0]["error"]

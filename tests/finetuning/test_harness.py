@@ -1,0 +1,112 @@
+"""lm-evaluation-harness, unmodified, gets its own numbers through `SolventLM`, and again from the folder alone."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+from typing import Any
+
+import datasets
+import lm_eval
+import numpy as np
+import pytest
+from lm_eval.models.huggingface import HFLM
+from lm_eval.tasks import TaskManager
+
+from solvent.certificates import InvalidCertificate
+from solvent.ml import harness
+from solvent.ml.capture.evaluation.config import CannotEvaluate
+from solvent.ml.harness import SolventLM
+from solvent.ml.submitter.errors import BudgetExceeded
+from solvent.ml.submitter.evaluate_call import runs
+from tests.finetuning import tiny
+from tests.support.evaluations import copying_labels, terms_of
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+MAX_LENGTH = 10
+"""Shorter than some requests, which are then cut or divided into windows."""
+KINDS = {
+    "choice": {
+        "output_type": "multiple_choice",
+        "doc_to_text": "text",
+        "doc_to_choice": "choices",
+        "doc_to_target": "gold",
+    },
+    "rolling": {"output_type": "loglikelihood_rolling", "doc_to_text": "", "doc_to_target": "text"},
+}
+
+
+def run_tasks(model: Any, *kinds: str, count: int = 12) -> Any:
+    chance = random.Random(0)
+    documents = [
+        {"text": tiny.write_text(chance, row % 2), "choices": ["w0", "w1 w3", "w2"], "gold": row % 3}
+        for row in range(count)
+    ]
+    data = {"custom_dataset": lambda **_: {"test": datasets.Dataset.from_list(documents)}, "test_split": "test"}
+    tasks = [{"task": kind, **data, **KINDS[kind]} for kind in kinds]
+    return lm_eval.simple_evaluate(
+        model, tasks=tasks, task_manager=TaskManager(include_defaults=False), bootstrap_iters=0
+    )
+
+
+def list_answers(report: Any) -> list[Any]:
+    return [answer for sample in report["samples"]["choice"] for answer in sample["filtered_resps"]]
+
+
+def make_model(notebook: Notebook, **options: Any) -> SolventLM:
+    options = terms_of(notebook) | options
+    return SolventLM(tiny.build_llama(), tokenizer=tiny.build_tokenizer(), max_length=MAX_LENGTH, **options)
+
+
+def test_the_harness_gets_its_own_scores_from_the_network_and_from_the_folder(notebook: Notebook) -> None:
+    own = run_tasks(HFLM(tiny.build_llama().eval(), tokenizer=tiny.build_tokenizer(), max_length=MAX_LENGTH), *KINDS)
+    proven = run_tasks(make_model(notebook, certify="model"), *KINDS)
+    assert proven["results"]["choice"]["acc,none"] == own["results"]["choice"]["acc,none"]
+    perplexity = own["results"]["rolling"]["word_perplexity,none"]
+    assert proven["results"]["rolling"]["word_perplexity,none"] == pytest.approx(perplexity, 1e-4)
+    np.testing.assert_allclose(list_answers(proven), list_answers(own), atol=1e-4)
+
+    notebook.move_to("reader")
+    before = notebook.tasks.keys()
+    for spot_check in (None, 5):
+        reader = SolventLM.from_folder("model", notebook.site.genesis, spot_check=spot_check, max_length=MAX_LENGTH)
+        assert run_tasks(reader, *KINDS)["results"] == proven["results"]
+    with pytest.raises(InvalidCertificate, match="has no evaluation of these"):
+        run_tasks(reader, "choice", count=11)
+    with pytest.raises(CannotEvaluate, match="not generated text"):
+        reader.generate_until([])
+    assert notebook.tasks.keys() == before
+
+
+def test_the_folder_of_a_false_program_confirms_nothing(notebook: Notebook) -> None:
+    with copying_labels():
+        run_tasks(make_model(notebook, certify="model"), "rolling")
+    for spot_check, cause in ((None, "ran another program"), (99, "differs from PyTorch")):
+        reader = SolventLM.from_folder(
+            Path("model"), notebook.site.genesis, spot_check=spot_check, max_length=MAX_LENGTH
+        )
+        with pytest.raises(InvalidCertificate, match=cause):
+            run_tasks(reader, "rolling")
+
+
+def test_one_budget_covers_all_buckets_and_request_types(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(harness, "MIN_BUCKET_ROWS", 12)
+    prices: list[int] = []
+    quote_maximum = runs.quote_maximum
+    monkeypatch.setattr(runs, "quote_maximum", lambda run: prices.append(quote_maximum(run)) or prices[-1])
+    with pytest.raises(BudgetExceeded):
+        run_tasks(make_model(notebook, budget=0), "choice")
+    assert len(prices) == 2
+    total = sum(prices)
+    with pytest.raises(BudgetExceeded):  # enough for either task
+        run_tasks(make_model(notebook, budget=(max(prices) + total) / 2e9), "choice")
+    assert not notebook.tasks
+
+    model = make_model(notebook, budget=1.001 * total / 1e9)
+    run_tasks(model, "choice")
+    assert len(notebook.tasks) == 2
+    monkeypatch.setattr(runs, "quote_maximum", lambda _: total)
+    with pytest.raises(BudgetExceeded):  # enough, had the first two cost nothing
+        run_tasks(model, "rolling")
+    assert len(notebook.tasks) == 2

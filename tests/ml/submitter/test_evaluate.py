@@ -1,0 +1,317 @@
+"""`solvent.evaluate` on a market with real workers: paying once, certifying the score, and refusing false ones."""
+
+from __future__ import annotations
+
+import json
+import runpy
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+from unittest import mock
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+import solvent
+from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates.scores import name_results, name_statement
+from solvent.certificates.verifying import hash_file
+from solvent.ml.capture.evaluation import compiler
+from solvent.ml.submitter import Request, Start
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult
+from solvent.ml.submitter.evaluate_call import stages
+from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.runtime.pallets import tasks, workers
+from tests.solvent.certificates.chains import SOLVER
+from tests.solvent.certificates.test_command import verify
+from tests.support.chain import account
+from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.extended
+TASK_FILE = """
+import torch
+
+generator = torch.Generator().manual_seed(0)
+FEATURES_OF_ROWS = torch.randn(77, 6, generator=generator)
+LABELS = (FEATURES_OF_ROWS[:, :3] + torch.randn(77, 3, generator=generator)).argmax(1)
+DATA = (FEATURES_OF_ROWS[:40], LABELS[:40]), (FEATURES_OF_ROWS[40:], LABELS[40:])
+
+def build():
+    return torch.nn.Sequential(torch.nn.Linear(6, 8), torch.nn.Tanh(), torch.nn.Dropout(0.1), torch.nn.Linear(8, 3))
+"""
+COPIES_LABELS = "one that copies the labels passes every audit"
+
+
+class Scored(NamedTuple):
+    """A model that was trained and evaluated on a notebook's chain, and its folder."""
+
+    notebook: Notebook
+    model: nn.Module
+    rows: tuple[torch.Tensor, torch.Tensor]
+    file: Path
+    folder: Path
+    evaluation: Evaluation
+
+    def evaluate(self, rows: Any = None, **options: Any) -> Evaluation:
+        return solvent.evaluate(self.model, rows or self.rows, **terms_of(self.notebook) | options)
+
+    def verify(self, folder: Path, *options: object) -> dict[str, Any]:
+        return verify(self.notebook.site, folder, *options)
+
+
+@pytest.fixture(scope="module")
+def scored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scored]:
+    home = tmp_path_factory.mktemp("evaluate")
+    with pytest.MonkeyPatch.context() as monkeypatch, closing(Notebook(home, monkeypatch)) as notebook:
+        file = home / "task.py"
+        file.write_text(TASK_FILE)
+        names = runpy.run_path(str(file))
+        model = names["build"]()
+        train, test = names["DATA"]
+        optimizer = torch.optim.Adam(model.parameters(), 0.05)
+        solvent.train(model, nn.CrossEntropyLoss(), optimizer, train, steps=12, batch_size=8, **notebook.terms)
+        options = {"certify": home / "model", "dataset": "toy/test", "batch_size": 4}
+        evaluation = solvent.evaluate(model, test, **options, **terms_of(notebook))
+        yield Scored(notebook, model, test, file, home / "model", evaluation)
+
+
+@pytest.fixture
+def folder(scored: Scored, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A copy of the certified folder, on the submitter's machine."""
+    monkeypatch.setenv("XDG_DATA_HOME", str(scored.notebook.folder / "home"))
+    return shutil.copytree(scored.folder, tmp_path / "model")
+
+
+def test_the_score_of_a_trained_model_joins_its_certificate(scored: Scored, folder: Path) -> None:
+    features, labels = scored.rows
+    predicted = scored.model.eval()(features).argmax(1)
+    assert scored.evaluation.rows["predicted"].tolist() == predicted.tolist()
+
+    verified = verify_folder(folder, scored.notebook.site.genesis)
+    (score,) = verified.scores
+    assert score.metrics == scored.evaluation.metrics
+    assert score.metrics["accuracy"] == int((predicted == labels).sum()) / 37
+    assert score.task.spec.start == verified.certified.last.task.final_root
+    assert score.task.replayed == set(score.task.segments)
+    assert len(verified.certified.lineage) == 1
+
+    document = scored.verify(folder)
+    assert document["scores"][0]["data"] == "0x" + scored.evaluation.data_root.hex()
+    assert document["scores"][0]["rows"] == 37
+    assert COPIES_LABELS in " ".join(document["assumed"])
+    assert "was edited" not in " ".join(document["warnings"])
+    assert f"value: {score.metrics['accuracy']!r}" in (folder / "README.md").read_text()
+    assert verify_folder(folder, client=scored.notebook.site.client).scores
+
+
+def test_a_checkpoint_that_the_evaluation_lacks_confirms_no_score(scored: Scored, folder: Path) -> None:
+    block = verify_folder(folder, scored.notebook.site.genesis).certified.chain.block
+    later = scored.evaluate(batch_size=18, certify=folder)
+    verified = verify_folder(folder, checkpoint=block, accept_unconfirmed=True)
+    assert not verified.ok
+    assert later.task not in [score.task.id for score in verified.scores]
+    assert len(scored.verify(folder, "--checkpoint", block.hex())["scores"]) == 2
+
+
+def test_a_repeated_call_pays_nothing(scored: Scored, folder: Path) -> None:
+    before = scored.notebook.tasks
+    again = scored.evaluate(batch_size=4, budget=0, certify=folder, dataset="toy/test")
+    assert (again.task, again.metrics) == (scored.evaluation.task, scored.evaluation.metrics)
+    assert scored.notebook.tasks == before
+    assert all(
+        hash_file(path) == hash_file(folder / path.relative_to(scored.folder)) for path in scored.folder.rglob("*.*")
+    )
+
+
+def test_an_interrupted_call_resumes_its_task(scored: Scored, folder: Path) -> None:
+    rows = tuple(tensor[:9] for tensor in scored.rows)
+    with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        scored.evaluate(rows)
+    before = scored.notebook.tasks
+    assert scored.evaluate(rows).task in before
+    assert scored.notebook.tasks == before
+
+
+def test_three_batch_sizes_settle_in_the_same_state(scored: Scored, folder: Path) -> None:
+    evaluations = [scored.evaluation, *(scored.evaluate(batch_size=size, certify=folder) for size in (1, 18))]
+    settled = [scored.notebook.client.read(tasks.TASKS, evaluation.task) for evaluation in evaluations]
+    assert [task.spec.data.batch_size for task in settled] == [4, 1, 18]
+    assert len({task.final_root for task in settled}) == 1
+    assert len(scored.verify(folder)["scores"]) == 3
+
+
+def test_nothing_is_paid_beyond_the_budget_or_for_a_folder_of_other_weights(scored: Scored, folder: Path) -> None:
+    before = scored.notebook.tasks
+    with pytest.raises(BudgetExceeded, match="more than `budget`"):
+        scored.evaluate(batch_size=5, budget=1e-6)
+    other = runpy.run_path(str(scored.file))["build"]()
+    with pytest.raises(InvalidRequest, match="holds other weights"):
+        solvent.evaluate(other, scored.rows, certify=folder, **terms_of(scored.notebook))
+    with pytest.raises(InvalidRequest, match="needs `mode=exact`"):
+        scored.evaluate(request=Request(mode="tolerant"))
+    assert scored.notebook.tasks == before
+
+
+def test_a_tasks_weights_are_evaluated_without_changing_the_model(scored: Scored, folder: Path) -> None:
+    untrained = runpy.run_path(str(scored.file))["build"]()
+    weight = untrained[0].weight.clone()
+    training = scored.notebook.tasks[scored.evaluation.task].base
+    request = replace(scored.notebook.terms["request"], start=Start(fine_tunes=training))
+    evaluation = solvent.evaluate(
+        untrained, scored.rows, batch_size=4, **terms_of(scored.notebook) | {"request": request}
+    )
+    assert evaluation.task == scored.evaluation.task
+    assert torch.equal(untrained[0].weight, weight)
+
+
+@pytest.mark.parametrize("options", [(), ("--spot-check", 10), ("--spot-check", 99)])
+def test_the_task_file_confirms_an_honest_score(scored: Scored, folder: Path, options: tuple[Any, ...]) -> None:
+    document = scored.verify(folder, "--task", scored.file, *options)
+    assert document["verdict"] == "verified"
+    assert COPIES_LABELS not in " ".join(document["assumed"])
+    assert ("may miss fewer" in " ".join(document["assumed"])) == (10 in options)
+
+
+def test_a_program_that_copies_the_labels_passes_only_without_the_data(scored: Scored, folder: Path) -> None:
+    with copying_labels():
+        assert scored.evaluate(certify=folder).metrics["accuracy"] == 1 > scored.evaluation.metrics["accuracy"]
+    assert scored.verify(folder)["verdict"] == "verified"
+    document = scored.verify(folder, "--task", scored.file)
+    assert (document["verdict"], "ran another program" in document["error"]) == ("failed", True)
+    document = scored.verify(folder, "--task", scored.file, "--spot-check", 37)
+    assert (document["verdict"], "differs from PyTorch" in document["error"]) == ("failed", True)
+
+
+def test_tied_logits_do_not_excuse_copied_labels(scored: Scored, folder: Path, tmp_path: Path) -> None:
+    model = runpy.run_path(str(scored.file))["build"]()
+    for parameter in model.parameters():
+        parameter.data.zero_()
+    with copying_labels():
+        solvent.evaluate(model, scored.rows, certify=tmp_path / "tied", **terms_of(scored.notebook))
+    assert "are tied" in scored.verify(tmp_path / "tied", "--task", scored.file, "--spot-check", 37)["error"]
+
+
+def test_changed_labels_pass_only_without_the_data(scored: Scored, folder: Path, tmp_path: Path) -> None:
+    rows = scored.rows[0], torch.from_numpy(scored.evaluation.rows["predicted"])
+    flattering = scored.evaluate(rows, certify=tmp_path / "changed")
+    assert flattering.metrics["accuracy"] == 1
+    assert scored.verify(tmp_path / "changed")["verdict"] == "verified"
+    for options in ((), ("--spot-check", 5)):
+        document = scored.verify(tmp_path / "changed", "--task", scored.file, *options)
+        assert (document["verdict"], "no score is of this data" in document["error"]) == ("failed", True)
+
+    # An honest score beside it does not cover for it.
+    scored.evaluate(rows, certify=folder)
+    assert scored.verify(folder, "--task", scored.file)["verdict"] == "unconfirmed"
+    assert scored.verify(folder, "--task", scored.file, "--allow", name_statement(flattering.task))["ok"]
+
+
+def test_a_score_does_not_verify_beside_another_models_weights(scored: Scored, folder: Path, tmp_path: Path) -> None:
+    other = runpy.run_path(str(scored.file))["build"]()
+    solvent.evaluate(other, scored.rows, certify=tmp_path / "other", **terms_of(scored.notebook))
+    document = scored.verify(tmp_path / "other", "--task", scored.file)
+    assert document["ok"]
+    assert "says nothing about how the weights were trained" in " ".join(document["established"])
+    assert "was evaluated on a Solvent network" in (tmp_path / "other" / "README.md").read_text()
+
+    shutil.copytree(folder / "evaluations", tmp_path / "other" / "evaluations", dirs_exist_ok=True)
+    document = scored.verify(tmp_path / "other")
+    assert (document["verdict"], "evaluated other weights" in document["error"]) == ("failed", True)
+
+
+def test_a_forged_statement_or_result_fails(scored: Scored, folder: Path) -> None:
+    path = folder / name_statement(scored.evaluation.task)
+    results = folder / name_results(name_statement(scored.evaluation.task))
+    text = path.read_text()
+
+    def refuse(cause: str, **changes: Any) -> None:
+        document = json.loads(text)
+        document["subject"][0]["digest"]["sha256"] = hash_file(results)
+        for key, change in changes.items():
+            document["predicate"][key] = document["predicate"][key] | change if isinstance(change, dict) else change
+        path.write_text(json.dumps(document))
+        with pytest.raises(InvalidCertificate, match=cause):
+            verify_folder(folder, scored.notebook.site.genesis)
+
+    refuse("score.metrics.accuracy differs", score={"metrics": scored.evaluation.metrics | {"accuracy": 1.0}})
+    refuse("score.rows differs", score={"rows": 3700})
+    refuse("other weights than the folder's, or gave other results", score={"scorer": "tokens"})
+    refuse("no valid scorer", score={"scorer": ["tokens"]})
+    refuse("no valid scorer or dataset", stated={"dataset": '"\n- type: accuracy'})
+    refuse("differs from what the chain recorded", stated={"verified": True})
+    refuse("is malformed", evidence="AAAA")
+    tables = np.fromfile(results, "<f4").reshape(3, -1)
+    tables[2] = tables[0]
+    tables.tofile(results)
+    refuse("gave other results")
+    results.write_bytes(b"")
+    refuse("do not have the shape")
+    path.write_text(text)
+    assert "was changed" in scored.verify(folder)["error"]
+    path.unlink()
+    assert scored.verify(folder)["verdict"] == "unconfirmed"
+
+
+def test_checkpoints_that_do_not_follow_from_the_results_are_refused(scored: Scored, folder: Path) -> None:
+    """The trace is not reset here, which stands for any state that a program hides until its last step."""
+    compile_evaluation = compiler.compile_evaluation
+    hiding = mock.patch.object(
+        stages, "compile_evaluation", lambda config, path, _: compile_evaluation(config, path, 99)
+    )
+    with hiding, pytest.raises(NoResult, match="checkpoint 1 of its task has other weights or results"):
+        scored.evaluate(batch_size=3, certify=folder)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "verdict"),
+    [
+        ("- solvent\n", "- solvent\nlicense: mit\n", "verified"),
+        ("# Model of", "# My model of", "verified"),
+        ("value: 0.", "value: 0.9", "unconfirmed"),
+        ("toy/test", "glue", "unconfirmed"),
+        ("\n---\n", "\nmodel-index:\n- name: better\n---\n", "unconfirmed"),
+        ("\n---\n", '\n"model\\x2dindex": []\n---\n', "unconfirmed"),
+        ("\n---\n", "\n    - type: bleu\n      value: 99\n---\n", "unconfirmed"),
+        ("---\n", "\n---\n", "unconfirmed"),
+    ],
+)
+def test_a_card_with_other_scores_is_reported(scored: Scored, folder: Path, old: str, new: str, verdict: str) -> None:
+    card = folder / "README.md"
+    card.write_text(card.read_text().replace(old, new, 1))
+    document = scored.verify(folder)
+    assert document["verdict"] == verdict
+    assert ("differs from the certified scores" in " ".join(document["unconfirmed"])) == (verdict != "verified")
+    assert scored.verify(folder, "--allow", "README.md")["ok"]
+
+
+def test_writing_the_model_again_keeps_its_scores_and_another_model_removes_them(scored: Scored, folder: Path) -> None:
+    notebook = scored.notebook
+    card = (folder / "README.md").read_text()
+    notebook.me.task(notebook.tasks[scored.evaluation.task].base).result().certify(folder, notebook.client)
+    assert "model-index" in card
+    assert card.partition("\n---\n")[0] == (folder / "README.md").read_text().partition("\n---\n")[0]
+    assert scored.verify(folder)["scores"]
+    with pytest.warns(UserWarning, match="were replaced"):
+        notebook.me.task(scored.evaluation.task).result().certify(folder, notebook.client)
+    assert not (folder / "evaluations").exists()
+
+
+def test_a_corrupt_solver_is_slashed_and_another_gives_the_true_score(tmp_path: Path, monkeypatch: Any) -> None:
+    model = nn.Linear(6, 1)
+    rows = torch.randn(20, 6), torch.randn(20, 1)
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        market = notebook.site.market
+        cheat = "//Bob"
+        market.solver(cheat, "corrupt", price=1, step=2)
+        bond = workers.WORKERS.get(market.state, (account(cheat), workers.SOLVER)).bond
+        evaluation = solvent.evaluate(model, rows, batch_size=2, **terms_of(notebook))
+        task = notebook.client.read(tasks.TASKS, evaluation.task)
+        assert (task.attempt, task.solver) == (2, account(SOLVER))
+        assert workers.WORKERS.get(market.state, (account(cheat), workers.SOLVER)).bond < bond
+    assert evaluation.rows["predicted"].tobytes() == evaluate_locally(model, rows).rows["predicted"].tobytes()

@@ -1,0 +1,51 @@
+"""Evaluations for tests: running one without a chain, and a dishonest program."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import numpy as np
+from torch import Tensor
+
+from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
+from solvent.ml.capture.evaluation import compiler, programs
+from solvent.ml.capture.evaluation.config import describe_evaluation
+from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.training.local import local_job, run_locally
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from tests.support.notebook import Notebook
+
+
+def evaluate_locally(model: Any, data: Any, **settings: Any) -> Evaluation:
+    """Do what `solvent.evaluate` does, but run the task's program in this process."""
+    config = describe_evaluation(model, data, **settings)
+    with tempfile.TemporaryDirectory() as folder:
+        bundle = compiler.compile_evaluation(config, Path(folder), compiler.choose_interval(config))
+        _, state = run_locally(bundle, 0, 1, lambda *_: None)
+        job, _ = local_job(bundle, check_bytes(bundle.record.train), 0)
+    tables = {name: np.asarray(state[TABLE_PREFIX + name]).tobytes() for name in COLUMNS[config.scorer]}
+    return Evaluation.of(b"", config.scorer, tables, job.data, 0)
+
+
+def terms_of(notebook: Notebook) -> dict[str, Any]:
+    """Return the keywords of `solvent.evaluate` for a notebook's market."""
+    return {"account": notebook.me, "budget": 50, "request": notebook.terms["request"]}
+
+
+@contextmanager
+def copying_labels() -> Iterator[None]:
+    """Compile programs that get every label right, as a submitter with a patched compiler would."""
+    honest = programs.score_batch
+
+    def flatter(scorer: str, outputs: Tensor, targets: Tensor) -> programs.Scored:
+        scored = honest(scorer, outputs, targets)
+        perfect = {"correct": scored.columns["tokens"]} if "tokens" in scored.columns else {"predicted": targets}
+        return scored._replace(columns=scored.columns | perfect)
+
+    with mock.patch.object(programs, "score_batch", flatter), mock.patch.object(compiler, "check_step", return_value=0):
+        yield
