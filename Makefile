@@ -59,7 +59,7 @@ $(CLUSTER): $(SOLVENT)
 	@touch $@
 
 $(FINETUNING): $(SOLVENT)
-	@$(INSTALL) "Hugging Face's libraries and Lightning" --extra huggingface sentence-transformers lightning tensorboard
+	@$(INSTALL) "Hugging Face's libraries, Lightning and lm-eval" --extra lm-eval sentence-transformers lightning tensorboard
 	@touch $@
 
 format: $(DEV)  ## Rewrite the code in the house format

@@ -63,6 +63,7 @@ nav:
           - docs/private-data.md
           - docs/verifying.md
           - docs/certificates.md
+          - docs/evaluation.md
       - Operate:
           - docs/running-a-validator.md
           - docs/running-a-network.md

@@ -424,6 +424,11 @@ WITHOUT_OPTIONS = {
         "kernels.functions",
         "Time exp, GELU, sigmoid and other element-wise functions against PyTorch, in ns per element.",
     ),
+    "evaluation": (
+        "training.evaluation",
+        "Compare the CPU time of an evaluation on the network with that of trainer.evaluate().\n\n"
+        "It needs transformers, and downloads a small encoder.",
+    ),
     "padding": (
         "training.padding",
         "Compare the gas of fine-tuning on chats with that of dynamically padded batches.\n\n"

@@ -23,7 +23,13 @@ ARROWS: dict[str, set[str]] = {
 }
 """Package -> the packages it may import."""
 
-SHARED = ("solvent.amounts", "solvent.moved", "solvent.terminal", "solvent.text_files")
+SHARED = (
+    "solvent.amounts",
+    "solvent.formats.evaluation_format",
+    "solvent.moved",
+    "solvent.terminal",
+    "solvent.text_files",
+)
 """Modules of the SDK that import only the runtime, and that every package but the runtime may use."""
 
 ON_DEMAND = {

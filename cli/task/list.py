@@ -11,7 +11,7 @@ from click import option
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, print_json, print_table, say, show_amount
 from solvent.cli.task.options import JSON, in_options
-from solvent.cli.task.report import task_document
+from solvent.cli.task.report import name_kind, task_document
 from solvent.client import Client
 from solvent.ml.submitter.engine.journal import EntryState, Journal, list_runs
 from solvent.ml.submitter.engine.snapshots import find_tasks
@@ -82,6 +82,7 @@ def _print_tasks(tasks: Mapping[bytes, Task], names: Mapping[bytes, str]) -> Non
         [
             names.get(task_id, ""),
             "0x" + task_id.hex(),
+            name_kind(task),
             task.status,
             f"{task.spec.steps:,}",
             str(task.attempt),
@@ -90,13 +91,13 @@ def _print_tasks(tasks: Mapping[bytes, Task], names: Mapping[bytes, str]) -> Non
         ]
         for task_id, task in tasks.items()
     ]
-    print_table("", ["name", "task", "status", ">steps", ">attempts", ">escrow", ">cost"], rows)
+    print_table("", ["name", "task", "kind", "status", ">steps", ">attempts", ">escrow", ">cost"], rows)
 
 
 def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
     """Return a run as JSON. ``tasks`` are from the chain, which is more up to date than the journal."""
     plan_path, _ = run.plan
-    plan_name = plan_path.rpartition(":")[2]
+    plan_name = "Evaluation" if run.evaluation_digest else plan_path.rpartition(":")[2]
     paid = 0
     task_ids = []
     for entry in run.entries:
@@ -124,6 +125,6 @@ def _describe_status(run: Journal, plan_name: str, tasks: Mapping[bytes, Task]) 
     current_entries = run.get_round(len(run.rounds))
     statuses = {tasks[entry.task].status for entry in current_entries.values() if entry.task in tasks}
     status = ", ".join(sorted(statuses)) or "not submitted"
-    if plan_name == "Single":
+    if plan_name in ("Single", "Evaluation"):
         return status
     return f"stage {len(run.rounds) + 1}: {status}"

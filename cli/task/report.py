@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from solvent.certificates.pools import render_pool
 from solvent.cli.dispute_report import Names, payment_documents
 from solvent.cli.output import STDOUT, Line, Printer, Styled, print_table, say, show_amount
+from solvent.formats.evaluation_format import is_evaluation
 from solvent.ml import training
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, stays_at_home
@@ -62,11 +63,17 @@ def task_label(task_id: bytes) -> str:
     return note.name if note else f"task {task_id.hex()[:8]}"
 
 
+def name_kind(task: Task) -> str:
+    """Return what a task declares itself to be."""
+    return "evaluation" if is_evaluation(task.spec.scalar_names) else "training"
+
+
 def task_document(name: bytes, task: Task, names: Names | None = None) -> dict[str, Any]:
     """Return a task as JSON."""
     names = names or {}
     return {
         "id": "0x" + name.hex(),
+        "kind": name_kind(task),
         "status": task.status,
         "continues": "0x" + task.spec.base.hex() if task.spec.base else None,
         "first_step": task.spec.first_step,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from solvent.rpc.answers.basic_types import (
     AccountJson,
@@ -76,10 +76,12 @@ class DrawnPoolJson(TypedDict):
 class TaskSummaryJson(TypedDict):
     """A task summary. ``step`` and ``loss`` are from the last heartbeat. ``name`` is the submitter's optional label, in
     printable ASCII. ``cost`` is what has left the escrow, less all refunds, in decimal units. It is negative if a
-    slashed solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks."""
+    slashed solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks.
+    ``kind`` is what the submitter declares by the names of its step scalars."""
 
     task: HashJson
     name: str | None
+    kind: Literal["training", "evaluation"]
     submitter: AccountJson
     status: Annotated[str, Word(TaskStatus)]
     attempt: int

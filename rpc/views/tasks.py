@@ -6,6 +6,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import cast
 
+from solvent.formats.evaluation_format import is_evaluation
 from solvent.rpc.answers.basic_types import HashJson, ObjectJson
 from solvent.rpc.answers.tasks import (
     AncestorJson,
@@ -60,6 +61,7 @@ def summarize(node: NodeView, state: State, task_id: bytes, task: Task) -> TaskS
     return {
         "task": hex_of(task_id),
         "name": tasks.NAMES.get(state, task_id),
+        "kind": "evaluation" if is_evaluation(task.spec.scalar_names) else "training",
         "submitter": to_ss58(task.submitter),
         "status": task.status,
         "attempt": task.attempt,

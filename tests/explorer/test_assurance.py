@@ -69,3 +69,15 @@ def test_the_curve_has_every_step_or_else_the_heartbeats(
     earlier, last = window.wait(lambda: [str(one.get_attribute("d")) for one in window.all("#loss-curve .line")])
     assert (earlier.count("L") + 1, last.count("L") + 1) == (2, drawn)
     assert window.errors(NO_SOCKET) == []
+
+
+def test_an_evaluation_is_called_one(recorded: RecordedNode, window: Browser) -> None:
+    task = recorded.answers["tasks_get"]
+    task["kind"] = "evaluation"
+    window.open("task/0x00")
+    window.wait_for("Evaluation", "in the test set", "ties a score to the weights", "--spot-check")
+    assert "Training" not in window.all(".life")[0].text
+    recorded.answers["tasks_list"]["items"][0].update(kind="evaluation", status="training")
+    window.open("tasks")
+    window.wait_for("evaluation", "evaluating")
+    assert window.errors(NO_SOCKET) == []

@@ -191,6 +191,11 @@ class Journal:
         """The digest of the compiled training if `solvent.train` began the run; otherwise empty."""
         return self.extras.get("training", "")
 
+    @property
+    def evaluation_digest(self) -> str:
+        """The digest of the run's evaluation; empty for a training."""
+        return self.extras.get("evaluation", "")
+
 
 # --- Plans and requests as JSON
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from solvent.caching import CachingClient
 from solvent.client import Client
 from solvent.errors import BlobFailed, UnknownTask
+from solvent.formats.evaluation_format import is_evaluation
 from solvent.ml.submitter.engine.missing_workers import describe_shortage, find_shortage
 from solvent.ml.submitter.engine.retry import Waiting, log, repeat
 from solvent.ml.submitter.errors import InvalidRequest
@@ -115,6 +116,8 @@ class Snapshot:
             return _describe_audits(self.board)
         if status == TRAINING and self.step == self.task.spec.steps:
             return "storing its checkpoints"
+        if status == TRAINING and is_evaluation(self.task.spec.scalar_names):
+            return "evaluating"
         if status == PROFILING:
             if self.task.deadline:
                 return f"waiting for a verifier{self._worker_terms} to profile its noise"

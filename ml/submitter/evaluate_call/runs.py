@@ -27,8 +27,6 @@ from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
 
-DIGEST = "evaluation"
-"""The key of an evaluation's digest among its journal's extras."""
 PUBLIC = "The rows, their labels and the weights become public."
 PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."
 
@@ -62,7 +60,7 @@ def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: 
     client = payment.client
     owner = (client.genesis_hash(), account_of(payment.seed))
     for folder, journal in list_runs().items():
-        if journal.extras.get(DIGEST) != digest or (journal.chain, journal.account) != owner:
+        if journal.evaluation_digest != digest or (journal.chain, journal.account) != owner:
             continue
         run = Run.open(folder, payment.seed, client)
         if journal.is_finished and client.read(tasks.TASKS, journal.latest) is None:
@@ -73,7 +71,7 @@ def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: 
             print_line(f"{run.name!r} was submitted before, so it is not paid again.")
         return run
     run = Run.create(payment.seed, client, as_compiled(bundle), SINGLE, request, name)
-    run.journal.extras[DIGEST] = digest
+    run.journal.extras["evaluation"] = digest
     return run
 
 

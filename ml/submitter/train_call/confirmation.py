@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Literal
 
 from solvent.amounts import format_amount, show_amount
 from solvent.ml.submitter.compat.max_fee import limit_of
@@ -87,10 +88,10 @@ def describe_obstacle(offer: Offer) -> str:
     return offer.needs.obstacle
 
 
-def ask_user(maximum: int, verb: str = "train") -> None:
+def ask_user(maximum: int, verb: Literal["train", "evaluate"] = "train") -> None:
     """Ask whether to pay up to ``maximum`` nano-SOLV. Raises as `confirm_price`."""
     try:
-        answer = input(f"{verb.capitalize()}? [y/N] ")
+        answer = input("Train? [y/N] ") if verb == "train" else input("Evaluate? [y/N] ")
     except (EOFError, OSError, RuntimeError):
         hundredths = (maximum * 100 + TOKEN - 1) // TOKEN  # rounded up
         suggested = f"{hundredths // 100}.{hundredths % 100:02}"

@@ -1,7 +1,7 @@
 // How sure a task's submitter can be of the model, and how to get its certificate.
 
 import { h, p, f } from "./tables.js";
-import { EXCLUSION } from "../lib/labels.js";
+import { EXCLUSION, isEvaluation } from "../lib/labels.js";
 
 const PARTS = 1e9;
 
@@ -58,6 +58,13 @@ function command(text, what) {
 
 export function certificatePanel(task) {
   if (task.status !== "settled") return null;
+  if (isEvaluation(task))
+    return p.section(
+      "Certificate",
+      "ties a score to the weights",
+      h("p", {}, "The submitter can add the score to the model's folder. It wrote the program, so check that with your own copy of the data:"),
+      command("solvent verify model --genesis HASH --data ROWS --spot-check 300", "verification command"),
+    );
   return p.section(
     "Certificate",
     "ties the weights to this task",

@@ -1,6 +1,7 @@
 // The lineage of a task: where its initial weights come from, and which tasks continue from it.
 
 import { h } from "../lib/dom.js";
+import { isEvaluation } from "../lib/labels.js";
 import * as f from "../lib/format.js";
 import * as p from "./common.js";
 
@@ -31,11 +32,11 @@ const origin = ({ task, root, tensors, bytes }, first) =>
   );
 
 /** Nothing for a task that began with fresh weights and that nobody has continued. */
-export function lineagePanel({ lineage = [], continuedBy = [], brought = null }) {
+export function lineagePanel({ kind, lineage = [], continuedBy = [], brought = null }) {
   if (!lineage.length && !continuedBy.length && !brought) return null;
   return p.section(
     "Lineage",
-    lineage.length ? ["continues ", links([lineage[0].task])] : null,
+    lineage.length ? [isEvaluation({ kind }) ? "evaluates " : "continues ", links([lineage[0].task])] : null,
     lineage.length ? p.table("Earlier tasks", columns, lineage, { key: (one) => one.task }) : null,
     brought ? origin(brought, lineage.length > 0) : null,
     continuedBy.length ? h("p", {}, "Continued by ", links(continuedBy), ".") : null,

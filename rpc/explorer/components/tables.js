@@ -4,7 +4,7 @@ import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import * as p from "./common.js";
 import { gist } from "./value.js";
-import { DISPUTE_STATUS, FRUITLESS, TASK_STATUS } from "../lib/labels.js";
+import { DISPUTE_STATUS, FRUITLESS, TASK_STATUS, isEvaluation } from "../lib/labels.js";
 
 export { h, s, patch } from "../lib/dom.js";
 export * as f from "../lib/format.js";
@@ -132,9 +132,19 @@ function costCell(task) {
   return h("span", { class: "num" }, h("span", { class: "dim" }, "≤ "), p.rounded(limit, "up"));
 }
 
+export const taskBadge = (task) =>
+  p.wordBadge(TASK_STATUS, isEvaluation(task) && task.status === "training" ? "evaluating" : task.status);
+
 export const taskColumns = [
-  { head: "Task", cell: (one) => [one.name ? [p.called(one.name), " "] : null, p.task(one.task)] },
-  { head: "Status", cell: (one) => p.wordBadge(TASK_STATUS, one.status) },
+  {
+    head: "Task",
+    cell: (one) => [
+      one.name ? [p.called(one.name), " "] : null,
+      p.task(one.task),
+      isEvaluation(one) ? h("span", { class: "dim" }, " evaluation") : null,
+    ],
+  },
+  { head: "Status", cell: taskBadge },
   { head: "Steps", cell: progressBar },
   { head: "Loss", num: true, hide: true, cell: (one) => h("span", { class: "num" }, f.float(one.loss)) },
   { head: "Solver", hide: true, cell: (one) => p.account(one.solver) },

@@ -4,7 +4,7 @@ import * as f from "../lib/format.js";
 import * as p from "./common.js";
 import { share } from "./segment_errors.js";
 import { track } from "./progress_track.js";
-import { FRUITLESS, PROFILE_STATUS } from "../lib/labels.js";
+import { FRUITLESS, PROFILE_STATUS, isEvaluation } from "../lib/labels.js";
 
 const NAMES = ["Submitted", "Calibration", "Solver", "Training", "Proof", "Audits", "Challenge window", "Settled"];
 const [SUBMITTED, NOISE, SOLVER, TRAINING, PROOF, AUDITS, WINDOW, SETTLED] = NAMES.keys();
@@ -59,7 +59,7 @@ export function lifeOf(task, entries, data) {
   const [here, beside] = [placeOf(task), notes(task, entries, data)];
   const isEnded = FRUITLESS.has(task.status);
   const stations = NAMES.map((name, place) => ({
-    name,
+    name: place === TRAINING && isEvaluation(task) ? "Evaluation" : name,
     state: place < here || task.status === "settled" ? "done" : place === here && !isEnded ? "now" : "todo",
     note: place <= here ? beside[place] : null,
   }));

@@ -9,6 +9,7 @@ export const TASK_STATUS = {
   pooled: ["plain"],
   assigned: ["live"],
   training: ["live"],
+  evaluating: ["live"],
   proved: ["live"],
   auditing: ["live"],
   disputed: ["bad"],
@@ -17,6 +18,8 @@ export const TASK_STATUS = {
   cancelled: ["plain"],
   expired: ["plain"],
 };
+/** Whether a task only scores a model. The chain treats it as any other. */
+export const isEvaluation = (task) => task.kind === "evaluation";
 /** What became of the tasks that another one was made of. */
 export const FOOTING = {
   proven: ["good", "All source tasks have settled."],

@@ -1,6 +1,6 @@
 // The task page: specification, progress, proof, audits, payments and timeline.
 
-import { h, p, f, disputeColumns, isOver, progressOf, unknown as missing } from "../components/tables.js";
+import { h, p, f, disputeColumns, isOver, progressOf, taskBadge, unknown as missing } from "../components/tables.js";
 import { assurancePanel, certificatePanel } from "../components/assurance.js";
 import { lossCurve } from "../components/loss_chart.js";
 import { completeCurve } from "../lib/losses.js";
@@ -14,7 +14,7 @@ import { story } from "../components/timeline.js";
 import { weavePanel } from "../components/merge_graph.js";
 import { witnessPanel } from "../components/witness.js";
 import { record } from "../components/value.js";
-import { BOARD_PHASE, TASK_STATUS } from "../lib/labels.js";
+import { BOARD_PHASE, isEvaluation } from "../lib/labels.js";
 
 const MOST_ENTRIES = 2000;
 
@@ -67,14 +67,20 @@ const trainingFigures = (task) => [
   ["Loss", h("span", { class: "num" }, f.float(task.loss)), task.loss === null ? "not reported yet" : "last reported"],
 ];
 
+const evaluationFigures = (task) => [
+  trainingFigures(task)[0],
+  ["Rows", p.number(task.spec.data.sample_count), "in the test set"],
+];
+
 const mergeFigures = (task, [{ madeOf }]) => [
   ["Merge", f.count(madeOf.length, "model"), Number(task.step) ? "merged" : "to be merged"],
   ["Loss", h("span", { class: "num" }, f.float(null)), "not applicable to a merge"],
 ];
 
 function figures(task, origins) {
+  const ownFigures = isEvaluation(task) ? evaluationFigures : trainingFigures;
   return p.figures([
-    ...(onlyMerges(task, origins) ? mergeFigures(task, origins) : trainingFigures(task)),
+    ...(onlyMerges(task, origins) ? mergeFigures(task, origins) : ownFigures(task)),
     ["Solver", p.account(task.solver), task.attempt > 1 ? `attempt ${task.attempt}` : null],
     [
       "Price",
@@ -131,7 +137,7 @@ function proofPanel(task) {
       h(
         "p",
         { class: "empty" },
-        "No proof yet. It is posted when training is done: one state root for each checkpoint.",
+        "No proof yet. It is posted after the last step: one state root for each checkpoint.",
       ),
     );
   const { proof } = task;
@@ -198,7 +204,7 @@ function programPanel(task) {
         ["nodes", p.number(program.nodes)],
         ["values", p.number(program.values)],
         ["inputs", p.number(program.inputs)],
-        ["training", p.hash(spec.program, { to: p.href("program", spec.program), copy: "program hash" })],
+        [isEvaluation(task) ? "evaluation" : "training", p.hash(spec.program, { to: p.href("program", spec.program), copy: "program hash" })],
         spec.init_program === "0x"
           ? null
           : ["initialisation", p.hash(spec.init_program, { to: p.href("program", spec.init_program), copy: "program hash" })],
@@ -278,9 +284,9 @@ const onlyMerges = (task, origins) =>
 function view({ task, points, entries, data, demands, reports, origins }) {
   return [
     p.heading(
-      "Task",
+      isEvaluation(task) ? "Evaluation" : "Task",
       [task.name ? [p.called(task.name), " "] : null, p.hash(task.task, { copy: "task id" })],
-      p.wordBadge(TASK_STATUS, task.status),
+      taskBadge(task),
     ),
     h("section", { class: "panel life", "aria-label": "Task lifecycle" }, lifeOf(task, entries, data)),
     figures(task, origins),
@@ -294,7 +300,7 @@ function view({ task, points, entries, data, demands, reports, origins }) {
           ? weavePanel(origins, true)
           : p.section(
               "Loss",
-              "reported by the solver, not verified",
+              `${isEvaluation(task) ? "of single batches, " : ""}reported by the solver, not verified`,
               points === null ? p.noIndex("The loss curve") : lossCurve(points, task.steps),
             ),
         isWaiting(task) ? dataPanel(data) : null,

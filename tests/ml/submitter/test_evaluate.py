@@ -307,11 +307,19 @@ def test_a_corrupt_solver_is_slashed_and_another_gives_the_true_score(tmp_path: 
     rows = torch.randn(20, 6), torch.randn(20, 1)
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
         market = notebook.site.market
-        cheat = "//Bob"
-        market.solver(cheat, "corrupt", price=1, step=2)
-        bond = workers.WORKERS.get(market.state, (account(cheat), workers.SOLVER)).bond
+        market.leave(SOLVER)
+        market.solver("//Bob", "corrupt", step=2)
+
+        def read_bond() -> int:
+            return workers.WORKERS.get(market.state, (account("//Bob"), workers.SOLVER)).bond
+
+        bond = read_bond()
+        with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+            solvent.evaluate(model, rows, batch_size=2, **terms_of(notebook))
+        market.run(lambda: read_bond() < bond)
+        market.solver("//Charlie")
         evaluation = solvent.evaluate(model, rows, batch_size=2, **terms_of(notebook))
         task = notebook.client.read(tasks.TASKS, evaluation.task)
-        assert (task.attempt, task.solver) == (2, account(SOLVER))
-        assert workers.WORKERS.get(market.state, (account(cheat), workers.SOLVER)).bond < bond
+        assert (task.attempt, task.solver) == (2, account("//Charlie"))
+        assert [slash.account for slash in task.slashes] == [account("//Bob")]
     assert evaluation.rows["predicted"].tobytes() == evaluate_locally(model, rows).rows["predicted"].tobytes()
