@@ -303,8 +303,8 @@ def test_writing_the_model_again_keeps_its_scores_and_another_model_removes_them
 
 
 def test_a_corrupt_solver_is_slashed_and_another_gives_the_true_score(tmp_path: Path, monkeypatch: Any) -> None:
-    model = nn.Linear(6, 1)
-    rows = torch.randn(20, 6), torch.randn(20, 1)
+    model = nn.Linear(6, 3)
+    rows = torch.randn(20, 6), torch.randint(3, (20,))
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
         market = notebook.site.market
         market.leave(SOLVER)
@@ -322,4 +322,4 @@ def test_a_corrupt_solver_is_slashed_and_another_gives_the_true_score(tmp_path: 
         task = notebook.client.read(tasks.TASKS, evaluation.task)
         assert (task.attempt, task.solver) == (2, account("//Charlie"))
         assert [slash.account for slash in task.slashes] == [account("//Bob")]
-    assert evaluation.rows["predicted"].tobytes() == evaluate_locally(model, rows).rows["predicted"].tobytes()
+    assert evaluation.rows["loss"].tobytes() == evaluate_locally(model, rows).rows["loss"].tobytes()
