@@ -77,7 +77,7 @@ def _is_anchored(evidence: Evidence, anchor: Anchor) -> bool:
     if anchor.client is not None or anchor.genesis is not None:
         return True
     headers = [evidence.genesis, *(block.header for block in evidence.blocks)]
-    return anchor.checkpoint in map(header_hash, headers)
+    return any(header_hash(header) == anchor.checkpoint for header in headers)
 
 
 def _describe_trust(certified: Certified, anchor: Anchor) -> Findings:

@@ -14,7 +14,8 @@ from solvent.certificates.evidence import show_hash
 from solvent.certificates.scores import Score
 
 KEY = "model-index"
-FRONT_MATTER = re.compile(r"\A---\r?\n(.*?\n)---[ \t]*(?:\r?\n|\Z)", re.DOTALL)
+FRONT_MATTER = re.compile(r"\A---\r?\n(.{0,262144}?\n)---[ \t]*(?:\r?\n|\Z)", re.DOTALL)
+"""Its size is limited, since a stranger's card may have millions of lines."""
 TOP_LEVEL_KEY = re.compile(r"[A-Za-z_][\w-]*:(?: .*)?", re.ASCII)
 
 

@@ -49,7 +49,8 @@ from solvent.runtime.codec import encode
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, state_leaf, state_tree, tensor_root
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.spec import segment_count
-from solvent.runtime.trees import HASH_BYTES, root_of_joined
+from solvent.runtime.hashing import HASH_BYTES
+from solvent.runtime.trees import root_of_joined
 
 FOLDER = "evaluations"
 STATEMENT_PATH = re.compile(rf"{FOLDER}/[0-9a-f]{{16}}\.json")

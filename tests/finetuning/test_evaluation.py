@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +18,14 @@ from peft import LoraConfig, get_peft_model
 import solvent
 from solvent.certificates import verify_folder
 from solvent.ml.capture.evaluation.config import split_trainer
+from solvent.ml.submitter import Hosting
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny
+from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.solvent.certificates.test_command import verify
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
+from tests.support.hub import REPOSITORY, running_hub
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
@@ -120,3 +127,49 @@ def test_an_adapter_on_a_half_precision_base_is_scored_and_another_base_is_notic
     documents = [verify(notebook.site, Path("model"), *check) for check in checks]
     assert [document["verdict"] for document in documents] == ["unconfirmed", "failed"]
     assert "lm_head.weight" in documents[0]["error"]
+
+
+def test_workers_fetch_a_hub_model_by_reference(notebook: Notebook, tmp_path: Path, monkeypatch: Any) -> None:
+    tiny.build_llama().bfloat16().save_pretrained("saved")
+    with running_hub(tmp_path / "hub", monkeypatch) as hub:
+        hub.publish({path.name: path.read_bytes() for path in Path("saved").iterdir()})
+        market = notebook.site.market
+        market.reach = hub.reach
+        market.solver(SOLVER)
+        market.verifier(VERIFIER)
+        model = transformers.AutoModelForCausalLM.from_pretrained(REPOSITORY, local_files_only=True)
+        request = replace(notebook.terms["request"], hosting=Hosting(reach=hub.reach))
+        evaluation = solvent.evaluate(model, make_reviews(4), **terms_of(notebook) | {"request": request})
+    assert REPOSITORY in notebook.client.read(tasks.OPTIONS, evaluation.task).base_url
+    roots = kept_bundle(evaluation.task).start_roots
+    assert roots["model.lm_head.weight:bf16"] not in market.chain.blobs
+    assert next(model.parameters()).dtype == torch.bfloat16
+
+
+def build_t5() -> Any:
+    sizes = {"d_model": 16, "d_kv": 8, "d_ff": 16, "num_layers": 1, "num_heads": 2, "decoder_start_token_id": 0}
+    return transformers.T5ForConditionalGeneration(transformers.T5Config(vocab_size=len(tiny.WORDS), **sizes))
+
+
+@pytest.mark.parametrize(
+    ("build", "make_labels", "collator"),
+    [
+        (partial(tiny.build_bert, num_labels=1), lambda tokens: len(tokens) / 4, "DataCollatorWithPadding"),
+        (
+            partial(tiny.build_bert, "BertForTokenClassification"),
+            lambda tokens: [token % 2 for token in tokens],
+            "DataCollatorForTokenClassification",
+        ),
+        (build_t5, lambda tokens: tokens[1:], "DataCollatorForSeq2Seq"),
+    ],
+    ids=["regression", "tagging", "translation"],
+)
+def test_other_heads_have_the_trainers_loss(build: Any, make_labels: Any, collator: str) -> None:
+    rows = [
+        {"input_ids": tokens, "attention_mask": [1] * len(tokens), "labels": make_labels(tokens)}
+        for tokens in make_reviews(8)["input_ids"]
+    ]
+    trainer = make_trainer(build(), rows, data_collator=getattr(transformers, collator)(tiny.build_tokenizer()))
+    model, loader, _ = split_trainer(trainer)
+    metrics = evaluate_locally(model, loader).metrics
+    assert metrics.get("loss", metrics.get("mse")) == pytest.approx(trainer.evaluate()["eval_loss"], 1e-5)
