@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -19,9 +20,11 @@ import solvent
 from solvent.certificates import verify_folder
 from solvent.ml.capture.evaluation.config import split_trainer
 from solvent.ml.submitter import Hosting
+from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny
+from tests.scenarios.test_base_models import list_uploaded
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.solvent.certificates.test_command import verify
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
@@ -139,10 +142,13 @@ def test_workers_fetch_a_hub_model_by_reference(notebook: Notebook, tmp_path: Pa
         market.verifier(VERIFIER)
         model = transformers.AutoModelForCausalLM.from_pretrained(REPOSITORY, local_files_only=True)
         request = replace(notebook.terms["request"], hosting=Hosting(reach=hub.reach))
-        evaluation = solvent.evaluate(model, make_reviews(4), **terms_of(notebook) | {"request": request})
-    assert REPOSITORY in notebook.client.read(tasks.OPTIONS, evaluation.task).base_url
-    roots = kept_bundle(evaluation.task).start_roots
-    assert roots["model.lm_head.weight:bf16"] not in market.chain.blobs
+        evaluate = partial(solvent.evaluate, model, make_reviews(4), **terms_of(notebook) | {"request": request})
+        with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+            evaluate()
+        (task_id,) = notebook.tasks
+        assert all("rotary" in name for name in list_uploaded(market, kept_bundle(task_id)))
+        assert evaluate().task == task_id
+    assert REPOSITORY in notebook.client.read(tasks.OPTIONS, task_id).base_url
     assert next(model.parameters()).dtype == torch.bfloat16
 
 

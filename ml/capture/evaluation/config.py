@@ -19,6 +19,7 @@ from torch import Tensor, nn
 
 from solvent.formats.evaluation_format import CLASSIFICATION, COLUMNS, MAX_CELLS, MIN_STEPS, REGRESSION, TOKENS
 from solvent.ml.capture.batches.padding import IGNORED
+from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.devices import on_cpu
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS, Rows, read_rows
 from solvent.ml.capture.task import keeping_modes
@@ -81,8 +82,7 @@ def split_trainer(trainer: Any, data: Any = None) -> tuple[nn.Module, Any, Any]:
     dataset = trainer.eval_dataset if data is None else data
     if dataset is None or isinstance(dataset, dict):
         raise CannotEvaluate("the trainer has no `eval_dataset`, or several: pass one dataset as `data`")
-    processor = trainer.processing_class or getattr(trainer.data_collator, "tokenizer", None)
-    return trainer.model, trainer.get_eval_dataloader(dataset), processor
+    return trainer.model, trainer.get_eval_dataloader(dataset), find_processor(trainer)
 
 
 def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
