@@ -39,6 +39,7 @@ from solvent.formats.evaluation_format import (
     DONE,
     MAX_CELLS,
     MAX_SEGMENTS,
+    ORDER_SEED,
     REGRESSION,
     TABLE_PREFIX,
     TRACE,
@@ -47,9 +48,9 @@ from solvent.formats.evaluation_format import (
 )
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, state_leaf, state_tree, tensor_root
+from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.spec import segment_count
-from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.trees import root_of_joined
 
 FOLDER = "evaluations"
@@ -209,7 +210,7 @@ def prove_score(certified: Certified, scorer: str, results: bytes, model: Mappin
     rows = spec.data.sample_count
     require(is_evaluation(spec.scalar_names) and spec.mode == tasks.EXACT, "its task is not an exact evaluation")
     is_one_pass = rows > 0 and spec.first_step == 0 and spec.steps == count_steps(rows, spec.data.batch_size)
-    require(is_one_pass, "its task is not one pass over its data")
+    require(is_one_pass and spec.data.order_seed == ORDER_SEED, "its task is not one pass over its data, in order")
     require(segment_count(spec) <= MAX_SEGMENTS + 1, f"its task has more than {MAX_SEGMENTS} segments")
     width, surplus = divmod(len(results), CELL_BYTES * rows * len(COLUMNS[scorer]))
     has_shape = not surplus and (width == 1 or (width > 1 and scorer == REGRESSION))

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from solvent.runtime.trees import hash_tagged
+
 DONE = "eval.done"
 """The number of rows that have their results."""
 TRACE = "eval.trace"
@@ -17,6 +19,9 @@ published tables, and a verifier could compute its witness without a replay."""
 KEEP = "eval.keep"
 """The step scalar that is 0 where a segment ends, which resets `TRACE`. So every checkpoint follows from the tables."""
 TABLE_PREFIX = "result."
+ORDER_SEED = hash_tagged(b"solvent:order", b"recorded")
+"""The order of every evaluation's rows, which is that of recordings. A program that skips padding fits only its own
+batches, so its submitter must not choose others."""
 
 CLASSIFICATION = "classification"
 REGRESSION = "regression"

@@ -18,11 +18,13 @@ from peft import LoraConfig, get_peft_model
 
 import solvent
 from solvent.certificates import verify_folder
-from solvent.ml.capture.evaluation.config import split_trainer
+from solvent.ml.capture.evaluation.config import as_evaluated, describe_evaluation, split_trainer
+from solvent.ml.capture.evaluation.programs import build_step, build_task_step
 from solvent.ml.submitter import Hosting
 from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.runtime.pallets import tasks
+from solvent.runtime.vm.check import check_program
 from tests.finetuning import tiny
 from tests.scenarios.test_base_models import list_uploaded
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
@@ -179,3 +181,14 @@ def test_other_heads_have_the_trainers_loss(build: Any, make_labels: Any, collat
     model, loader, _ = split_trainer(trainer)
     metrics = evaluate_locally(model, loader).metrics
     assert metrics.get("loss", metrics.get("mse")) == pytest.approx(trainer.evaluate()["eval_loss"], 1e-5)
+
+
+def test_an_encoder_skips_padding_and_keeps_its_bits() -> None:
+    model = tiny.build_bert()
+    rows = make_reviews(45)
+    config = describe_evaluation(model, rows, batch_size=16)
+    with as_evaluated(model):
+        assert check_program(build_task_step(config)).gas < 0.9 * check_program(build_step(config, 45, 16)).gas
+    first, *others = (evaluate_locally(model, rows, batch_size=size) for size in (1, 16, 22))
+    for other in others:
+        assert all(other.rows[name].tobytes() == first.rows[name].tobytes() for name in first.rows)

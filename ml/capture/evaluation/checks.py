@@ -13,7 +13,7 @@ from torch import Tensor, nn
 
 from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, predict
-from solvent.ml.capture.evaluation.programs import build_step
+from solvent.ml.capture.evaluation.programs import build_step, list_batches
 from solvent.ml.capture.evaluation.reference import Results, compare_rows
 from solvent.ml.capture.trace.eager import as_tensors
 from solvent.ml.exact.backend import DTYPES
@@ -62,10 +62,13 @@ def check_step(config: EvaluationConfig, step: Program, weights: Tensors, halves
 
 
 def _choose_rows(config: EvaluationConfig, count: int) -> list[int]:
-    """Return rows from all parts of the data, the most padded first."""
-    shortest = [int(lengths.argmin()) for lengths in config.rows.lengths.values()][:1]
-    spread = np.linspace(0, len(config.rows) - 1, count).astype(int).tolist()
-    return [*shortest, *spread][:count]
+    """Return the rows of the task's batch that has the most padded row, and those that follow. That row is first."""
+    batches = list_batches(config)
+    shortest = next((int(lengths.argmin()) for lengths in config.rows.lengths.values()), batches[0, 0])
+    step, place = np.argwhere(batches == shortest)[0]
+    batches[step] = np.roll(batches[step], -place)
+    rows: list[int] = np.resize(np.roll(batches, -step, axis=0), count).tolist()
+    return rows
 
 
 def _run_step(

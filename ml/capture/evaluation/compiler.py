@@ -11,7 +11,7 @@ from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.compiler import build_record
 from solvent.ml.capture.evaluation.checks import check_step
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, as_evaluated
-from solvent.ml.capture.evaluation.programs import build_init, build_step, list_tensors
+from solvent.ml.capture.evaluation.programs import build_init, build_task_step, list_tensors
 from solvent.ml.capture.half_weights import build_start, choose_halves, formats_of
 from solvent.ml.capture.init.base_models import find_repository
 from solvent.ml.capture.reloading import check_reloading
@@ -60,7 +60,7 @@ def compile_evaluation(config: EvaluationConfig, folder: Path, interval: int, co
     with as_evaluated(config.model) as seen:
         tensors = list_tensors(config.model)
         with stage("tracing"):
-            step = build_step(config, len(data), config.batch_size)
+            step = build_task_step(config)
         names = {f"model.{name}": name for name in sorted(tensors)}
         weights = {state_name: _as_kept(name, tensors[name]) for state_name, name in names.items()}
         # A recording's order does not depend on the task's seed, so every batch size settles in the same state.

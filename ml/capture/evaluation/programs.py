@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
@@ -14,16 +15,21 @@ from solvent.formats.evaluation_format import (
     COLUMNS,
     DONE,
     KEEP,
+    ORDER_SEED,
     TABLE_PREFIX,
     TOKENS,
     TRACE,
+    count_steps,
 )
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.builder import Builder, Ref, Shape
 from solvent.ml.capture.evaluation.config import EvaluationConfig, predict
+from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.capture.task import batch_input, state_inputs
 from solvent.ml.capture.trace.functional_call import with_tensors
 from solvent.ml.capture.trace.tracer import lower_function
+from solvent.ml.training.job import epoch_order
+from solvent.runtime.vm.job import DataSource
 from solvent.runtime.vm.program import Input, Program
 
 CONTRACTIONS = ("matmul", "batch_matmul", "conv2d")
@@ -70,6 +76,22 @@ def score_batch(scorer: str, outputs: Tensor, targets: Tensor) -> Scored:
 def list_tables(config: EvaluationConfig, rows: int) -> dict[str, Shape]:
     """Return the shapes of the tables for so many rows, by their names in the state."""
     return {TABLE_PREFIX + column: (rows, config.width) for column in COLUMNS[config.scorer]}
+
+
+def list_batches(config: EvaluationConfig) -> np.ndarray:
+    """Return the rows that each step of the task reads, with the shape (steps, batch size)."""
+    rows = len(config.rows)
+    places = count_steps(rows, config.batch_size) * config.batch_size
+    source = DataSource(bytes(32), rows, (), ORDER_SEED, config.batch_size)
+    epochs = [epoch_order(source, epoch) for epoch in range(-(-places // rows))]
+    return np.concatenate(epochs)[:places].reshape(-1, config.batch_size)
+
+
+def build_task_step(config: EvaluationConfig) -> Program:
+    """Trace the step of the task, as `build_step` does. An encoder's skips padding, so it fits only `list_batches`."""
+    data = config.rows.data
+    step = build_step(config, len(data), config.batch_size)
+    return unpad_program(step, lambda: (data.take(rows).fields for rows in list_batches(config))) or step
 
 
 def build_step(config: EvaluationConfig, rows: int, batch_size: int) -> Program:
