@@ -78,6 +78,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
         self._account = account
         self._request = request
         self._costs: dict[bytes, int] = {}
+        self._reserved: dict[bytes, int] = {}
         self._answer: Callable[[Sequence[EvaluationConfig]], list[Columns]] = self._evaluate
         if request.start != FRESH or request.mode != DEFAULT_REQUEST.mode:
             raise InvalidRequest("SolventLM evaluates the model as it is, in exact mode: leave out `start` and `mode`")
@@ -134,10 +135,17 @@ class SolventLM(HFLM):  # type: ignore[misc]
         return _Row(tuple(tokens), tuple(continuation))
 
     def _evaluate(self, configs: Sequence[EvaluationConfig]) -> list[Columns]:
-        remaining = max(0, self._budget - sum(self._costs.values()))
+        requests = b"".join(config.rows.data.root for config in configs)
+        reserved = sum(amount for other, amount in self._reserved.items() if other != requests)
+        remaining = max(0, self._budget - sum(self._costs.values()) - reserved)
+
+        def reserve(maximum: int) -> None:  # if the call raises, its tasks go on
+            self._reserved[requests] = self._reserved.get(requests, 0) + maximum
+
         with _connected(self._account) as (seed, client):
-            payment = Payment(seed, client, remaining, confirm=lambda _: None)
+            payment = Payment(seed, client, remaining, confirm=reserve)
             evaluations = run_evaluations(payment, configs, self._request, self._folder)
+        self._reserved.pop(requests, None)
         self._costs |= {evaluation.task: evaluation.cost for evaluation in evaluations}
         return [evaluation.rows for evaluation in evaluations]
 

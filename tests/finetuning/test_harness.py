@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import datasets
 import lm_eval
@@ -18,7 +19,7 @@ from solvent.ml import harness
 from solvent.ml.capture.evaluation.config import CannotEvaluate
 from solvent.ml.harness import SolventLM
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.evaluate_call import runs
+from solvent.ml.submitter.evaluate_call import runs, stages
 from tests.finetuning import tiny
 from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook
@@ -109,4 +110,17 @@ def test_one_budget_covers_all_buckets_and_request_types(notebook: Notebook, mon
     monkeypatch.setattr(runs, "quote_maximum", lambda _: total)
     with pytest.raises(BudgetExceeded):  # enough, had the first two cost nothing
         run_tasks(model, "rolling")
+    assert len(notebook.tasks) == 2
+
+
+def test_the_budget_counts_the_tasks_of_an_interrupted_call(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runs, "quote_maximum", lambda _: 30 * 10**9)
+    model = make_model(notebook, budget=50)
+    with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        run_tasks(model, "choice")
+    with pytest.raises(BudgetExceeded):
+        run_tasks(model, "rolling")
+    run_tasks(model, "choice", "rolling")  # the first task has cost less than was reserved for it
     assert len(notebook.tasks) == 2
