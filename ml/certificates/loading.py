@@ -44,10 +44,13 @@ def load_with_library(verified: Verified) -> nn.Module:
 
         if verified.weights.model_format.weights_file == ADAPTER_FILE:
             return _load_adapter(verified)
-        architecture = json.loads((verified.folder / MODEL_CONFIG).read_bytes())["architectures"][0]
-        model_class = getattr(transformers, architecture)
+        settings = json.loads((verified.folder / MODEL_CONFIG).read_bytes())
+        model_class = getattr(transformers, settings["architectures"][0])
         if not issubclass(model_class, transformers.PreTrainedModel):
             raise TypeError("its architecture is no model")
+        # The automatic classes go by the model type, so they would load another model than the one that is checked.
+        if model_class.config_class is not transformers.CONFIG_MAPPING[settings["model_type"]]:
+            raise TypeError("its architecture is not of its model type")
         model: nn.Module = model_class.from_pretrained(verified.folder.absolute(), dtype=torch.float32)
     except Exception as error:  # a loader may raise anything
         cause = str(error).partition("\n")[0]
@@ -58,7 +61,7 @@ def load_with_library(verified: Verified) -> nn.Module:
 def _load_adapter(verified: Verified) -> nn.Module:
     import peft
 
-    options: dict[str, Any] = {"dtype": torch.float32}
+    options: dict[str, Any] = {"dtype": torch.float32, "trust_remote_code": False}  # a stranger names the base
     heads = [tensor for name, tensor in _map_saved(verified).items() if name.endswith(HEADS)]
     if heads:  # the base model's configuration does not have their number
         options["num_labels"] = len(heads[0])

@@ -29,7 +29,7 @@ from solvent.formats.half_precision import find_halves, split_name
 from solvent.ml.capture.evaluation.compiler import compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig, as_evaluated, describe_evaluation
 from solvent.ml.capture.evaluation.programs import list_tensors
-from solvent.ml.capture.evaluation.reference import compare_rows
+from solvent.ml.capture.evaluation.reference import compare_rows, find_impossible
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, read_evaluation_file
 from solvent.ml.capture.trace.lazy_weights import SUFFIXES
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
@@ -119,7 +119,8 @@ def _check_scores(verified: Verified, scores: list[Score], file: EvaluationFile 
         if from_folder is not None and check.spot_check:
             spot_check(verified, score, from_folder(score.scorer), check.spot_check)
         if from_file is not None:
-            has_format = score.task.id == verified.certified.last.id
+            # Any score serves, since the publisher may leave out that of the evaluation which fixed the format.
+            has_format = score is matching[0] and is_evaluation(verified.certified.last.spec.scalar_names)
             confirm_program(verified, score, from_file(score.scorer), from_folder is not None, has_format)
 
 
@@ -151,6 +152,8 @@ def spot_check(verified: Verified, score: Score, config: EvaluationConfig, row_c
     tables = order_rows(score.tables, score.task.spec.data)
     widths = {table.shape[1] for table in tables.values()}
     require(widths == {config.width}, f"{name_score(score)} has another number of outputs than the model")
+    impossible = find_impossible(config, tables)
+    require(not impossible, f"{name_score(score)} has a result that no model can have on your data: {impossible}")
     with stage("running rows in PyTorch"), as_evaluated(config.model):
         comparison = compare_rows(config, ((row, {name: tables[name][row] for name in tables}) for row in rows))
     for row, difference in comparison.differences.items():
@@ -192,7 +195,7 @@ def confirm_program(
 ) -> None:
     """Compile a score's evaluation again, compare, and add to the findings.
 
-    :param has_format: also compare the configuration and the tokenizer, which this evaluation fixed for the folder.
+    :param has_format: also compare the configuration and the tokenizer, which an evaluation fixed for the folder.
     :raises InvalidCertificate: The program differs, and no spot check has passed.
     """
     findings = verified.findings

@@ -17,7 +17,9 @@ from peft import LoraConfig, get_peft_model
 
 import solvent
 from solvent.certificates import verify_folder
+from solvent.certificates.scores import name_results, name_statement
 from solvent.ml.capture.evaluation.config import split_trainer
+from solvent.ml.certificates.loading import CannotLoad, load_with_library
 from solvent.ml.submitter import Hosting
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.runtime.pallets import tasks
@@ -91,6 +93,39 @@ def test_a_language_model_has_the_same_bits_in_any_batch_and_the_librarys_loss()
     collator = transformers.DataCollatorForLanguageModeling(tiny.build_tokenizer(), mlm=False)
     _, loader, _ = split_trainer(make_trainer(model, rows, data_collator=collator))
     assert evaluate_locally(model, loader).metrics == first.metrics
+
+
+MODEL_FILE = """
+from datasets import load_from_disk
+from transformers import AutoModelForCausalLM
+
+DATA = load_from_disk("rows")
+
+def build():
+    return AutoModelForCausalLM.from_pretrained("llama")
+"""
+
+
+def test_a_false_configuration_fails_without_the_evaluation_that_fixed_it(notebook: Notebook) -> None:
+    tiny.build_llama().save_pretrained("llama")
+    rows = make_reviews(4).remove_columns("label")
+    rows.save_to_disk("rows")
+    Path("task.py").write_text(MODEL_FILE)
+    model = transformers.AutoModelForCausalLM.from_pretrained("llama")
+    other = transformers.AutoModelForCausalLM.from_pretrained("llama", hidden_act="relu")
+    first = name_statement(solvent.evaluate(other, rows, certify="model", **terms_of(notebook)).task)
+    solvent.evaluate(model, rows, certify="model", **terms_of(notebook))
+    for name in (first, name_results(first), "README.md"):
+        Path("model", name).unlink()
+    assert "hidden_act" in verify(notebook.site, Path("model"), "--task", "task.py")["error"]
+
+    # A class of another model type would be checked in place of the model that users load.
+    verified = verify_folder("model", notebook.site.genesis)
+    assert type(load_with_library(verified)) is type(model)
+    configuration = Path("model/config.json")
+    configuration.write_text(configuration.read_text().replace("LlamaForCausalLM", "MistralForCausalLM"))
+    with pytest.raises(CannotLoad, match="not of its model type"):
+        load_with_library(verified)
 
 
 ADAPTER_FILE = """

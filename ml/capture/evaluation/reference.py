@@ -38,7 +38,7 @@ def compare_rows(config: EvaluationConfig, results: Iterable[tuple[int, Results]
     """Compare the results of some rows with PyTorch's. Call it within `as_evaluated`."""
     comparison = Comparison({}, [])
     targets = config.rows.data.fields[config.target]
-    spread = float(np.nan_to_num(targets.std(dtype=np.float64)))
+    spread = np.nan_to_num(targets.std(0, np.float64))  # of each output, since R² weighs all alike
     for row, claimed in results:
         batch = as_tensors(config.rows.take_unpadded(row))
         with torch.no_grad():
@@ -57,6 +57,29 @@ def compare_rows(config: EvaluationConfig, results: Iterable[tuple[int, Results]
     return comparison
 
 
+def find_impossible(config: EvaluationConfig, tables: Results) -> str:
+    """Describe a result that no model can have on these rows; empty if there is none. No row is run.
+
+    Otherwise one row that a sample misses could give any loss, perplexity or R².
+    """
+    targets = config.rows.data.fields[config.target].reshape(len(config.rows), -1)
+    if config.scorer == REGRESSION:
+        is_wrong = {"target": (tables["target"] != targets) & ~(np.isnan(tables["target"]) & np.isnan(targets))}
+    elif config.scorer == CLASSIFICATION:
+        is_wrong = {"label": tables["label"] != targets, "loss": tables["loss"] < -TOLERANCE}
+    else:
+        tokens = (targets != IGNORED).sum(1, keepdims=True)
+        is_wrong = {
+            "tokens": tables["tokens"] != tokens,
+            "log_likelihood": tables["log_likelihood"] > TOLERANCE * tokens,
+            "correct": tables["correct"] > tokens,
+        }
+    for column, cells in is_wrong.items():
+        if cells.any():
+            return f"in row {np.argwhere(cells)[0, 0]:,}, {column} is {tables[column][cells][0]:.7g}"
+    return ""
+
+
 def _compare(claimed: Results, column: str, expected: Array | float, allowance: Array | float = 0.0) -> str:
     """Describe how a column differs from what is expected; empty if it does not."""
     values = claimed[column].reshape(-1)
@@ -69,7 +92,7 @@ def _compare(claimed: Results, column: str, expected: Array | float, allowance: 
     return f"{column} is {values[~agrees][0]:.7g}, and {wanted[~agrees][0]:.7g} in PyTorch"
 
 
-def _compare_numbers(claimed: Results, outputs: Tensor, target: Array, spread: float) -> str:
+def _compare_numbers(claimed: Results, outputs: Tensor, target: Array, spread: Array) -> str:
     predicted = outputs.double().reshape(-1).numpy()
     # A large offset must not hide errors of the size of the targets' differences, so it counts only for its rounding.
     allowance = TOLERANCE * (spread + np.abs(predicted - target)) + 16 * np.finfo(np.float32).eps * np.abs(predicted)
