@@ -10,7 +10,7 @@ from pathlib import Path
 from solvent.certificates.evidence import Evidence, InvalidCertificate, quote
 from solvent.certificates.findings import Findings
 from solvent.certificates.folder import read_file
-from solvent.certificates.model_index import KEY, has_other_index
+from solvent.certificates.model_index import KEY, TASK_KEY, has_other_index
 from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.records import Certified
 from solvent.certificates.score_findings import describe_score
@@ -91,7 +91,7 @@ def report_index(folder: Path, scores: Sequence[Score], allowed: Collection[str]
     """Add a finding if the card may show other scores than the certified ones."""
     is_readable = (folder / CARD_FILE).stat().st_size <= MAX_JSON_BYTES
     card = read_file(folder, CARD_FILE).decode(errors="replace") if is_readable else ""
-    if not scores:
+    if not scores and TASK_KEY not in card:  # else the card still has scores whose evidence was removed
         if KEY in card:
             findings.warnings.append(f"{CARD_FILE} has a {KEY}, but the folder has no certified score.")
         return

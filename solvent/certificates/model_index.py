@@ -14,6 +14,7 @@ from solvent.certificates.evidence import show_hash
 from solvent.certificates.scores import Score
 
 KEY = "model-index"
+TASK_KEY = "solvent_task"
 FRONT_MATTER = re.compile(r"\A---\r?\n(.{0,262144}?\n)---[ \t]*(?:\r?\n|\Z)", re.DOTALL)
 """Its size is limited, since a stranger's card may have millions of lines."""
 TOP_LEVEL_KEY = re.compile(r"[A-Za-z_][\w-]*:(?: .*)?", re.ASCII)
@@ -35,7 +36,7 @@ def render_index(scores: Sequence[Score]) -> list[str]:
             "      args:",
             f"        rows: {score.rows}",
             f'        solvent_root: "{show_hash(score.task.spec.data.root)}"',
-            f'        solvent_task: "{show_hash(score.task.id)}"',
+            f'        {TASK_KEY}: "{show_hash(score.task.id)}"',
             "    metrics:",
         ]
         for name, value in score.metrics.items():

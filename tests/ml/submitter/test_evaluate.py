@@ -21,7 +21,7 @@ import solvent
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.scores import name_results, name_statement
 from solvent.certificates.verifying import hash_file
-from solvent.ml.capture.evaluation import compiler
+from solvent.ml.capture.evaluation import compiler, programs
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult
 from solvent.ml.submitter.evaluate_call import stages
@@ -186,6 +186,29 @@ def test_a_program_that_copies_the_labels_passes_only_without_the_data(scored: S
     assert (document["verdict"], "ran another program" in document["error"]) == ("failed", True)
     document = scored.verify(folder, "--task", scored.file, "--spot-check", 37)
     assert (document["verdict"], "differs from PyTorch" in document["error"]) == ("failed", True)
+
+
+def test_a_spot_check_of_any_size_refuses_one_row_that_cancels_the_loss(scored: Scored, folder: Path) -> None:
+    honest = programs.score_batch
+    lucky_logit = scored.model.eval()(scored.rows[0]).detach()[:, 0].max().item()
+
+    def cancel(scorer: str, outputs: torch.Tensor, targets: torch.Tensor) -> programs.Scored:
+        batch = honest(scorer, outputs, targets)
+        losses = torch.where(outputs[:, 0] > lucky_logit - 1e-4, -20.0, batch.columns["loss"])
+        return batch._replace(columns=batch.columns | {"loss": losses})
+
+    with mock.patch.object(programs, "score_batch", cancel), mock.patch.object(compiler, "check_step", return_value=0):
+        assert scored.evaluate(certify=folder).metrics["loss"] < scored.evaluation.metrics["loss"]
+    assert "no model can have" in scored.verify(folder, "--task", scored.file, "--spot-check", 1)["error"]
+
+
+def test_removing_the_evidence_does_not_free_the_cards_scores(scored: Scored, folder: Path) -> None:
+    shutil.rmtree(folder / "evaluations")
+    assert "differs from the certified scores" in scored.verify(folder)["error"]
+    (folder / "README.md").write_text("---\nmodel-index:\n- name: mine\n---\n")
+    document = scored.verify(folder)
+    assert document["ok"]
+    assert "has no certified score" in " ".join(document["warnings"])
 
 
 def test_tied_logits_do_not_excuse_copied_labels(scored: Scored, folder: Path, tmp_path: Path) -> None:
