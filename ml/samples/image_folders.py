@@ -66,7 +66,8 @@ def read_class_folders(folder: Path) -> tables.Parts | None:
     labelled = [(path, names.index(name)) for part in (train, test) for name, paths in part.items() for path in paths]
     pixels = images.read_images([images.image_file(path) for path, _ in labelled])
     labels = np.array([label for _, label in labelled], np.int32)
-    both = Dataset({"image": pixels, "label": labels}, note=f"the classes are {tables.list_classes(names)}")
+    note = f"the classes are {tables.list_classes(names)}"
+    both = Dataset({"image": pixels, "label": labels}, note=note, named_classes=len(names))
     count = sum(map(len, train.values()))
     return both.take(slice(count)), both.take(slice(count, None)) if test else None
 

@@ -242,7 +242,8 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
             rows = slice(first, first + ROWS_AT_ONCE)
             np.stack([column[rows] for column in numbers], axis=1, out=features[rows])
         fields = {"features": features, **fields}
-    return Dataset({**fields, _field_name(layout.target): read_target(columns, layout)}, note=str(layout))
+    fields[_field_name(layout.target)] = read_target(columns, layout)
+    return Dataset(fields, note=str(layout), named_classes=len(layout.classes))
 
 
 def _field_name(target: str) -> str:

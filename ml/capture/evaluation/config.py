@@ -115,6 +115,7 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
         raise CannotEvaluate("the data has no rows")
     if _is_causal(model) and TOKEN_IDS in rows.data.fields:
         rows = _with_next_tokens(rows)
+    named_classes = rows.data.named_classes
     rows, objective = _bind(model, rows, preprocess)
     with as_evaluated(model):
         objective, output_shape = _try_model(model, objective, rows.data)
@@ -122,6 +123,12 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     name, targets = next(reversed(rows.data.fields.items()))
     scorer = scorer or _choose_scorer(model, output_shape, targets)
     targets = _convert_targets(model, scorer, output_shape, targets)
+    if scorer == CLASSIFICATION and 0 < named_classes < _count_classes(output_shape):
+        raise CannotEvaluate(
+            f"the model has {_count_classes(output_shape):,} classes, but the data names only {named_classes:,}, so "
+            f"their numbers may not be those of the training ({rows.data.note}): pass the pair (train, test), or use "
+            "integer labels"
+        )
     rows = replace(rows, data=replace(rows.data, fields=rows.data.fields | {name: targets}))
     default_size = min(DEFAULT_BATCH_SIZE, MAX_BATCH_OUTPUTS // int(np.prod(output_shape)))
     size = max(1, min(batch_size or default_size, len(rows) // MIN_STEPS))
@@ -263,6 +270,11 @@ def _choose_scorer(model: nn.Module, output_shape: tuple[int, ...], targets: Arr
     return REGRESSION
 
 
+def _count_classes(output_shape: tuple[int, ...]) -> int:
+    """A single logit decides between two classes."""
+    return max(output_shape[-1] if output_shape else 1, 2)
+
+
 def _convert_targets(model: nn.Module, scorer: str, output_shape: tuple[int, ...], targets: Array) -> Array:
     """Return the targets in the dtype and shape that a scorer reads. Raises `CannotEvaluate` if they do not fit."""
     fits = {
@@ -281,7 +293,7 @@ def _convert_targets(model: nn.Module, scorer: str, output_shape: tuple[int, ...
 
     if isinstance(model, nn.Sequential) and isinstance(model[-1], nn.Sigmoid | nn.Softmax):
         raise CannotEvaluate(f"the model ends in {type(model[-1]).__name__}, but scores need logits: pass model[:-1]")
-    classes = max(output_shape[-1] if output_shape else 1, 2)
+    classes = _count_classes(output_shape)
     is_valid = (targets == np.floor(targets)) & (targets >= 0) & (targets < classes)
     if scorer == TOKENS:
         is_valid |= targets == IGNORED

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from torch import nn
-from torch.utils.data import DataLoader, IterableDataset, RandomSampler, SequentialSampler, default_collate
+from torch.utils.data import (
+    DataLoader,
+    IterableDataset,
+    RandomSampler,
+    SequentialSampler,
+    WeightedRandomSampler,
+    default_collate,
+)
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.capture.batches.padding import conventional_padding
@@ -22,6 +29,7 @@ from solvent.ml.training.datasets.data import DataMalformed, Dataset
 from solvent.ml.training.tensor_files import map_file
 
 TOKEN_IDS = "input_ids"
+SAMPLERS_OF_ALL_ROWS = (SequentialSampler, RandomSampler, WeightedRandomSampler)
 READING_SEED = 0
 """The seed of whatever a dataset or a collator draws, so that the same data always has the same root."""
 
@@ -47,6 +55,9 @@ def read_rows(source: Any, model: nn.Module, beside: Path, target: str | None = 
 
     :param is_split: whether a training reads the same source, and so holds out a fifth of a file without a test set.
     """
+    is_three = isinstance(source, tuple | list) and len(source) == 3
+    if is_three and all(isinstance(part, TorchDataset | DataLoader) for part in source):  # training ignores the last
+        raise DataMalformed("the data has three sets: pass only the one to evaluate")
     source = call_source(source)
     if isinstance(source, str | Path):
         path = beside / Path(source).expanduser()
@@ -64,7 +75,8 @@ def read_rows(source: Any, model: nn.Module, beside: Path, target: str | None = 
 
 
 def _choose_test(train: Dataset, test: Dataset) -> Dataset:
-    return test if len(test) else train
+    """The classes of a test set have the numbers that the training set gave them, so none can be missing."""
+    return replace(test, named_classes=0) if len(test) else train
 
 
 def _is_read_by_row(rows: Any) -> bool:
@@ -102,7 +114,7 @@ def _iterate(samples: Any, indices: Iterable[int] | None = None) -> Iterable[Any
 def _list_sampled(loader: DataLoader[Any]) -> list[int] | None:
     """Return the rows that a loader's own sampler picks, in the order of the data; None if it takes all."""
     sampler = getattr(loader.batch_sampler, "sampler", None)
-    if isinstance(loader.dataset, IterableDataset) or type(sampler) in (SequentialSampler, RandomSampler):
+    if isinstance(loader.dataset, IterableDataset) or type(sampler) in SAMPLERS_OF_ALL_ROWS:
         return None
     batches: Any = loader.batch_sampler if sampler is None else [sampler]
     return sorted({int(index) for batch in batches for index in batch})

@@ -79,6 +79,8 @@ def run_evaluations(
 
     with tempfile.TemporaryDirectory(prefix="solvent-") as scratch:
         # 1. Compile, and compare with PyTorch. A refusal costs nothing.
+        if configs[0].rows.data.note:
+            print_line(f"In the data, {configs[0].rows.data.note}.")
         print_line("Comparing a few rows with PyTorch ...")
         intervals = [choose_interval(config, request.checkpoint_interval) for config in configs]
         bundles = [

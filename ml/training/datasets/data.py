@@ -46,12 +46,14 @@ class Dataset:
     """Samples as named fields, in a fixed order. ``fields[name]`` has shape (samples, *field shape).
 
     ``types`` has the PyTorch dtypes of fields that a model takes in another dtype than the stored one: ``int64`` or
-    ``bool``. ``note`` tells the user which target was inferred, and its classes.
+    ``bool``. ``note`` tells the user which target was inferred, and its classes. ``named_classes`` is the number of
+    classes if they were numbered by their names, and else 0.
     """
 
     fields: dict[str, Array]
     types: Mapping[str, str] = field(default_factory=dict)
     note: str = ""
+    named_classes: int = 0
 
     def __post_init__(self) -> None:
         lengths = {name: len(array) for name, array in self.fields.items()}

@@ -11,14 +11,16 @@ import pytest
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
-from torch.utils.data import DataLoader, TensorDataset
+from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
 
 from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX, TRACE
 from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
+from solvent.ml.capture.evaluation.reference import compare_rows, find_impossible
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
+from solvent.ml.training.datasets.data import DataMalformed
 from solvent.ml.training.job import standalone_job
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.support.evaluations import evaluate_locally
@@ -110,6 +112,7 @@ def test_every_form_of_the_same_rows_has_the_same_root(tmp_path: Path) -> None:
         ((features[:5], labels[:5]), (features, labels)),
         TensorDataset(features, labels),
         DataLoader(TensorDataset(features, labels), 8, shuffle=True, drop_last=True),
+        DataLoader(TensorDataset(features, labels), 8, sampler=WeightedRandomSampler([1.0] * ROWS, ROWS)),
         tmp_path / "rows.npz",
         str(tmp_path / "rows.csv"),
     ]
@@ -119,6 +122,60 @@ def test_every_form_of_the_same_rows_has_the_same_root(tmp_path: Path) -> None:
     }
     part = DataLoader(TensorDataset(features, labels), 8, sampler=[9, 2, 4])
     assert describe_evaluation(model, part).rows.data.fields["labels"].tolist() == labels[[2, 4, 9]].tolist()
+
+
+def test_text_labels_that_lack_a_class_need_the_training_set(tmp_path: Path) -> None:
+    model = nn.Linear(1, 3)
+    (tmp_path / "train.csv").write_text("size,label\n0.5,ant\n1.5,bee\n9.5,cat\n")
+    (tmp_path / "test.csv").write_text("size,label\n8.5,cat\n2.5,bee\n")
+    with pytest.raises(CannotEvaluate, match=r"has 3 classes, but the data names only 2.*0 bee, 1 cat"):
+        describe_evaluation(model, tmp_path / "test.csv")
+    assert len(describe_evaluation(model, tmp_path / "train.csv").rows) == 3
+    pair = (tmp_path / "train.csv", tmp_path / "test.csv")
+    assert describe_evaluation(model, pair).rows.data.fields["labels"].tolist() == [2, 1]
+
+
+def test_a_validation_set_is_not_scored_in_place_of_the_test_set() -> None:
+    with pytest.raises(DataMalformed, match="three sets"):
+        describe_evaluation(make_classifier(), [TensorDataset(*make_rows()) for _ in range(3)])
+
+
+def test_a_large_output_does_not_excuse_a_copied_small_one() -> None:
+    model = nn.Linear(6, 2)
+    features = torch.randn(ROWS, 6)
+    targets = torch.randn(ROWS, 2) * torch.tensor([1e6, 1])
+    config = describe_evaluation(model, (features, targets))
+    predicted = model(features).detach().numpy()
+    results = [(row, {"predicted": predicted[row], "target": targets[row].numpy()}) for row in range(ROWS)]
+    assert not compare_rows(config, results).differences
+    predicted[:, 1] = targets[:, 1].numpy()
+    assert len(compare_rows(config, results).differences) == ROWS
+
+
+@pytest.mark.parametrize(
+    ("scorer", "column", "value"),
+    [
+        ("classification", "label", 7),
+        ("classification", "loss", -9),
+        ("regression", "target", 1e9),
+        ("tokens", "tokens", 1e9),
+        ("tokens", "log_likelihood", 9),
+        ("tokens", "correct", 3),
+    ],
+)
+def test_an_impossible_result_is_found_in_any_row(scorer: str, column: str, value: float) -> None:
+    features, labels = make_rows()
+    model, targets = {
+        "classification": (nn.Linear(6, 3), labels),
+        "regression": (nn.Linear(6, 2), features[:, :2]),
+        "tokens": (nn.Unflatten(1, (2, 3)), torch.stack([labels, labels], 1)),
+    }[scorer]
+    rows = evaluate_locally(model, (features, targets)).rows
+    tables = {name: table.astype(np.float32).reshape(ROWS, -1) for name, table in rows.items()}
+    config = describe_evaluation(model, (features, targets))
+    assert not find_impossible(config, tables)
+    tables[column][5] = value
+    assert find_impossible(config, tables).startswith(f"in row 5, {column} is")
 
 
 def test_a_single_row_is_scored_once_in_a_segment_of_two_steps() -> None:
