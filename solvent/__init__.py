@@ -9,6 +9,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from solvent import moved
+from solvent.compat import keywords as _keywords
 
 if TYPE_CHECKING:
     from solvent.client import Client, Outcome, Submitted
@@ -45,6 +46,7 @@ _MODULES = {
 }
 
 moved.install()
+_keywords.install()
 
 if not TYPE_CHECKING:
 
