@@ -16,7 +16,7 @@ from solvent.certificates.records import Certified
 from solvent.certificates.score_findings import describe_score
 from solvent.certificates.scores import Score, read_statement, verify_score
 from solvent.certificates.statement import CARD_FILE
-from solvent.certificates.trust import anchor_offline, renew, validate_origin
+from solvent.certificates.trust import confirm_with_node, describe_offline_trust, validate_origin
 from solvent.certificates.weights import Leaf
 from solvent.client import Client
 from solvent.runtime.block import header_hash
@@ -82,9 +82,9 @@ def _is_anchored(evidence: Evidence, anchor: Anchor) -> bool:
 
 def _describe_trust(certified: Certified, anchor: Anchor) -> Findings:
     if anchor.client is not None:
-        return renew(certified, anchor.client, anchor.checkpoint, anchor.now)
+        return confirm_with_node(certified, anchor.client, anchor.checkpoint, anchor.now)
     checkpoint = anchor.checkpoint if anchor.checkpoint in certified.chain.anchors else None
-    return anchor_offline(certified, checkpoint, anchor.now)
+    return describe_offline_trust(certified, checkpoint, anchor.now)
 
 
 def report_index(folder: Path, scores: Sequence[Score], allowed: Collection[str], findings: Findings) -> None:
