@@ -23,13 +23,20 @@ ARROWS: dict[str, set[str]] = {
 }
 """Package -> the packages it may import."""
 
-SHARED = ("solvent.amounts", "solvent.moved", "solvent.terminal", "solvent.text_files")
+SHARED = (
+    "solvent.amounts",
+    "solvent.formats.evaluation_format",
+    "solvent.moved",
+    "solvent.terminal",
+    "solvent.text_files",
+)
 """Modules of the SDK that import only the runtime, and that every package but the runtime may use."""
 
 ON_DEMAND = {
     ("solvent/__init__.py", f"ml.{name}")
     for name in (
         "submitter.train.train",
+        "submitter.evaluate.evaluate",
         "submitter.plan.Parts",
         "submitter.plan.Rule",
         "submitter.plan.Single",
@@ -57,7 +64,10 @@ HOMES: dict[str, set[str]] = {
     "transformers": {
         "ml/capture/frontends/trainers/libraries/hugging_face.py",
         "ml/capture/frontends/trainers/libraries/hugging_face_support.py",
+        "ml/certificates/loading.py",
     },
+    "peft": {"ml/certificates/loading.py"},
+    "lm_eval": {"ml/harness.py"},
     "trio": {"node", "p2p", "rpc"},
     "libp2p": {"p2p"},
     "multiaddr": {"p2p"},

@@ -46,12 +46,14 @@ class Dataset:
     """Samples as named fields, in a fixed order. ``fields[name]`` has shape (samples, *field shape).
 
     ``types`` has the PyTorch dtypes of fields that a model takes in another dtype than the stored one: ``int64`` or
-    ``bool``. ``note`` tells the user which target was inferred, and its classes.
+    ``bool``. ``note`` tells the user which target was inferred, and its classes. ``named_classes`` is the number of
+    classes if they were numbered by their names, and else 0.
     """
 
     fields: dict[str, Array]
     types: Mapping[str, str] = field(default_factory=dict)
     note: str = ""
+    named_classes: int = 0
 
     def __post_init__(self) -> None:
         lengths = {name: len(array) for name, array in self.fields.items()}
@@ -164,11 +166,11 @@ def load_mnist(path: str | Path | None = None) -> tuple[Dataset, Dataset]:
     return _load_idx_folder(DIGITS if path is None else Path(path))
 
 
-def load_arrays(path: Path) -> tuple[Dataset, Dataset]:
+def load_arrays(path: Path, holds_out: bool = True) -> tuple[Dataset, Dataset]:
     """Load (train, test) from an .npz file, whose first array is the input and second the target.
 
     Arrays named test_... or ..._test are held out. Without any, the last fifth of the samples is, after a shuffle if
-    they are sorted by class.
+    they are sorted by class; or none, unless it ``holds_out``.
     """
     try:
         stored = read_npz(path)
@@ -181,6 +183,8 @@ def load_arrays(path: Path) -> tuple[Dataset, Dataset]:
     train = Dataset({fields[name]: array for name, array in arrays.items() if name not in held_out}, types)
     if held_out:
         return train, Dataset({fields[name]: array for name, array in arrays.items() if name in held_out})
+    if not holds_out:
+        return train, train.take(slice(0))
     is_sorted = any(map(_is_sorted_by_class, train.fields.values()))
     return split(shuffled(train) if is_sorted else train, max(1, len(train) // TEST_FRACTION))
 
