@@ -251,7 +251,7 @@ def hook_accumulator_once(script: Script) -> None:
 
 def add_logging_hooks(script: Script) -> None:
     script.net.last.register_full_backward_hook(lambda _, __, outputs: script.log.append(outputs[0].norm().item()))
-    script.net.last.weight.register_hook(lambda gradient: script.log.append(gradient.norm().item()))
+    script.net.last.register_full_backward_pre_hook(lambda _, outputs: script.log.append(outputs[0].norm().item()))
 
 
 Change = Callable[[Script], Any]
