@@ -2,8 +2,9 @@
 
 ``bundle.task`` is a canonical record with the three programs and the hyperparameters. ``data.safetensors`` and
 ``test.safetensors`` hold the samples, ``scalars.bin`` the table of step scalars, ``start.safetensors`` the weights to
-upload, and ``comparison.json`` the result of the comparison with PyTorch. ``solvent.ml.capture.file`` writes bundles in
-a subprocess, and the command line reads them without PyTorch.
+upload, and ``comparison.json`` the result of the comparison with PyTorch. An encoder's ``forms.bin`` has its training
+program with and without padding. ``solvent.ml.capture.file`` writes bundles in a subprocess, and the command line reads
+them without PyTorch.
 """
 
 from __future__ import annotations
@@ -237,6 +238,11 @@ class Bundle:
         """Return the bundle whose training program computes padding, as every release up to 0.4.0 compiled it."""
         return self._list_forms()[0]
 
+    @property
+    def unpadded(self) -> Bundle:
+        """Return the bundle whose training program skips padding, if one is proven; else this bundle."""
+        return self._list_forms()[-1]
+
     def with_program(self, root: bytes) -> Bundle:
         """Return the form of the bundle, padded or not, whose training program has this root; else this bundle."""
         for form in self._list_forms():
@@ -248,7 +254,7 @@ class Bundle:
         path = self.folder / FORMS_FILE
         if not path.is_file():
             return [self]
-        stored = decode(path.read_bytes(), ProgramForms)
+        stored: ProgramForms = decode(path.read_bytes(), ProgramForms)
         programs = [stored.padded, stored.unpadded]
         if self.halves:
             programs = [encode(narrow_program(check_bytes(program), self.halves)) for program in programs]

@@ -56,7 +56,9 @@ def build():
 
 def assert_unpadded(trainer: Any, folder: Path) -> Bundle:
     """The comparison with the trainer's own loop has confirmed the program, and the padded one ends alike."""
-    bundle = compiler.compile_task(find_loop(trainer).record(), folder)
+    loop = find_loop(trainer)
+    assert loop is not None
+    bundle = compiler.compile_task(loop.record(), folder)
     assert bundle.compared_steps
     assert check_bytes(bundle.record.train).gas < 0.8 * check_bytes(bundle.padded.record.train).gas
     _, state = run_locally(bundle, 0, 1, lambda *_: None)

@@ -299,7 +299,7 @@ def _has_changed_alike(name: str, start: State, wanted: State, actual: State) ->
 
 def _split(*tensors: Tensor) -> Iterator[tuple[Tensor, ...]]:
     """Yield the same `CHUNK` elements of tensors of one shape."""
-    return zip(*(tensor.detach().reshape(-1).split(CHUNK) for tensor in tensors), strict=True)
+    return zip(*(torch.split(tensor.detach().reshape(-1), CHUNK) for tensor in tensors), strict=True)
 
 
 def _subtract(first: Tensor, other: Tensor) -> Iterator[Tensor]:

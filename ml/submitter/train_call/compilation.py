@@ -93,4 +93,4 @@ def _compare_with_pytorch(call: TrainingCall, objects: UserObjects, bundle: Bund
         return bundle
     with without_state(objects.trainer.optimizer):
         compared = objects.compile(call.folder / "compared")
-    return bundle.with_program(check_bytes(compared.record.train).root)
+    return bundle if compared.record == compared.padded.record else bundle.unpadded

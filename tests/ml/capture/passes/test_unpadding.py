@@ -1,6 +1,7 @@
 """An encoder skips its padding only where that is proven, and then trains as before."""
 
 import math
+from contextlib import closing
 from dataclasses import replace
 from random import Random
 
@@ -11,6 +12,7 @@ from torch import nn
 from torch.nn import functional
 from torch.utils.data import DataLoader
 
+import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
@@ -19,12 +21,16 @@ from solvent.ml.capture.passes.padding_facts import CHANGED, KEPT, Facts, Tokens
 from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.views import View
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.job import standalone_job
-from solvent.ml.training.local import run_locally
+from solvent.ml.training.local import local_job, run_locally
+from solvent.ml.training.replay import Inputs
 from solvent.runtime import codec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import check_program
 from tests.ml.capture.batches.recorded import assert_same_training, given, record, train_in_pytorch
+from tests.support.notebook import Notebook
 
 WIDTH = 24
 LENGTH = 12
@@ -123,6 +129,36 @@ def test_dropout_drops_the_same_elements_as_with_padding(tmp_path):
     assert losses[0] == losses[len(LENGTHS)]
     for name, tensor in state.items():
         np.testing.assert_allclose(tensor, padded_state[name], atol=1e-6, err_msg=name)
+
+
+@pytest.mark.extended
+def test_tolerant_mode_finds_the_same_tokens_at_low_precision(tmp_path):
+    bundle = compile_task(configure(Encoder("tokens"))[0], tmp_path)
+    _, state = run_locally(bundle, 7, 1, lambda *_: None)
+    losses = []
+    for form in (bundle, bundle.padded):
+        program = check_bytes(form.record.train)
+        job, inputs = local_job(form, program, 7)
+        runner = TorchRunner(program, job, Inputs(inputs.arrays, inputs.table), "bf16")
+        runner.load(state)
+        losses.append([float(runner.advance(step)["loss"]) for step in range(len(LENGTHS))])
+    assert is_unpadded(bundle)
+    np.testing.assert_allclose(*losses, rtol=5e-3)
+
+
+@pytest.mark.extended
+def test_later_rounds_of_a_loop_skip_padding_too(tmp_path, monkeypatch):
+    model = given(Encoder("tokens"))
+    optimizer = torch.optim.Adam(model.parameters())
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        for lengths in ([3, 12, 2, 4], [3, 12, 2, 4], [3, 12, 2, 4], [1, 12, 1, 1]):
+            loader = DataLoader(lengths * 2, 4, collate_fn=build_batch)
+            solvent.train(model, None, optimizer, loader, epochs=1, advance=True, **notebook.terms)
+        assert len(notebook.tasks) == 4
+        for task_id, spec in notebook.tasks.items():
+            bundle = kept_bundle(task_id)
+            assert check_bytes(bundle.record.train).root == spec.program
+            assert is_unpadded(bundle)
 
 
 def label_padding(batch):
