@@ -10,7 +10,9 @@ from unittest import mock
 
 import pytest
 import torch
-from transformers import TrainerCallback
+from peft import LoraConfig, get_peft_model
+from safetensors.torch import load_file
+from transformers import Trainer, TrainerCallback, TrainingArguments
 
 import solvent
 from solvent.amounts import TOKEN
@@ -24,8 +26,9 @@ from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, proofs, tasks
+from tests.finetuning import tiny
 from tests.finetuning.test_one_task import assert_same_bits, train_locally
-from tests.finetuning.test_parts import EVERY_TWO, Lit, Net, Reporter, assert_alike, make
+from tests.finetuning.test_parts import EVERY_TWO, QUIET, Lit, Net, Reporter, assert_alike, make
 from tests.finetuning.test_resuming import Data, build_lightning
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.notebook import Notebook
@@ -161,3 +164,20 @@ def test_private_and_tolerant_parts_train_as_the_trainer_does(notebook: Notebook
     solvent.train(trainer, **with_request(notebook, **options))
     assert notebook.client.read(proofs.ORIGINS, list(notebook.tasks)[1])
     assert_alike(trainer, train_locally(tmp_path / "plain", max_steps=4))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_callback", [False, True], ids=["one task", "parts"])
+def test_an_adapter_on_a_base_in_half_precision_trains_and_is_certified(notebook: Notebook, has_callback: bool) -> None:
+    model = get_peft_model(tiny.build_llama().to(torch.bfloat16), LoraConfig(r=2, task_type="CAUSAL_LM"))
+    rows = [{"input_ids": row, "labels": row} for row in torch.arange(4, 36).view(8, 4)]
+    arguments = TrainingArguments("out", max_steps=4, save_steps=2, per_device_train_batch_size=2, **QUIET)
+    trainer = Trainer(model, arguments, train_dataset=rows, callbacks=[Reporter()] if has_callback else [])
+    solvent.train(trainer, compare=False, certify="model", **notebook.terms)
+    assert len(verify_folder("model", notebook.site.genesis).certified.lineage) == (2 if has_callback else 1)
+    middle, last, certified = (
+        load_file(Path(folder, "adapter_model.safetensors"))
+        for folder in ("out/checkpoint-2", "out/checkpoint-4", "model")
+    )
+    torch.testing.assert_close(certified, last, rtol=0, atol=0)
+    assert not all(torch.equal(middle[name], last[name]) for name in last)

@@ -92,13 +92,17 @@ class TaskCheckpoints:
     def _load(self, step: int) -> Tensors | None:
         """Return a checkpoint that is on this machine and matches its root."""
         root = self._store.roots().get(step)
-        if root is None:
+        if root is None or not self._is_registered(step, root):
             return None
         try:
             return self._store.load(step, root)
         except ArtifactError:
             self._store.path(step, root).unlink()
             return None
+
+    def _is_registered(self, step: int, root: bytes) -> bool:
+        """Return whether the proof has this root after a step. Once it is pruned, the roots that were kept count."""
+        return self._proof is None or root == self._proof.checkpoints[checkpoint_steps(self._spec).index(step)]
 
     def _compute(self, step: int) -> Tensors:
         """Train up to a step from the latest earlier checkpoint that is here, and keep the result."""
@@ -111,7 +115,7 @@ class TaskCheckpoints:
             state = run_segment(executor, inputs, state, lambda done, _: advance(done + 1 - first_step), steps)
 
         root = compute_state_root(state)
-        if self._proof is not None and root != self._proof.checkpoints[checkpoint_steps(self._spec).index(step)]:
+        if not self._is_registered(step, root):
             raise NoResult(
                 f"task 0x{self._task_id.hex()} has settled, but its checkpoint after step {step:,} is not what this "
                 "machine computes. Do not use its model; another `name` trains again"
