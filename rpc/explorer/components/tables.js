@@ -133,7 +133,9 @@ function costCell(task) {
 }
 
 export const taskBadge = (task) =>
-  p.wordBadge(TASK_STATUS, isEvaluation(task) && task.status === "training" ? "evaluating" : task.status);
+  isEvaluation(task) && task.status === "training"
+    ? p.wordBadge({ evaluating: TASK_STATUS.training }, "evaluating")
+    : p.wordBadge(TASK_STATUS, task.status);
 
 export const taskColumns = [
   {

@@ -9,7 +9,6 @@ export const TASK_STATUS = {
   pooled: ["plain"],
   assigned: ["live"],
   training: ["live"],
-  evaluating: ["live"],
   proved: ["live"],
   auditing: ["live"],
   disputed: ["bad"],
