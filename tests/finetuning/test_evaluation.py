@@ -180,7 +180,10 @@ def test_workers_fetch_a_hub_model_by_reference(notebook: Notebook, tmp_path: Pa
         model = transformers.AutoModelForCausalLM.from_pretrained(REPOSITORY, local_files_only=True)
         request = replace(notebook.terms["request"], hosting=Hosting(reach=hub.reach))
         evaluate = partial(solvent.evaluate, model, make_reviews(4), **terms_of(notebook) | {"request": request})
-        with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        with (
+            mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
             evaluate()
         (task_id,) = notebook.tasks
         assert all("rotary" in name for name in list_uploaded(market, kept_bundle(task_id)))

@@ -118,7 +118,10 @@ def test_the_budget_counts_the_tasks_of_an_interrupted_call(
 ) -> None:
     monkeypatch.setattr(runs, "quote_maximum", lambda _: 30 * 10**9)
     model = make_model(notebook, budget=50)
-    with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    with (
+        mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+        pytest.raises(KeyboardInterrupt),
+    ):
         run_tasks(model, "choice")
     with pytest.raises(BudgetExceeded):
         run_tasks(model, "rolling")

@@ -20,9 +20,9 @@ from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.trace.wrappers import unwrap
-from solvent.ml.submitter.engine.retry import patiently
+from solvent.ml.submitter.engine.retry import Waiting, patiently
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.ml.submitter.evaluate_call.runs import (
     Payment,
@@ -32,14 +32,13 @@ from solvent.ml.submitter.evaluate_call.runs import (
     start_within_budget,
 )
 from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
-from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.events import Display, TaskProgress
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
-from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.call import follow_round
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.runtime.pallets import tasks
@@ -120,9 +119,23 @@ def _is_in_folder(run: Run, folder: ScoreFolder) -> bool:
     return task_id is not None and (folder.path / name_statement(task_id)).exists()
 
 
+def follow_evaluation(run: Run) -> Trained:
+    """Show a run's progress until it has settled, and return its final state. Raises `NoResult` if its task fails."""
+    display = Display()
+    try:
+        for event in run:
+            if isinstance(event, TaskProgress | Waiting):
+                display(event)
+    except PartFailed as error:
+        raise NoResult(f"{error}; the same call submits it again") from None
+    except KeyboardInterrupt:
+        raise KeyboardInterrupt(f"{run.name!r} continues on the network. Repeat the call to resume") from None
+    return run.result()
+
+
 def _finish(run: Run, scorer: str, folder: ScoreFolder | None) -> Evaluation:
     """Follow a run until it has settled, and certify its score. That costs nothing, so it can be repeated."""
-    evaluated = follow_round(run, 0, Display())
+    evaluated = follow_evaluation(run)
     spec = patiently(run.client, partial(take_snapshot, run.client, evaluated.name)).task.spec
     tables = {name: evaluated.state[TABLE_PREFIX + name].astype("<f4").tobytes() for name in COLUMNS[scorer]}
     evaluation = Evaluation.of(evaluated.name, scorer, tables, spec.data, count_spent(run))

@@ -131,7 +131,10 @@ def test_a_repeated_call_pays_nothing(scored: Scored, folder: Path) -> None:
 
 def test_an_interrupted_call_resumes_its_task(scored: Scored, folder: Path) -> None:
     rows = tuple(tensor[:9] for tensor in scored.rows)
-    with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    with (
+        mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+        pytest.raises(KeyboardInterrupt),
+    ):
         scored.evaluate(rows)
     before = scored.notebook.tasks
     assert scored.evaluate(rows).task in before
@@ -337,7 +340,10 @@ def test_a_corrupt_solver_is_slashed_and_another_gives_the_true_score(tmp_path: 
             return workers.WORKERS.get(market.state, (account("//Bob"), workers.SOLVER)).bond
 
         bond = read_bond()
-        with mock.patch.object(stages, "follow_round", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        with (
+            mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
             solvent.evaluate(model, rows, batch_size=2, **terms_of(notebook))
         market.run(lambda: read_bond() < bond)
         market.solver("//Charlie")
