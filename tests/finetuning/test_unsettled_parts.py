@@ -161,3 +161,17 @@ def test_private_and_tolerant_parts_train_as_the_trainer_does(notebook: Notebook
     solvent.train(trainer, **with_request(notebook, **options))
     assert notebook.client.read(proofs.ORIGINS, list(notebook.tasks)[1])
     assert_alike(trainer, train_locally(tmp_path / "plain", max_steps=4))
+
+
+def test_a_seeded_training_with_dropout_has_the_same_bits_however_it_is_divided(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    def train(machine: str, *callbacks: Any) -> Any:
+        notebook.move_to(machine)
+        trainer = make(tmp_path / machine, *callbacks, **EVERY_TWO | {"max_steps": 4})
+        trainer.model.layer = torch.nn.Sequential(torch.nn.Dropout(0.5), trainer.model.layer)
+        solvent.train(trainer, compare=False, **with_request(notebook, seed=1))
+        return trainer
+
+    assert_same_bits(train("one task"), train("parts", Reporter()))
+    assert len(notebook.tasks) == 3

@@ -71,6 +71,10 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -
         return False
     if sent is not None and sent.program != check_bytes(record.train).root:  # another release compiled it
         return False
+    # A seed promises the same bits, however the market and the budget divide the loop. A cut part draws other numbers.
+    if run.request.seed is not None and _draws_random_numbers(record.train):
+        print_line("With a `seed` in the request and dropout, each part waits for the one before to settle.")
+        return False
     try:
         maximum = quote_maximum(run, name)
     except (InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
@@ -81,6 +85,10 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -
         print_line(f"With a budget below {show_amount(maximum, 'up')}, each part waits for the one before to settle.")
         return False
     return True
+
+
+def _draws_random_numbers(train: bytes) -> bool:
+    return any(node.op == "uniform" for node in check_bytes(train).program.nodes)
 
 
 def _try_one_task(run: Run, stops: tuple[int, ...]) -> bool:
