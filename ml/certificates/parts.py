@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
-from solvent.ml.submitter.inputs.cut_parts import build_copy_program, cut_inputs
+from solvent.ml.submitter.inputs.cut_parts import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import compute_scalars_root
-from solvent.ml.training.proof import state_layout
+from solvent.ml.training.proof import build_copy_program, state_layout
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime import codec

@@ -30,6 +30,7 @@ from solvent.ml.training.transfers import Blobs as Blobs
 from solvent.ml.training.transfers import read_blob
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.program import Input, Named, Program
 
 PARTIAL_PREFIX = "lean:"
 """In a manifest's ``url``, the prefix of the root of a second manifest, which lists partial checkpoints."""
@@ -59,6 +60,13 @@ def checkpoint_steps(spec: TaskSpec) -> tuple[int, ...]:
 def state_layout(checked: CheckedProgram) -> dict[str, tuple[str, tuple[int, ...]]]:
     """Names, dtypes and shapes of the state that a program leaves."""
     return {name: (kind.dtype, tuple(kind.shape)) for name, _, kind in checked.state}
+
+
+def build_copy_program(layout: Layout) -> Program:
+    """Return the program that leaves a state as it is."""
+    names = sorted(layout)
+    inputs = tuple(Input("state", name, layout[name][0], tuple(layout[name][1])) for name in names)
+    return Program(1, inputs, (), tuple(Named(name, value) for value, name in enumerate(names)), ())
 
 
 def upload_proof(

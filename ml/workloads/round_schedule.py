@@ -19,14 +19,13 @@ import numpy as np
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.cut_parts import build_copy_program
 from solvent.ml.submitter.outputs.results import MODEL
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import standalone_job
-from solvent.ml.training.proof import state_layout
+from solvent.ml.training.proof import build_copy_program, state_layout
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
 from solvent.ml.training.weights.start_weights import find_untouched

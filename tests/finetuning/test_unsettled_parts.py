@@ -20,6 +20,8 @@ from solvent.certificates import verify_folder
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.outputs.results import fetch_trained
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
@@ -175,3 +177,21 @@ def test_a_seeded_training_with_dropout_has_the_same_bits_however_it_is_divided(
 
     assert_same_bits(train("one task"), train("parts", Reporter()))
     assert len(notebook.tasks) == 3
+
+
+def test_the_submitter_certifies_a_cut_part_after_the_chain_has_pruned_its_programs(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    solvent.train(make(tmp_path / "ours", Reporter(), **EVERY_TWO | {"max_steps": 4}), **notebook.terms)
+    _, last = notebook.tasks
+    trained = fetch_trained(notebook.client, last, kept_bundle(last))
+    client = notebook.site.client
+    read = client.read
+
+    def read_pruned(stored: Any, *key: Any, **block: Any) -> Any:
+        return None if stored is tasks.PROGRAMS else read(stored, *key, **block)
+
+    with mock.patch.object(client, "read", read_pruned):
+        trained.certify("model", client)
+    certified = verify_folder("model", notebook.site.genesis).certified
+    assert certified.list_lacking(certified.last) == []

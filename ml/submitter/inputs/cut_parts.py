@@ -20,7 +20,7 @@ from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.local import local_job
-from solvent.ml.training.proof import state_layout
+from solvent.ml.training.proof import build_copy_program, state_layout
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
@@ -31,7 +31,6 @@ from solvent.runtime.pallets import proofs
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.job import DataSource
-from solvent.runtime.vm.program import Input, Named, Program
 
 TRACED_AT_ONCE = 256
 """The most tensors in one call that shows a part's lineage, which keeps that call far below a block's size."""
@@ -59,13 +58,6 @@ class PartBundle(Bundle):
     @cached_property
     def start_roots(self) -> dict[str, bytes]:
         return dict(self.predecessor.roots) if self.predecessor else dict.fromkeys(self.start_layout, bytes(32))
-
-
-def build_copy_program(layout: Layout) -> Program:
-    """Return the program that leaves a state as it is."""
-    names = sorted(layout)
-    inputs = tuple(Input("state", name, layout[name][0], tuple(layout[name][1])) for name in names)
-    return Program(1, inputs, (), tuple(Named(name, value) for value, name in enumerate(names)), ())
 
 
 def cut_inputs(whole: Inputs, batch_size: int, steps: range) -> Inputs:

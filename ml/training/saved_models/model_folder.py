@@ -32,6 +32,7 @@ from solvent.formats.model_format import CONFIG_FILES, MODEL_CONFIG, PLAIN, Mode
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import COMPANIONS, Bundle, hash_weights
+from solvent.ml.training.proof import build_copy_program
 from solvent.ml.training.saved_models.companions import (
     download_companions,
     find_local_companions,
@@ -47,6 +48,7 @@ from solvent.ml.training.saved_models.folder_update import (
 )
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
+from solvent.runtime.codec import encode
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
@@ -86,7 +88,7 @@ def write_model_folder(
     earlier = EarlierResult.read(folder)
     same_task = earlier if earlier is not None and earlier.task_id == name else None
     with stage("collecting the proofs"):
-        evidence, certified = _collect(client, name, bundle, same_task.evidence if same_task else None)
+        evidence, certified = _collect(client, name, state, bundle, same_task.evidence if same_task else None)
     model_format = find_certified_format(certified, state)
     is_outdated = is_format_outdated(certified, model_format)
     try:
@@ -152,10 +154,11 @@ def explain_unfixed_files(folder: Path) -> str:
 
 
 def _collect(
-    client: Client, task_id: bytes, bundle: Bundle | None, earlier: Evidence | None
+    client: Client, task_id: bytes, state: Tensors, bundle: Bundle | None, earlier: Evidence | None
 ) -> tuple[Evidence, Certified]:
     """Collect a task's evidence, or keep the ``earlier`` one if the chain has since pruned some of it."""
     programs = [bundle.record.train, bundle.record.init] if bundle else []
+    programs.append(encode(build_copy_program(layout_of(state))))  # no bundle keeps the init program of a cut part
     evidence = collect_evidence(client, task_id, [*programs, *(earlier.programs if earlier else ())])
     certified = verify_evidence(evidence)
     if earlier is not None and _count_lacking(certified):
