@@ -10,6 +10,7 @@ from unittest import mock
 
 import pytest
 import torch
+from safetensors.torch import load_file
 from transformers import TrainerCallback
 
 import solvent
@@ -22,6 +23,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
@@ -195,3 +197,17 @@ def test_the_submitter_certifies_a_cut_part_after_the_chain_has_pruned_its_progr
         trained.certify("model", client)
     certified = verify_folder("model", notebook.site.genesis).certified
     assert certified.list_lacking(certified.last) == []
+
+
+def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(notebook: Notebook, tmp_path: Path) -> None:
+    notebook.corrupt_solver(step=5)  # only the first part is that long
+    trainer = make(tmp_path, **BEST | {"eval_steps": 4, "save_steps": 4})
+    with pytest.raises(NoResult, match="was refuted"):
+        solvent.train(trainer, **with_request(notebook, assurance="full"))
+    notebook.wait_for(lambda: list_statuses(notebook) == ["settled"] * 2)
+
+    trainer.model.load_state_dict(load_file(tmp_path / "refuted-checkpoint-4" / "model.safetensors"))
+    assert Origin.of(notebook.client, trainer.model).tasks == ()
+    first, second = notebook.tasks
+    with pytest.raises(NoResult, match=f"a proof of task {first.hex()} that was refuted"):
+        fetch_trained(notebook.client, second, None)

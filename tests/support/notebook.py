@@ -57,6 +57,14 @@ class Notebook:
         if not any([worker.turn() for worker in self.site.market.workers.values()]):  # noqa: C419 - all take a turn
             self.site.market.pass_block()
 
+    def wait_for(self, condition: Callable[[], bool], most_turns: int = 2000) -> None:
+        """Let the market run without the submitter until a condition holds."""
+        for _ in range(most_turns):
+            if condition():
+                return
+            self._turn()
+        pytest.fail(f"the market did not get there in {most_turns} turns")
+
     def corrupt_solver(self, step: int) -> None:
         """Make the only solver err at a step of each task. An honest one takes its place once it is slashed."""
         market = self.site.market

@@ -236,8 +236,24 @@ def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = Non
     end = find_end(client, task_id)
     if end is None:
         raise NoResult(f"task {task_id.hex()} is settled, but the chain does not record where its model is")
+    _require_settled_origins(client, task_id)
     state, _ = fetch_end(client, task_id, end, have)
     return state
+
+
+def _require_settled_origins(client: Client, task_id: bytes) -> None:
+    """Raise `NoResult` unless the proofs that a task started from have settled too, and those that they started from."""
+    lineage = [task_id]
+    for heir_id in lineage:  # the list grows as origins are found
+        for origin in client.read(proofs.ORIGINS, heir_id) or ():
+            end = find_end(client, origin.base)
+            subject = f"task {task_id.hex()} is settled, but rests on a proof of task {origin.base.hex()}"
+            if end is None or end.root != origin.end:
+                raise NoResult(f"{subject} that was refuted, so its model is false: resume its run")
+            if not end.is_settled:
+                raise NoResult(f"{subject}; there is a model once that is settled too")
+            if origin.base not in lineage:
+                lineage.append(origin.base)
 
 
 class End(NamedTuple):

@@ -26,6 +26,8 @@ from solvent.runtime.pallets import tasks
 
 OPTIMIZER_FILE = "optimizer.txt"
 """The file in a task's folder with the digest of the optimizer state that was loaded from the task."""
+INTERIM_ROOT_FILE = "interim-root.txt"
+"""The file in a task's folder with the final state root of the proof that was loaded, if that could be refuted."""
 SEED_MODULUS = 2**63
 _ADVANCED = WeakSet[nn.Module]()
 """The models that a call has advanced in this process. They train further even if the user has edited them since."""
@@ -49,7 +51,7 @@ class Origin:
             if note.model != weights:
                 continue
             task = client.read(tasks.TASKS, task_id)  # a development chain may have lost it
-            if task is not None and task.status == tasks.TaskStatus.SETTLED:
+            if task is not None and task.status == tasks.TaskStatus.SETTLED and not _was_refuted(task_id, task):
                 settled.append(task_id)
         return cls(weights, tuple(settled), is_trained=bool(settled) or model in _ADVANCED)
 
@@ -61,6 +63,19 @@ class Origin:
     def find_full_state(self, optimizer_digest: str) -> bytes | None:
         """Return the task that produced both the weights and the optimizer state with this digest."""
         return next((task_id for task_id in self.tasks if has_optimizer_state(task_id, optimizer_digest)), None)
+
+
+def remember_interim_root(task_id: bytes, root: bytes) -> None:
+    """Store the final state root of the proof that `remember_result` was called for, before that proof has settled."""
+    write_atomically(tasks_folder() / task_id.hex() / INTERIM_ROOT_FILE, root.hex().encode())
+
+
+def _was_refuted(task_id: bytes, settled: tasks.Task) -> bool:
+    """Return whether a task has settled with another solver's state than the one that was loaded from it."""
+    try:
+        return (tasks_folder() / task_id.hex() / INTERIM_ROOT_FILE).read_text("ascii") != settled.final_root.hex()
+    except OSError:
+        return False
 
 
 def has_optimizer_state(task_id: bytes, digest: str) -> bool:

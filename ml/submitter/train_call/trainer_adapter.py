@@ -153,7 +153,6 @@ class _PartTrainer:
         self.unsettled.check()
         trained = follow_round(run, round_number, self._bar, self.unsettled.validate)
         finished = run.journal.rounds[round_number].ranking[0]
-        self.unsettled.note_loaded(round_number, finished)
         if finished.job.is_interim or (has_tasks and stop != loop.stops[-1]):
             self._bar.clear()  # the trainer prints its logs now, and the bar continues below them
         last_step = update_ends[-1]
@@ -161,6 +160,7 @@ class _PartTrainer:
             self._call.load_checkpoint(run.read_checkpoint(finished, last_step), last_step, loop.optimizer, stop)
         else:
             self._call.load(trained, loop.optimizer, stop)
+        self.unsettled.note_loaded(round_number, finished)
         self.loaded_parts += 1
 
         steps_before_task = 0 if is_one_task else first_step

@@ -26,6 +26,7 @@ from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.submitter.plan import ONLY_JOB, Finished
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import explaining_interruption
+from solvent.ml.submitter.train_call.model_origin import remember_interim_root
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.training.atomic_files import write_atomically
 
@@ -63,8 +64,9 @@ class UnsettledParts:
         """Where the trainer has saved checkpoints."""
 
     def note_loaded(self, round_number: int, finished: Finished) -> None:
-        """Note that the trainer gets the weights of a round."""
+        """Note that the trainer has got the weights of a round."""
         if finished.job.is_interim:
+            remember_interim_root(finished.task, finished.root)
             self._loaded[round_number] = finished
 
     def validate(self) -> None:
