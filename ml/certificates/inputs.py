@@ -346,7 +346,9 @@ def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask, exp
         )
         return
     require(_has_sizes(bundle, spec), "the task file has another number of steps or batch size than the certified task")
-    table = bundle.scalars if _has_scalars(bundle, spec) else verified.scalars if spec.scalar_names else b""
+    # The folder of a cut part has only that part's rows.
+    certified_table = verified.scalars if verified.certified.last.spec.scalars_root == spec.scalars_root else None
+    table = bundle.scalars if _has_scalars(bundle, spec) else certified_table if spec.scalar_names else b""
     train = programs.get(spec.program)
     init = record.init if spec.base else programs.get(spec.init_program)
     if train and init and table is not None:

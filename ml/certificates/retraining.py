@@ -18,7 +18,7 @@ from solvent.certificates.records import SettledTask, list_bases, list_programs
 from solvent.ml.certificates.inputs import load_samples
 from solvent.ml.certificates.parts import cut_inputs_of, is_cut, list_parts, list_steps
 from solvent.ml.progress import stage
-from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.bundle import SCALARS_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, replay
 from solvent.ml.training.tensors import Tensors
@@ -154,10 +154,16 @@ def _require_replayable(verified: Verified, parts: list[SettledTask], limit: int
 def _load_inputs(verified: Verified, spec: tasks.TaskSpec, bundle: Bundle | None, data: Path | None) -> Inputs:
     if (path := data or (bundle.data_file if bundle else None)) is None:
         raise CannotReplay("a replay needs the training data: pass --task or --data")
-    tables = (verified.scalars or b"", bundle.scalars if bundle else b"")
+    tables = [verified.scalars or b"", bundle.scalars if bundle else b""]
+    beside_data = path.with_name(SCALARS_FILE)  # the certified folder of a cut part has only that part's rows
+    if beside_data.is_file() and beside_data.stat().st_size == 4 * spec.scalar_rows * len(spec.scalar_names):
+        tables.append(beside_data.read_bytes())
     table = next((candidate for candidate in tables if tensor_root(candidate) == spec.scalars_root), None)
     if table is None:
-        raise CannotReplay("the folder lacks the learning rates (scalars.bin): pass the file that has them as --task")
+        raise CannotReplay(
+            "the folder lacks the learning rates (scalars.bin): pass the file that has them as --task, or put the "
+            "compiled task's scalars.bin beside --data"
+        )
     scalars = np.frombuffer(table, "<f4").reshape(spec.scalar_rows, len(spec.scalar_names))
     return Inputs(load_samples(path, spec.data), scalars)
 

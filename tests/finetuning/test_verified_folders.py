@@ -442,6 +442,14 @@ def test_parts_that_started_from_unsettled_proofs_are_confirmed_with_their_batch
     document = train("honest")
     assert document["ok"], document
     assert not any("Of the schedule's" in warning for warning in document["warnings"])
+    *_, first = verify_folder(tmp_path / "honest", site.genesis).certified.lineage
+    compiled = task_files.tasks_folder() / first.hex()
+    inputs = ("--data", compiled / "data.safetensors", "--base", compiled / "start.safetensors")
+    assert verify(site, tmp_path / "honest", "--replay", "all", *inputs)["ok"]
+    faster = tmp_path / "faster.py"
+    faster.write_text(file.read_text() + "\nOPTIONS |= {'learning_rate': 0.02}")
+    assert "Cannot confirm the program" in verify(site, tmp_path / "honest", "--task", faster)["unconfirmed"][0]
+
     with mock.patch.object(interim_parts, "_list_steps", return_value=range(2)):  # each part repeats the first
         assert "trained on other batches or learning rates" in train("dishonest")["error"]
 
