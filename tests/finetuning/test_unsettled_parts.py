@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -211,3 +212,17 @@ def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(noteboo
     first, second = notebook.tasks
     with pytest.raises(NoResult, match=f"a proof of task {first.hex()} that was refuted"):
         fetch_trained(notebook.client, second, None)
+
+
+def test_a_run_whose_journal_is_lost_prices_and_counts_only_the_remaining_steps(
+    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(KeyboardInterrupt):
+        solvent.train(make(tmp_path / "first", Reporter(interrupts=1), **EVERY_TWO), **notebook.terms)
+    shutil.rmtree(*list_runs())
+    capsys.readouterr()
+    solvent.train(make(tmp_path / "second", Reporter(), **EVERY_TWO), **notebook.terms)
+    assert re.search(r"^4 steps on recorded batches .* in 2 parts", capsys.readouterr().out, re.MULTILINE)
+    (journal,) = list_runs().values()
+    assert [done.ranking[0].step for done in journal.rounds] == [4, 8, 12]
+    assert len(notebook.tasks) == 3

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -14,7 +14,7 @@ from solvent.ml.submitter.engine.retry import log
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.inputs.cut_parts import cut_part, trace_part
 from solvent.ml.submitter.inputs.start_state import FRESH
-from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Job, Round, Schedules, Stops
+from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Round, Schedules, Stops
 from solvent.ml.submitter.pricing.offer import Offer, make_offer, widen_if_needed
 from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.request import Request
@@ -96,9 +96,14 @@ class InterimBuilder(Builder):
             return ()
         return missing_calls
 
+    def score(self, arrived: Mapping[str, Finished], threads: int) -> Round:
+        # A cut part counts its steps from 0, but the journal counts those of the whole schedule.
+        in_schedule = {key: replace(finished, step=finished.job.until) for key, finished in arrived.items()}
+        return super().score(in_schedule, threads)
+
 
 def _list_steps(job: Job, done: Sequence[Round]) -> range:
-    return range(done[-1].tasks[ONLY_JOB].job.until, job.until)
+    return range(done[-1].tasks[ONLY_JOB].step, job.until)
 
 
 def _weigh_trace(call: proofs.TraceStart) -> int:
