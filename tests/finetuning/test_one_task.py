@@ -81,6 +81,12 @@ def test_checkpoints_that_are_gone_or_damaged_are_computed_with_the_same_bits(
     assert caplog.text.count("so 4 steps are computed on this machine") == 2
     assert_same_bits(again, trainer)
 
+    # A file that matches the root in its name, as one of a proof that a fork has replaced does, but not the proof's.
+    first.unlink()
+    second.rename(first.with_name(first.name.rpartition("-")[0] + "-" + second.name.rpartition("-")[2]))
+    solvent.train(forked := make(tmp_path / "forked", **EVERY_TWO), **notebook.terms)
+    assert_same_bits(forked, trainer)
+
 
 def test_the_trainer_sees_nothing_of_a_refuted_proof(notebook: Notebook, tmp_path: Path) -> None:
     notebook.corrupt_solver(step=1)
@@ -96,7 +102,8 @@ def test_the_trainer_sees_nothing_of_a_refuted_proof(notebook: Notebook, tmp_pat
 @pytest.mark.parametrize("moment", ["sending", "downloading", "downloading, and the journal is lost"])
 def test_a_call_that_is_killed_pays_once(notebook: Notebook, tmp_path: Path, moment: str) -> None:
     owner, name = (pay_once, "submit_bundle") if moment == "sending" else (collector.Collector, "_download_checkpoints")
-    with mock.patch.object(owner, name, side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    advice = "`solvent task resume Net`, before it settles"
+    with mock.patch.object(owner, name, side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt, match=advice):
         solvent.train(make(tmp_path / "killed", **EVERY_TWO), **notebook.terms)
     sent = [task_id for task_id, _ in read_notes()]
     if "lost" in moment:

@@ -7,7 +7,7 @@ this machine, which gives the same bits.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 
 from solvent.client import Client
@@ -90,15 +90,19 @@ class TaskCheckpoints:
         return self._load(step) or self._compute(step)
 
     def _load(self, step: int) -> Tensors | None:
-        """Return a checkpoint that is on this machine and matches its root."""
+        """Return a checkpoint that is on this machine and matches the proof. Any other is deleted."""
         root = self._store.roots().get(step)
         if root is None:
             return None
-        try:
-            return self._store.load(step, root)
-        except ArtifactError:
-            self._store.path(step, root).unlink()
-            return None
+        if not self._has_other_root(step, root):
+            with suppress(ArtifactError):
+                return self._store.load(step, root)
+        self._store.path(step, root).unlink()
+        return None
+
+    def _has_other_root(self, step: int, root: bytes) -> bool:
+        """Return whether the chain still has the proof, and that has another root after a step."""
+        return self._proof is not None and root != self._proof.checkpoints[checkpoint_steps(self._spec).index(step)]
 
     def _compute(self, step: int) -> Tensors:
         """Train up to a step from the latest earlier checkpoint that is here, and keep the result."""
@@ -111,7 +115,7 @@ class TaskCheckpoints:
             state = run_segment(executor, inputs, state, lambda done, _: advance(done + 1 - first_step), steps)
 
         root = compute_state_root(state)
-        if self._proof is not None and root != self._proof.checkpoints[checkpoint_steps(self._spec).index(step)]:
+        if self._has_other_root(step, root):
             raise NoResult(
                 f"task 0x{self._task_id.hex()} has settled, but its checkpoint after step {step:,} is not what this "
                 "machine computes. Do not use its model; another `name` trains again"

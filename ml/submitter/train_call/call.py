@@ -28,6 +28,7 @@ from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
 from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.plan import CheckpointStops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
@@ -189,6 +190,11 @@ def explaining_interruption(run: Run) -> Iterator[None]:
         raise NoResult(f"{error}; the same call submits it again") from None
     except KeyboardInterrupt:
         advice = f"Repeat the call to resume, or follow it with `solvent task watch {quote(run.name)}`"
+        if isinstance(run.plan, CheckpointStops):  # `task watch` downloads only the final model
+            advice = (
+                f"Repeat the call, or run `solvent task resume {quote(run.name)}`, before it settles: after that, the "
+                "trainer's checkpoints have to be computed on this machine"
+            )
         raise KeyboardInterrupt(f"{run.name!r} continues on the network. {advice}") from None
 
 
