@@ -242,7 +242,7 @@ def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = Non
 
 
 def _require_settled_origins(client: Client, task_id: bytes) -> None:
-    """Raise `NoResult` unless the proofs that a task started from have settled too, and those that they started from."""
+    """Raise `NoResult` unless the proofs that a task started from have settled too, and so on back."""
     lineage = [task_id]
     for heir_id in lineage:  # the list grows as origins are found
         for origin in client.read(proofs.ORIGINS, heir_id) or ():

@@ -65,19 +65,23 @@ def describe_cost(run: Run) -> str:
 def _describe_work(offers: Sequence[Offer]) -> str:
     """Describe the steps and parts of a training; for recorded batches, with their size and padding."""
     bundle = offers[0].bundle
-    first_step = offers[0].spec.first_step
     step_count = sum(offer.spec.steps for offer in offers)
     parts = f" in {len(offers):,} parts" if len(offers) > 1 else ""
     if RECORDED not in bundle.record.scalar_names:
         return f"{step_count:,} steps of {bundle.record.batch_size:,} samples{parts}"
 
     # One optimizer update can take several steps of the task, and the user counts updates.
-    update_ends = [end for end in bundle.update_ends if first_step < end <= first_step + step_count]
+    updates = sum(_count_updates(offer) for offer in offers)
     size = f"{bundle.data_file.stat().st_size / 1e6:,.2f} MB"
     padding = bundle.padding
     if padding:
         size += f", {padding:.0%} padding"
-    return f"{len(update_ends):,} steps on recorded batches ({size}){parts}"
+    return f"{updates:,} steps on recorded batches ({size}){parts}"
+
+
+def _count_updates(offer: Offer) -> int:
+    first_step = offer.spec.first_step
+    return sum(first_step < end <= first_step + offer.spec.steps for end in offer.bundle.update_ends)
 
 
 def _describe_obstacle(offer: Offer) -> str:
