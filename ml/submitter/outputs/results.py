@@ -246,12 +246,12 @@ def _require_settled_origins(client: Client, task_id: bytes) -> None:
     lineage = [task_id]
     for heir_id in lineage:  # the list grows as origins are found
         for origin in client.read(proofs.ORIGINS, heir_id) or ():
-            end = find_end(client, origin.base)
+            base: Task | None = client.read(tasks.TASKS, origin.base)
             subject = f"task {task_id.hex()} is settled, but rests on a proof of task {origin.base.hex()}"
-            if end is None or end.root != origin.end:
+            if base is not None and base.status not in tasks.OVER:
+                raise NoResult(f"{subject}, which is {base.status}; there is a model once that proof has settled")
+            if base is None or base.status != SETTLED or base.final_root != origin.end:
                 raise NoResult(f"{subject} that was refuted, so its model is false: resume its run")
-            if not end.is_settled:
-                raise NoResult(f"{subject}; there is a model once that is settled too")
             if origin.base not in lineage:
                 lineage.append(origin.base)
 
