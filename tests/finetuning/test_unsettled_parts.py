@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,9 @@ from solvent.certificates import verify_folder
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
@@ -181,3 +185,63 @@ def test_an_adapter_on_a_base_in_half_precision_trains_and_is_certified(notebook
     )
     torch.testing.assert_close(certified, last, rtol=0, atol=0)
     assert not all(torch.equal(middle[name], last[name]) for name in last)
+
+
+def test_a_seeded_training_with_dropout_has_the_same_bits_however_it_is_divided(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    def train(machine: str, *callbacks: Any) -> Any:
+        notebook.move_to(machine)
+        trainer = make(tmp_path / machine, *callbacks, **EVERY_TWO | {"max_steps": 4})
+        trainer.model.layer = torch.nn.Sequential(torch.nn.Dropout(0.5), trainer.model.layer)
+        solvent.train(trainer, compare=False, **with_request(notebook, seed=1))
+        return trainer
+
+    assert_same_bits(train("one task"), train("parts", Reporter()))
+    assert len(notebook.tasks) == 3
+
+
+def test_the_submitter_certifies_a_cut_part_after_the_chain_has_pruned_its_programs(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    solvent.train(make(tmp_path / "ours", Reporter(), **EVERY_TWO | {"max_steps": 4}), **notebook.terms)
+    _, last = notebook.tasks
+    trained = fetch_trained(notebook.client, last, kept_bundle(last))
+    client = notebook.site.client
+    read = client.read
+
+    def read_pruned(stored: Any, *key: Any, **block: Any) -> Any:
+        return None if stored is tasks.PROGRAMS else read(stored, *key, **block)
+
+    with mock.patch.object(client, "read", read_pruned):
+        trained.certify("model", client)
+    certified = verify_folder("model", notebook.site.genesis).certified
+    assert certified.list_lacking(certified.last) == []
+
+
+def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(notebook: Notebook, tmp_path: Path) -> None:
+    notebook.corrupt_solver(step=5)  # only the first part is that long
+    trainer = make(tmp_path, **BEST | {"eval_steps": 4, "save_steps": 4})
+    with pytest.raises(NoResult, match="was refuted"):
+        solvent.train(trainer, **with_request(notebook, assurance="full"))
+    notebook.wait_for(lambda: list_statuses(notebook) == ["settled"] * 2)
+
+    trainer.model.load_state_dict(load_file(tmp_path / "refuted-checkpoint-4" / "model.safetensors"))
+    assert Origin.of(notebook.client, trainer.model).tasks == ()
+    first, second = notebook.tasks
+    with pytest.raises(NoResult, match=f"a proof of task {first.hex()} that was refuted"):
+        fetch_trained(notebook.client, second, None)
+
+
+def test_a_run_whose_journal_is_lost_prices_and_counts_only_the_remaining_steps(
+    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(KeyboardInterrupt):
+        solvent.train(make(tmp_path / "first", Reporter(interrupts=1), **EVERY_TWO), **notebook.terms)
+    shutil.rmtree(*list_runs())
+    capsys.readouterr()
+    solvent.train(make(tmp_path / "second", Reporter(), **EVERY_TWO), **notebook.terms)
+    assert re.search(r"^4 steps on recorded batches .* in 2 parts", capsys.readouterr().out, re.MULTILINE)
+    (journal,) = list_runs().values()
+    assert [done.ranking[0].step for done in journal.rounds] == [4, 8, 12]
+    assert len(notebook.tasks) == 3

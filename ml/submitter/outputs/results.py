@@ -236,8 +236,24 @@ def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = Non
     end = find_end(client, task_id)
     if end is None:
         raise NoResult(f"task {task_id.hex()} is settled, but the chain does not record where its model is")
+    _require_settled_origins(client, task_id)
     state, _ = fetch_end(client, task_id, end, have)
     return state
+
+
+def _require_settled_origins(client: Client, task_id: bytes) -> None:
+    """Raise `NoResult` unless the proofs that a task started from have settled too, and so on back."""
+    lineage = [task_id]
+    for heir_id in lineage:  # the list grows as origins are found
+        for origin in client.read(proofs.ORIGINS, heir_id) or ():
+            base: Task | None = client.read(tasks.TASKS, origin.base)
+            subject = f"task {task_id.hex()} is settled, but rests on a proof of task {origin.base.hex()}"
+            if base is not None and base.status not in tasks.OVER:
+                raise NoResult(f"{subject}, which is {base.status}; there is a model once that proof has settled")
+            if base is None or base.status != SETTLED or base.final_root != origin.end:
+                raise NoResult(f"{subject} that was refuted, so its model is false: resume its run")
+            if origin.base not in lineage:
+                lineage.append(origin.base)
 
 
 class End(NamedTuple):
