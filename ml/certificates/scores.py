@@ -185,8 +185,8 @@ def spot_check(verified: Verified, score: Score, config: EvaluationConfig, row_c
 def _assume_unchecked(score: Score, checked: int) -> str:
     false_share = 1 - 0.05 ** (1 / checked)
     return (
-        f"The other rows of {name_score(score)} are right too. A spot check of this size notices "
-        f"{math.ceil(1000 * false_share) / 10:g} % of false rows with a chance of 95 %, and may miss fewer."
+        f"The other rows of {name_score(score)} are right too. If {math.ceil(1000 * false_share) / 10:g} % of all rows "
+        "were false, a spot check of this size would notice that with a chance of 95 %. It may miss fewer."
     )
 
 

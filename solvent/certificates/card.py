@@ -77,18 +77,18 @@ def render_card(
     stated = {"Base model": base_model, **details.hyperparameters} if base_model else details.hyperparameters
     missing = [describe_missing(details.missing)] if details.missing else []
     unfixed = [describe_unfixed(details.unfixed)] if details.unfixed else []
+    is_trained = not is_evaluation(certified.last.spec.scalar_names)
     sections: dict[str, Iterable[str]] = {
         "Not confirmed": [*map(escape_markdown, missing), *map(_show_finding, [*unfixed, *findings.unconfirmed])],
         "Warnings": map(_show_finding, findings.warnings),
-        "Training, as the chain records it": _describe_steps(certified),
+        "Training, as the chain records it": _describe_steps(certified) if is_trained else (),
         "Training, as the submitter states it": (escape_markdown(f"{title}: {stated[title]}") for title in stated),
-        "Training, as the solver reported it": _describe_loss(details.final_loss),
+        "Training, as the solver reported it": _describe_loss(details.final_loss) if is_trained else (),
         "Established": map(_show_finding, findings.established),
         "Assumed": map(_show_finding, findings.assumed),
     }
-    made = "evaluated" if is_evaluation(certified.last.spec.scalar_names) else "trained"
     introduction = INTRODUCTION.format(
-        made=made,
+        made="trained" if is_trained else "evaluated",
         short=show_hash(certified.last.id[:4]),
         genesis=show_hash(certified.chain.genesis),
         weights=weights_file,
@@ -180,8 +180,6 @@ def _describe_steps(certified: Certified) -> Iterator[str]:
     if certified.last.origins:  # the spec of a merge says nothing about the training of its shards
         return
     spec = certified.last.spec
-    if is_evaluation(spec.scalar_names):
-        return
     yield f"Last step of the program: {spec.first_step + spec.steps:,} of {spec.scalar_rows:,}"
     yield f"Stored samples in a step: {spec.data.batch_size:,} of {spec.data.sample_count:,}"
     yield f"Mode: {escape_markdown(spec.mode)}"

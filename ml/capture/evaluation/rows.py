@@ -46,7 +46,7 @@ class Rows:
 
     def take_unpadded(self, row: int) -> dict[str, Array]:
         """Return one row as a batch of its own."""
-        batch = {name: array[row : row + 1] for name, array in self.data.fields.items()}
+        batch = {name: array[row : row + 1].copy() for name, array in self.data.fields.items()}
         return batch | {name: batch[name][:, : lengths[row]] for name, lengths in self.lengths.items()}
 
 

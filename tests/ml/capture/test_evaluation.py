@@ -135,6 +135,13 @@ def test_text_labels_that_lack_a_class_need_the_training_set(tmp_path: Path) -> 
     assert describe_evaluation(model, pair).rows.data.fields["labels"].tolist() == [2, 1]
 
 
+def test_a_row_of_a_mapped_file_is_writable_for_pytorch() -> None:
+    config = describe_evaluation(make_classifier(), make_rows())
+    for array in config.rows.data.fields.values():
+        array.flags.writeable = False
+    assert all(array.flags.writeable for array in config.rows.take_unpadded(3).values())
+
+
 def test_a_validation_set_is_not_scored_in_place_of_the_test_set() -> None:
     with pytest.raises(DataMalformed, match="three sets"):
         describe_evaluation(make_classifier(), [TensorDataset(*make_rows()) for _ in range(3)])

@@ -241,7 +241,9 @@ def test_a_score_does_not_verify_beside_another_models_weights(scored: Scored, f
     document = scored.verify(tmp_path / "other", "--task", scored.file)
     assert document["ok"]
     assert "says nothing about how the weights were trained" in " ".join(document["established"])
-    assert "was evaluated on a Solvent network" in (tmp_path / "other" / "README.md").read_text()
+    card = (tmp_path / "other" / "README.md").read_text()
+    assert "was evaluated on a Solvent network" in card
+    assert "## Training" not in card
 
     shutil.copytree(folder / "evaluations", tmp_path / "other" / "evaluations", dirs_exist_ok=True)
     document = scored.verify(tmp_path / "other")
