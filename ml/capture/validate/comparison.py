@@ -264,13 +264,8 @@ def find_difference(sides: ComparedRuns, validate: Callable[[], None]) -> str | 
 
 
 def _is_near(start: State, wanted: State, actual: State) -> bool:
-    """Return whether every tensor is within `NEAR` of its change in PyTorch, or else within `FLOOR`.
-
-    A gradient that is zero except for rounding, as that of attention's key bias, is never near by its own size.
-    """
-    far = [name for name in wanted if name in actual and not _has_changed_alike(name, start, wanted, actual)]
-    sizes = _sizes(wanted) if far else {}
-    return all(_distance(wanted[name], actual[name]) <= FLOOR * sizes[name] < math.inf for name in far)
+    """Return whether every tensor is near. Mixing this with `FLOOR` by tensor would pass what neither test does."""
+    return all(_has_changed_alike(name, start, wanted, actual) for name in wanted if name in actual)
 
 
 def _has_changed_alike(name: str, start: State, wanted: State, actual: State) -> bool:

@@ -163,13 +163,10 @@ def test_only_a_gradient_near_zero_excuses_a_step_in_the_other_direction() -> No
     assert [is_near(0, 1, 1e-4), is_near(0, 2, -1e-4), is_near(1, 1, -1), is_near(1, 1, 1)] == [False] * 4
 
 
-def test_a_gradient_that_is_only_rounding_needs_no_perturbed_run() -> None:
+def test_a_gradient_that_is_only_rounding_excuses_no_other_tensor_from_a_perturbed_run() -> None:
     wanted = {"mean.weight": torch.ones(4), "mean.key_bias": torch.full((4,), 1e-9)}
-
-    def is_near(key_bias: float) -> bool:
-        return comparison._is_near({}, wanted, wanted | {"mean.key_bias": torch.full((4,), key_bias)})
-
-    assert [is_near(-1e-9), is_near(2 * comparison.FLOOR), is_near(float("nan"))] == [True, False, False]
+    actual = {"mean.weight": torch.full((4,), 1 + 50 * comparison.FLOOR), "mean.key_bias": torch.full((4,), -1e-9)}
+    assert not comparison._is_near({}, wanted, actual)
 
 
 @pytest.mark.parametrize("wrong", [1.5, float("nan"), float("inf")])
