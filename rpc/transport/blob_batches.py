@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncGenerator, Sequence
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import trio
 from starlette.requests import ClientDisconnect, Request
@@ -23,7 +23,7 @@ from solvent.rpc.transport.blobs import BlobResponse, complete_upload, error_res
 from solvent.rpc.transport.forwarding import rate_key
 from solvent.rpc.transport.rate_limit import FailedCopies
 from solvent.runtime.blob_access import upload_message
-from solvent.runtime.codec import U63, Hash, decode, encode
+from solvent.runtime.codec import U63, Bounds, Hash, decode, encode
 from solvent.runtime.crypto import from_ss58, to_ss58, verify
 from solvent.runtime.errors import SolventError
 
@@ -49,8 +49,13 @@ class Offered(NamedTuple):
     offset: U63
 
 
+# The decoder checks a list's length before its items. Decoding a full body of tiny ones would stall the node.
+Offers = Annotated[tuple[Offered, ...], Bounds(max_length=MAX_BLOBS)]
+Wanted = Annotated[tuple[tuple[Hash, U63], ...], Bounds(max_length=MAX_BLOBS)]
+
+
 class BadBatch(SolventError):
-    """A request's body is too long or too late, or has too many blobs."""
+    """A request's body is too long or too late."""
 
 
 async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Request) -> Response:
@@ -63,7 +68,7 @@ async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Reques
     if not node.may_upload(account):
         return error_response(403, f"{owner} cannot store blobs on this node because it has no tokens on this chain")
     try:
-        offers: Sequence[Offered] = await _read_batch(request, tuple[Offered, ...])
+        offers: Sequence[Offered] = await _read_batch(request, Offers)
     except SolventError as error:
         return error_response(400, str(error))
     for offer in offers:
@@ -120,7 +125,7 @@ async def _store(node: NodeView, offer: Offered, owner: str, pieces: AsyncGenera
 async def get_batch(node: NodeView, request: Request) -> Response:
     """Answer ``POST /blobs/get``."""
     try:
-        wanted: Sequence[tuple[bytes, int]] = await _read_batch(request, tuple[tuple[Hash, U63], ...])
+        wanted: Sequence[tuple[bytes, int]] = await _read_batch(request, Wanted)
     except SolventError as error:
         return error_response(400, str(error))
     return BlobResponse(_yield_stored(node, wanted), media_type=BINARY)
@@ -150,7 +155,4 @@ async def _read_batch(request: Request, kind: Any) -> Any:
                         raise BadBatch(f"a batch may have at most {MAX_BODY_BYTES} bytes")
     except (trio.TooSlowError, ClientDisconnect):
         raise BadBatch(f"the batch did not arrive within {BODY_SECONDS:.0f} seconds") from None
-    batch = decode(bytes(body), kind, MAX_BODY_BYTES)
-    if len(batch) > MAX_BLOBS:
-        raise BadBatch(f"a batch may have at most {MAX_BLOBS} blobs, got {len(batch)}")
-    return batch
+    return decode(bytes(body), kind, MAX_BODY_BYTES)

@@ -145,6 +145,16 @@ def test_a_batch_that_is_unsigned_unfunded_or_too_long_is_refused(both: tuple[No
     assert node.blobs.used() == 4
 
 
+@pytest.mark.parametrize("path", [server.PUT_BATCH, server.GET_BATCH])
+def test_too_many_blobs_are_refused_before_they_are_decoded(both: tuple[Node, Client], path: str) -> None:
+    _, client = both
+    body = encode(("not a blob",) * (MAX_BLOBS + 1))
+    headers = {"Authorization": f"Solvent {ADDRESS}"}
+    answer = httpx.post(client.url + path, content=body, headers=headers, trust_env=False)
+    assert answer.status_code == 400
+    assert f"length <= {MAX_BLOBS}" in answer.json()["error"]
+
+
 def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch) -> None:
     node, client = both
     put_tensors(client, ALICE, TENSORS, ROOTS, {})
