@@ -37,6 +37,8 @@ class Entry:
     size: int
     owner: str
     used: int
+    copied: int = 0
+    """The bytes that `BlobStore.claim_copy` has granted since the node started."""
 
 
 class BlobStore:
@@ -199,6 +201,17 @@ class BlobStore:
             self._check_account(owner, entry.size)
             self.path(root).with_suffix(".owner").write_text(owner)
             entry.owner = owner
+
+    def claim_copy(self, root: bytes, size: int) -> bool:
+        """Return whether ``size`` more bytes may be copied out of a blob, and count them if so.
+
+        All copies together get the blob's own size. They cost no bandwidth, so more could flush the store for free.
+        """
+        entry = self._entries.get(root)
+        if entry is None or entry.copied + size > entry.size:
+            return False
+        entry.copied += size
+        return True
 
     def _on_upload_end(self, upload: Upload, unit_roots: list[bytes] | None) -> None:
         self._uploads.pop(upload.root, None)

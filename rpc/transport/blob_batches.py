@@ -20,8 +20,6 @@ from starlette.responses import Response
 
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.transport.blobs import BlobResponse, complete_upload, error_response
-from solvent.rpc.transport.forwarding import rate_key
-from solvent.rpc.transport.rate_limit import FailedCopies
 from solvent.runtime.blob_access import upload_message
 from solvent.runtime.codec import U63, Bounds, Hash, decode, encode
 from solvent.runtime.crypto import from_ss58, to_ss58, verify
@@ -58,7 +56,7 @@ class BadBatch(SolventError):
     """A request's body is too long or too late."""
 
 
-async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Request) -> Response:
+async def put_batch(node: NodeView, request: Request) -> Response:
     """Answer ``POST /blobs/put``."""
     try:
         account = from_ss58(request.headers.get("authorization", "").removeprefix("Solvent "))
@@ -75,11 +73,10 @@ async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Reques
         if not verify(account, offer.signature, upload_message(node.ledger.genesis_hash, offer.root, offer.size)):
             return error_response(401, f"blob {offer.root.hex()} is not signed by {owner}")
 
-    caller = rate_key(request.scope["client"][0])
     stored = []
     for offer in offers:
         try:
-            stored.append(await _take(node, offer, owner, failed_copies, caller))
+            stored.append(await _take(node, offer, owner))
         except (SolventError, OSError):
             break  # a PUT of this blob reports the reason
         await trio.lowlevel.checkpoint()
@@ -87,7 +84,7 @@ async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Reques
     return Response(encode(tuple(stored)), media_type=BINARY)
 
 
-async def _take(node: NodeView, offer: Offered, owner: str, failed_copies: FailedCopies, caller: str) -> bool:
+async def _take(node: NodeView, offer: Offered, owner: str) -> bool:
     """Store a blob if its bytes are at hand, and return whether it is stored."""
     if node.blobs.size(offer.root) is not None:
         node.blobs.adopt(offer.root, owner)
@@ -95,14 +92,14 @@ async def _take(node: NodeView, offer: Offered, owner: str, failed_copies: Faile
     if len(offer.content) == offer.size:
         await _store(node, offer, owner, _yield_whole(offer.content))
         return True
-    if offer.source is None or not failed_copies.allows(caller):
+    if offer.source is None:
         return False
     end = offer.offset + offer.size
-    if end > (node.blobs.size(offer.source) or 0):
+    if end > (node.blobs.size(offer.source) or 0) or not node.blobs.claim_copy(offer.source, offer.size):
         return False
     source = await node.find_blob(offer.source)
-    with failed_copies.charging(caller):
-        await _store(node, offer, owner, source.read(offer.offset, end))
+    await _store(node, offer, owner, source.read(offer.offset, end))
+    node.blobs.claim_copy(offer.root, offer.size)  # a copy is not copied again
     return True
 
 

@@ -87,32 +87,6 @@ class Validations:
                 _remember(self._addresses, address, _charge(VALIDATING, own, began, self._clock() - began))
 
 
-class FailedCopies:
-    """Each recent address's remaining time for copies within the blob store that fail. Mutable.
-
-    A copy costs its caller no bandwidth, and one that fails uses up no quota either.
-    """
-
-    def __init__(self, clock: Callable[[], float]) -> None:
-        self._clock = clock
-        self._addresses: dict[str, float] = {}
-
-    def allows(self, address: str) -> bool:
-        """Return whether an address has time left."""
-        return self._addresses.get(address, float("-inf")) <= self._clock()
-
-    @contextmanager
-    def charging(self, address: str) -> Iterator[None]:
-        """Charge the time of the enclosed copy if it raises."""
-        began = self._clock()
-        try:
-            yield
-        except BaseException:
-            own = self._addresses.get(address, float("-inf"))
-            _remember(self._addresses, address, _charge(ONE, own, began, self._clock() - began))
-            raise
-
-
 def _remember(addresses: dict[str, float], address: str, empty: float) -> None:
     """Store an address's budget, and forget the one that has been idle longest if there are too many."""
     addresses.pop(address, None)

@@ -39,7 +39,7 @@ from solvent.rpc.transport.metrics import build_metrics_app
 from solvent.rpc.transport.origins import Origins, cors_headers
 from solvent.rpc.transport.page import serve_page
 from solvent.rpc.transport.protocol import Caller, answer, too_big
-from solvent.rpc.transport.rate_limit import DryRunLimiter, FailedCopies, Validations
+from solvent.rpc.transport.rate_limit import DryRunLimiter, Validations
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.rpc.transport.websocket import Session
 from solvent.runtime.errors import SolventError
@@ -83,7 +83,6 @@ class Server:
         self.gate = ConnectionLimiter(settings.limits, settings.trusted_proxies)
         self._rations = DryRunLimiter(trio.current_time)
         self._validations = Validations(trio.current_time)
-        self._failed_copies = FailedCopies(trio.current_time)
         self._origins = Origins(settings.origins)
 
     def build_app(self) -> ASGIApp:
@@ -172,7 +171,7 @@ class Server:
         return await handle_blob(self.node, request)
 
     async def _put_batch(self, request: Request) -> Response:
-        return await put_batch(self.node, self._failed_copies, request)
+        return await put_batch(self.node, request)
 
     async def _get_batch(self, request: Request) -> Response:
         return await get_batch(self.node, request)

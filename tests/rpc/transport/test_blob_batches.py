@@ -11,7 +11,7 @@ import httpx
 import numpy as np
 import pytest
 
-from solvent.client import BadAnswer, BlobFailed, Client
+from solvent.client import BadAnswer, BlobFailed, Client, upload_batches
 from solvent.connection import blob_batches
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
@@ -19,7 +19,6 @@ from solvent.ml.training.transfers import get_small_blobs, put_tensors, read_blo
 from solvent.node.service import Node
 from solvent.rpc.transport import server
 from solvent.rpc.transport.blob_batches import MAX_BLOBS, MAX_BODY_BYTES, Offered
-from solvent.rpc.transport.rate_limit import FailedCopies
 from solvent.runtime.blob_access import upload_message
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
@@ -177,21 +176,17 @@ def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkey
         read_blob(client, ROOTS["t000"], 4000, refuse)
 
 
-def test_only_copies_that_fail_use_up_their_callers_time() -> None:
-    clock = SimpleNamespace(now=0.0)
-    copies = FailedCopies(lambda: clock.now)
+def test_a_node_copies_no_more_than_it_was_sent(both: tuple[Node, Client]) -> None:
+    _, client = both
 
-    def copy(fails: bool) -> None:
-        with copies.charging("caller"):
-            clock.now += 2
-            if fails:
-                raise OSError
+    def copy(source: bytes, content: bytes) -> bool:
+        blob = blob_batches.Outgoing(tensor_root(content), len(content), lambda: b"not sent", source)
+        return bool(upload_batches(client, [blob], ALICE))
 
-    copy(fails=False)
-    assert copies.allows("caller")
-    with pytest.raises(OSError):  # noqa: PT011
-        copy(fails=True)
-    assert not copies.allows("caller")
-    assert copies.allows("another")
-    clock.now += 80
-    assert copies.allows("caller")
+    zeros = client.put_blob(bytes(1000), ALICE)
+    assert copy(zeros, bytes(600))
+    assert not copy(zeros, bytes(500))
+    assert not copy(tensor_root(bytes(600)), bytes(500))
+    assert not copy(zeros, b"x" * 300)  # a copy that fails counts too
+    assert not copy(zeros, bytes(200))
+    assert copy(zeros, bytes(100))
