@@ -689,7 +689,7 @@ def upload_batches(client: Client, blobs: Sequence[Outgoing], seed: bytes) -> se
         with suppress(OSError):  # as in `Client.put_blob`
             for blob in blobs:
                 if blob.root in stored:
-                    client._uploads.add(blob.root, blob.read(), seed)
+                    client._uploads.add(blob.root, blob.file or blob.read(), seed)
     return stored if node is failover.current else set()
 
 

@@ -71,7 +71,7 @@ def _read_tensor(array: np.ndarray) -> bytes:
 
 def put_files(blobs: Blobs, seed: bytes, paths: Mapping[bytes, Path]) -> None:
     """Make sure that the node stores these files, by their blob roots."""
-    outgoing = [Outgoing(root, path.stat().st_size, path.read_bytes) for root, path in paths.items()]
+    outgoing = [Outgoing(root, path.stat().st_size, path.read_bytes, file=path) for root, path in paths.items()]
     stored = upload_batches(blobs, outgoing, seed) if isinstance(blobs, Client) else set()
     for root, path in paths.items():
         if root not in stored:

@@ -7,6 +7,7 @@ remaining blobs one by one, which waits, fails over and reports errors.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 import httpx
@@ -38,6 +39,8 @@ class Outgoing(NamedTuple):
     read: Callable[[], bytes]
     source: bytes | None = None
     offset: int = 0
+    file: Path | None = None
+    """The file that has them, if any. It is kept for a failover in place of a copy."""
 
 
 def put_batches(node: Endpoint, genesis_hash: bytes, blobs: Sequence[Outgoing], seed: bytes) -> set[bytes]:

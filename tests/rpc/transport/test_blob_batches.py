@@ -13,9 +13,10 @@ import pytest
 
 from solvent.client import BadAnswer, BlobFailed, Client, upload_batches
 from solvent.connection import blob_batches
+from solvent.connection.blob_reupload import Uploads
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.training.transfers import get_small_blobs, put_tensors, read_blob
+from solvent.ml.training.transfers import get_small_blobs, put_files, put_tensors, read_blob
 from solvent.node.service import Node
 from solvent.rpc.transport import server
 from solvent.rpc.transport.blob_batches import MAX_BLOBS, MAX_BODY_BYTES, Offered
@@ -108,6 +109,20 @@ def test_a_node_without_batches_gets_single_uploads(tmp_path: Path, monkeypatch:
         put_tensors(client, ALICE, TENSORS, ROOTS, {})
         assert {root: client.get_blob(root) for root in CONTENTS} == CONTENTS
         assert not list(get_small_blobs(client, WANTED))
+
+
+def test_a_client_of_several_nodes_does_not_copy_the_files_that_its_node_has(
+    both: tuple[Node, Client], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, client = both
+    path = tmp_path / "weights"
+    path.write_bytes(bytes(1000))
+    root = client.put_blob(path, ALICE)
+    kept = []
+    monkeypatch.setattr(Uploads, "add", lambda _, root, data, seed: kept.append(data))
+    with Client([client.url, client.url.replace("127.0.0.1", "localhost")]) as with_failover:
+        put_files(with_failover, ALICE, {root: path})
+    assert kept == [path]
 
 
 def test_a_batch_stores_nothing_under_a_wrong_root_or_beyond_the_quota(both: tuple[Node, Client]) -> None:
