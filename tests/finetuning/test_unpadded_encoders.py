@@ -22,7 +22,7 @@ import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.inputs import task_files
+from solvent.ml.submitter.inputs import continued_format, task_files
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -165,6 +165,8 @@ def test_a_schedule_that_began_with_the_padded_program_goes_on_with_it(
     (first,) = notebook.tasks
     unpadded = task_files.capture(task_file, tmp_path / "unpadded")
     assert unpadded.record.train != padded.record.train
+    with mock.patch.object(continued_format, "compare_formats", return_value=["config.json"]):
+        assert not continued_format.list_outdated_files(notebook.me.client, unpadded, first)  # the same training
     notebook.me.submit(unpadded, Request(price_limit=10, start=Start(continues=first))).result()
     began, resumed = notebook.tasks.values()
     assert (resumed.program, resumed.first_step) == (began.program, 1)

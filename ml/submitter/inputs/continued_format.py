@@ -50,7 +50,8 @@ def list_outdated_files(client: Client, bundle: Bundle, base_id: bytes) -> list[
     if own == PLAIN:
         return []
     base = take_snapshot(client, base_id).task.spec
-    if check_bytes(bundle.record.train).root == base.program and bundle.record.data_root == base.data.root:
+    record = bundle.with_program(base.program).record
+    if check_bytes(record.train).root == base.program and record.data_root == base.data.root:
         return []  # the files describe this training as well as they did the base's
 
     kept = fetch_format(client, base_id, [tensor.state for tensor in bundle.record.model_tensors])
