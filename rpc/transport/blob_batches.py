@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncGenerator, Sequence
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import trio
 from starlette.requests import ClientDisconnect, Request
@@ -20,10 +20,8 @@ from starlette.responses import Response
 
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.transport.blobs import BlobResponse, complete_upload, error_response
-from solvent.rpc.transport.forwarding import rate_key
-from solvent.rpc.transport.rate_limit import FailedCopies
 from solvent.runtime.blob_access import upload_message
-from solvent.runtime.codec import U63, Hash, decode, encode
+from solvent.runtime.codec import U63, Bounds, Hash, decode, encode
 from solvent.runtime.crypto import from_ss58, to_ss58, verify
 from solvent.runtime.errors import SolventError
 
@@ -49,11 +47,16 @@ class Offered(NamedTuple):
     offset: U63
 
 
+# The decoder checks a list's length before its items. Decoding a full body of tiny ones would stall the node.
+Offers = Annotated[tuple[Offered, ...], Bounds(max_length=MAX_BLOBS)]
+Wanted = Annotated[tuple[tuple[Hash, U63], ...], Bounds(max_length=MAX_BLOBS)]
+
+
 class BadBatch(SolventError):
-    """A request's body is too long or too late, or has too many blobs."""
+    """A request's body is too long or too late."""
 
 
-async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Request) -> Response:
+async def put_batch(node: NodeView, request: Request) -> Response:
     """Answer ``POST /blobs/put``."""
     try:
         account = from_ss58(request.headers.get("authorization", "").removeprefix("Solvent "))
@@ -63,18 +66,17 @@ async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Reques
     if not node.may_upload(account):
         return error_response(403, f"{owner} cannot store blobs on this node because it has no tokens on this chain")
     try:
-        offers: Sequence[Offered] = await _read_batch(request, tuple[Offered, ...])
+        offers: Sequence[Offered] = await _read_batch(request, Offers)
     except SolventError as error:
         return error_response(400, str(error))
     for offer in offers:
         if not verify(account, offer.signature, upload_message(node.ledger.genesis_hash, offer.root, offer.size)):
             return error_response(401, f"blob {offer.root.hex()} is not signed by {owner}")
 
-    caller = rate_key(request.scope["client"][0])
     stored = []
     for offer in offers:
         try:
-            stored.append(await _take(node, offer, owner, failed_copies, caller))
+            stored.append(await _take(node, offer, owner))
         except (SolventError, OSError):
             break  # a PUT of this blob reports the reason
         await trio.lowlevel.checkpoint()
@@ -82,7 +84,7 @@ async def put_batch(node: NodeView, failed_copies: FailedCopies, request: Reques
     return Response(encode(tuple(stored)), media_type=BINARY)
 
 
-async def _take(node: NodeView, offer: Offered, owner: str, failed_copies: FailedCopies, caller: str) -> bool:
+async def _take(node: NodeView, offer: Offered, owner: str) -> bool:
     """Store a blob if its bytes are at hand, and return whether it is stored."""
     if node.blobs.size(offer.root) is not None:
         node.blobs.adopt(offer.root, owner)
@@ -90,14 +92,14 @@ async def _take(node: NodeView, offer: Offered, owner: str, failed_copies: Faile
     if len(offer.content) == offer.size:
         await _store(node, offer, owner, _yield_whole(offer.content))
         return True
-    if offer.source is None or not failed_copies.allows(caller):
+    if offer.source is None:
         return False
     end = offer.offset + offer.size
-    if end > (node.blobs.size(offer.source) or 0):
+    if end > (node.blobs.size(offer.source) or 0) or not node.blobs.claim_copy(offer.source, offer.size):
         return False
     source = await node.find_blob(offer.source)
-    with failed_copies.charging(caller):
-        await _store(node, offer, owner, source.read(offer.offset, end))
+    await _store(node, offer, owner, source.read(offer.offset, end))
+    node.blobs.claim_copy(offer.root, offer.size)  # a copy is not copied again
     return True
 
 
@@ -120,7 +122,7 @@ async def _store(node: NodeView, offer: Offered, owner: str, pieces: AsyncGenera
 async def get_batch(node: NodeView, request: Request) -> Response:
     """Answer ``POST /blobs/get``."""
     try:
-        wanted: Sequence[tuple[bytes, int]] = await _read_batch(request, tuple[tuple[Hash, U63], ...])
+        wanted: Sequence[tuple[bytes, int]] = await _read_batch(request, Wanted)
     except SolventError as error:
         return error_response(400, str(error))
     return BlobResponse(_yield_stored(node, wanted), media_type=BINARY)
@@ -150,7 +152,4 @@ async def _read_batch(request: Request, kind: Any) -> Any:
                         raise BadBatch(f"a batch may have at most {MAX_BODY_BYTES} bytes")
     except (trio.TooSlowError, ClientDisconnect):
         raise BadBatch(f"the batch did not arrive within {BODY_SECONDS:.0f} seconds") from None
-    batch = decode(bytes(body), kind, MAX_BODY_BYTES)
-    if len(batch) > MAX_BLOBS:
-        raise BadBatch(f"a batch may have at most {MAX_BLOBS} blobs, got {len(batch)}")
-    return batch
+    return decode(bytes(body), kind, MAX_BODY_BYTES)

@@ -11,15 +11,15 @@ import httpx
 import numpy as np
 import pytest
 
-from solvent.client import BadAnswer, BlobFailed, Client
+from solvent.client import BadAnswer, BlobFailed, Client, upload_batches
 from solvent.connection import blob_batches
+from solvent.connection.blob_reupload import Uploads
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.training.transfers import get_small_blobs, put_tensors, read_blob
+from solvent.ml.training.transfers import get_small_blobs, put_files, put_tensors, read_blob
 from solvent.node.service import Node
 from solvent.rpc.transport import server
 from solvent.rpc.transport.blob_batches import MAX_BLOBS, MAX_BODY_BYTES, Offered
-from solvent.rpc.transport.rate_limit import FailedCopies
 from solvent.runtime.blob_access import upload_message
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
@@ -111,6 +111,20 @@ def test_a_node_without_batches_gets_single_uploads(tmp_path: Path, monkeypatch:
         assert not list(get_small_blobs(client, WANTED))
 
 
+def test_a_client_of_several_nodes_does_not_copy_the_files_that_its_node_has(
+    both: tuple[Node, Client], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, client = both
+    path = tmp_path / "weights"
+    path.write_bytes(bytes(1000))
+    root = client.put_blob(path, ALICE)
+    kept = []
+    monkeypatch.setattr(Uploads, "add", lambda _, root, data, seed: kept.append(data))
+    with Client([client.url, client.url.replace("127.0.0.1", "localhost")]) as with_failover:
+        put_files(with_failover, ALICE, {root: path})
+    assert kept == [path]
+
+
 def test_a_batch_stores_nothing_under_a_wrong_root_or_beyond_the_quota(both: tuple[Node, Client]) -> None:
     node, client = both
     with pytest.raises(BlobFailed, match="hash to"):
@@ -145,6 +159,16 @@ def test_a_batch_that_is_unsigned_unfunded_or_too_long_is_refused(both: tuple[No
     assert node.blobs.used() == 4
 
 
+@pytest.mark.parametrize("path", [server.PUT_BATCH, server.GET_BATCH])
+def test_too_many_blobs_are_refused_before_they_are_decoded(both: tuple[Node, Client], path: str) -> None:
+    _, client = both
+    body = encode(("not a blob",) * (MAX_BLOBS + 1))
+    headers = {"Authorization": f"Solvent {ADDRESS}"}
+    answer = httpx.post(client.url + path, content=body, headers=headers, trust_env=False)
+    assert answer.status_code == 400
+    assert f"length <= {MAX_BLOBS}" in answer.json()["error"]
+
+
 def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch) -> None:
     node, client = both
     put_tensors(client, ALICE, TENSORS, ROOTS, {})
@@ -167,21 +191,17 @@ def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkey
         read_blob(client, ROOTS["t000"], 4000, refuse)
 
 
-def test_only_copies_that_fail_use_up_their_callers_time() -> None:
-    clock = SimpleNamespace(now=0.0)
-    copies = FailedCopies(lambda: clock.now)
+def test_a_node_copies_no_more_than_it_was_sent(both: tuple[Node, Client]) -> None:
+    _, client = both
 
-    def copy(fails: bool) -> None:
-        with copies.charging("caller"):
-            clock.now += 2
-            if fails:
-                raise OSError
+    def copy(source: bytes, content: bytes) -> bool:
+        blob = blob_batches.Outgoing(tensor_root(content), len(content), lambda: b"not sent", source)
+        return bool(upload_batches(client, [blob], ALICE))
 
-    copy(fails=False)
-    assert copies.allows("caller")
-    with pytest.raises(OSError):  # noqa: PT011
-        copy(fails=True)
-    assert not copies.allows("caller")
-    assert copies.allows("another")
-    clock.now += 80
-    assert copies.allows("caller")
+    zeros = client.put_blob(bytes(1000), ALICE)
+    assert copy(zeros, bytes(600))
+    assert not copy(zeros, bytes(500))
+    assert not copy(tensor_root(bytes(600)), bytes(500))
+    assert not copy(zeros, b"x" * 300)  # a copy that fails counts too
+    assert not copy(zeros, bytes(200))
+    assert copy(zeros, bytes(100))
