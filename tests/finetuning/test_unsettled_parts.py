@@ -25,6 +25,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.pricing import market
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
@@ -90,6 +91,17 @@ def test_parts_do_not_wait_but_the_end_of_training_does_within_the_printed_maxim
         earlier = notebook.tasks
         solvent.train(make(tmp_path / name, **BEST), **notebook.terms | {"limit": None, "budget": budget})
         assert sum(bool(spec.base) for task, spec in notebook.tasks.items() if task not in earlier) == bases
+
+
+def test_parts_wait_for_each_other_if_no_worker_supports_a_cut_part(notebook: Notebook, tmp_path: Path) -> None:
+    find_supporting = market.find_supporting
+
+    def find_earliest(client: Any, role: str, version: int) -> Any:
+        return find_supporting(client, role, version) if version == 1 else []
+
+    with mock.patch.object(market, "find_supporting", find_earliest):
+        solvent.train(make(tmp_path / "ours", **BEST), **notebook.terms)
+    assert [bool(spec.base) for spec in notebook.tasks.values()] == [False, True, True]
 
 
 def test_a_refuted_proof_ends_the_call_leaves_no_checkpoint_and_the_same_call_trains_on(

@@ -21,6 +21,7 @@ from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
 from solvent.ml.submitter.plan import CheckpointStops, Plan, Stops
 from solvent.ml.submitter.pricing.costs import market_of
 from solvent.ml.submitter.pricing.detection_guarantee import find_weakest
+from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, MINIMUM_EXACT_INTERVAL, cheapest_interval
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
@@ -79,12 +80,21 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -
         maximum = quote_maximum(run, name)
     except (InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
         return False
+    # A cut part starts from an uploaded state, which workers of the first release do not support.
+    first, *later = run.quote.prices
+    if _has_workers(first.offer) and not all(_has_workers(price.offer) for price in later):
+        return False
     # All parts may hold their deposits at once, so a cap that suffices for settled parts may not suffice for these.
     limit = cap.max_fee if cap.budget is None else cap.budget
     if limit is not None and maximum > limit:
         print_line(f"With a budget below {show_amount(maximum, 'up')}, each part waits for the one before to settle.")
         return False
     return True
+
+
+def _has_workers(offer: Offer) -> bool:
+    needs = offer.needs
+    return not needs.obstacle and needs.solvers > 0 and needs.verifiers >= offer.spec.verifiers
 
 
 def _draws_random_numbers(train: bytes) -> bool:
