@@ -43,6 +43,8 @@ from solvent.runtime.errors import SolventError
 
 TIED_SHARE = 0.01
 """The share of checked rows, besides one, that a tie may excuse. With more, a program could pick the labels."""
+DECISIVE_ROWS = 300
+"""The fewest rows, short of all, whose spot check stands in for the program. They notice 1 % of false rows at 95 %."""
 HALF_DTYPES = {suffix: dtype for dtype, suffix in SUFFIXES.items()}
 Describe = Callable[[str], EvaluationConfig]
 """Returns the reader's evaluation for a scorer."""
@@ -121,7 +123,7 @@ def _check_scores(verified: Verified, scores: list[Score], file: EvaluationFile 
         if from_file is not None:
             # Any score serves, since the publisher may leave out that of the evaluation which fixed the format.
             has_format = score is matching[0] and is_evaluation(verified.certified.last.spec.scalar_names)
-            confirm_program(verified, score, from_file(score.scorer), from_folder is not None, has_format)
+            confirm_program(verified, score, from_file(score.scorer), check.spot_check or 0, has_format)
 
 
 def _describe_folder(verified: Verified, file: EvaluationFile | None, data: Path | None) -> Describe:
@@ -191,10 +193,11 @@ def _assume_unchecked(score: Score, checked: int) -> str:
 
 
 def confirm_program(
-    verified: Verified, score: Score, config: EvaluationConfig, is_spot_checked: bool = False, has_format: bool = False
+    verified: Verified, score: Score, config: EvaluationConfig, checked_rows: int = 0, has_format: bool = False
 ) -> None:
     """Compile a score's evaluation again, compare, and add to the findings.
 
+    :param checked_rows: the size of the spot check that has passed, if any.
     :param has_format: also compare the configuration and the tokenizer, which an evaluation fixed for the folder.
     :raises InvalidCertificate: The program differs, and no spot check has passed.
     """
@@ -210,22 +213,26 @@ def confirm_program(
             findings.assumed.remove(STATED_FORMAT)
     foreign = _list_foreign_tensors(verified, config.model)
 
+    # A false score may pass a few rows by luck, so those must not excuse what the task file alone would refuse.
+    needed_rows = min(DECISIVE_ROWS, score.rows)
+    is_excused = checked_rows >= needed_rows
+    doubts = findings.warnings if is_excused else findings.unconfirmed
     if not is_same:
         require(
-            is_spot_checked,
+            checked_rows > 0,
             f"{name_score(score)} ran another program than this model and data compile to. If only the versions of "
-            "Solvent, PyTorch or Transformers differ, a spot check confirms it",
+            f"Solvent, PyTorch or Transformers differ, a spot check of {count(needed_rows, 'row')} confirms it",
         )
-        findings.warnings.append(f"The task file compiles to another program than {name_score(score)} ran.")
+        advice = "" if is_excused else f" To confirm the score nevertheless, pass --spot-check {needed_rows}."
+        doubts.append(f"The task file compiles to another program than {name_score(score)} ran.{advice}")
     elif foreign:
-        doubt = (
+        doubts.append(
             f"In {name_score(score)}, tensors that the folder leaves out had other values than in the model that you "
             f"built: {show_some(foreign)}."
         )
-        (findings.warnings if is_spot_checked else findings.unconfirmed).append(doubt)
     else:
         findings.established.append(f"Your data has the root of {name_score(score)}, and compiles to its program.")
-        if not is_spot_checked:
+        if not checked_rows:
             findings.assumed.remove(assume_program(score))
 
 

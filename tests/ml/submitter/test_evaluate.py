@@ -191,6 +191,20 @@ def test_a_program_that_copies_the_labels_passes_only_without_the_data(scored: S
     assert (document["verdict"], "differs from PyTorch" in document["error"]) == ("failed", True)
 
 
+def test_only_a_large_spot_check_excuses_another_program(scored: Scored, folder: Path) -> None:
+    own_labels = scored.rows[0], torch.from_numpy(scored.evaluation.rows["predicted"])
+    file = folder.parent / "task.py"
+    file.write_text(f"{TASK_FILE}\nDATA = DATA[0], (DATA[1][0], torch.tensor({own_labels[1].tolist()}))")
+    lucky = folder.parent / "lucky"
+    with copying_labels():  # on these labels, every row that a spot check draws is right
+        scored.evaluate(own_labels, batch_size=6, certify=lucky)
+    document = scored.verify(lucky, "--task", file, "--spot-check", 36)
+    assert (document["verdict"], "pass --spot-check 37" in document["error"]) == ("unconfirmed", True)
+    assert scored.verify(lucky, "--task", file, "--spot-check", 37)["ok"]
+    with mock.patch("solvent.ml.certificates.scores.DECISIVE_ROWS", 20):
+        assert scored.verify(lucky, "--task", file, "--spot-check", 20)["ok"]
+
+
 def test_a_spot_check_of_any_size_refuses_one_row_that_cancels_the_loss(scored: Scored, folder: Path) -> None:
     honest = programs.score_batch
     lucky_logit = scored.model.eval()(scored.rows[0]).detach()[:, 0].max().item()
