@@ -6,15 +6,17 @@ run, and `Run` sees to it that its task is paid once.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, fields
 from hashlib import blake2b
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.machine.directories import data_path
 from solvent.ml.submitter.engine.cost_cap import describe_excess, quote_maximum
-from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, list_runs
+from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, list_runs, locked
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.inputs.private_tasks import describe_readers, resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import as_compiled
@@ -53,6 +55,18 @@ def digest_evaluation(bundle: Bundle, request: Request) -> str:
     record = bundle.record
     identity = (record.train, record.data_root, record.fields, bundle.start_root, repr(sorted(terms)))
     return blake2b(encode(identity), digest_size=32).hexdigest()
+
+
+@contextmanager
+def claiming(payment: Payment, digests: Iterable[str], name: str) -> Iterator[None]:
+    """Keep other calls from these evaluations, since two that find no journal would both pay. Raises `RunBusy`."""
+    owner = (payment.client.genesis_hash(), account_of(payment.seed))
+    with ExitStack() as locks:
+        for digest in sorted(set(digests)):
+            folder = data_path("locks") / blake2b(encode((*owner, digest)), digest_size=16).hexdigest()
+            folder.mkdir(parents=True, exist_ok=True)
+            locks.enter_context(locked(folder, name))
+        yield
 
 
 def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: str, name: str) -> Run:

@@ -6,6 +6,7 @@ import copy
 import os
 import tempfile
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -26,6 +27,7 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.ml.submitter.evaluate_call.runs import (
     Payment,
+    claiming,
     count_spent,
     digest_evaluation,
     open_evaluation,
@@ -76,33 +78,35 @@ def run_evaluations(
     if request.start.base is None:  # the weights of a model that Solvent trained come from its settled state
         request = replace(request, start=Start(fine_tunes=Origin.of(client, model).task))
 
-    with tempfile.TemporaryDirectory(prefix="solvent-") as scratch:
-        # 1. Compile, and compare with PyTorch. A refusal costs nothing.
-        if configs[0].rows.data.note:
-            print_line(f"In the data, {configs[0].rows.data.note}.")
-        print_line("Comparing a few rows with PyTorch ...")
-        intervals = [choose_interval(config, request.checkpoint_interval) for config in configs]
-        bundles = [
-            compile_evaluation(config, Path(scratch, str(number)), intervals[number])
-            for number, config in enumerate(configs)
-        ]
-        for note in dict.fromkeys(bundle.comparison_note for bundle in bundles):
-            print_line(note)
-        digests = [digest_evaluation(bundle, request) for bundle in bundles]
+    with ExitStack() as claims:
+        with tempfile.TemporaryDirectory(prefix="solvent-") as scratch:
+            # 1. Compile, and compare with PyTorch. A refusal costs nothing.
+            if configs[0].rows.data.note:
+                print_line(f"In the data, {configs[0].rows.data.note}.")
+            print_line("Comparing a few rows with PyTorch ...")
+            intervals = [choose_interval(config, request.checkpoint_interval) for config in configs]
+            bundles = [
+                compile_evaluation(config, Path(scratch, str(number)), intervals[number])
+                for number, config in enumerate(configs)
+            ]
+            for note in dict.fromkeys(bundle.comparison_note for bundle in bundles):
+                print_line(note)
+            digests = [digest_evaluation(bundle, request) for bundle in bundles]
+            if folder is not None:
+                bundles = folder.fit(client, bundles, request)
+
+            # 2. Find the runs of an earlier call, or create them. The trace's resets have fixed the checkpoints.
+            name = f"{type(model).__name__}-evaluation"
+            claims.enter_context(claiming(payment, digests, name))
+            runs = [
+                open_evaluation(payment, bundle, replace(request, checkpoint_interval=interval), digest, name)
+                for bundle, interval, digest in zip(bundles, intervals, digests, strict=True)
+            ]
+
+        # 3. Price all of them, before the first is paid. Then each has a journal, which another call finds.
         if folder is not None:
-            bundles = folder.fit(client, bundles, request)
-
-        # 2. Find the runs of an earlier call, or create them. The trace's resets have fixed the checkpoints.
-        name = f"{type(model).__name__}-evaluation"
-        runs = [
-            open_evaluation(payment, bundle, replace(request, checkpoint_interval=interval), digest, name)
-            for bundle, interval, digest in zip(bundles, intervals, digests, strict=True)
-        ]
-
-    # 3. Price all of them, before the first is paid.
-    if folder is not None:
-        folder.require_room(sum(not _is_in_folder(run, folder) for run in runs))
-    start_within_budget(payment, runs)
+            folder.require_room(sum(not _is_in_folder(run, folder) for run in runs))
+        start_within_budget(payment, runs)
 
     # 4. Run. Only this pays.
     for run in runs:

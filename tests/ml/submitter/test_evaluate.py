@@ -23,7 +23,7 @@ from solvent.certificates.scores import name_results, name_statement
 from solvent.certificates.verifying import hash_file
 from solvent.ml.capture.evaluation import compiler, programs
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult, RunBusy
 from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.runtime.pallets import tasks, workers
@@ -139,6 +139,22 @@ def test_an_interrupted_call_resumes_its_task(scored: Scored, folder: Path) -> N
     before = scored.notebook.tasks
     assert scored.evaluate(rows).task in before
     assert scored.notebook.tasks == before
+
+
+def test_a_second_call_is_refused_while_the_first_has_no_journal_yet(scored: Scored, folder: Path) -> None:
+    rows = tuple(tensor[:8] for tensor in scored.rows)
+    start = stages.start_within_budget
+
+    def start_after_second_call(*arguments: Any) -> None:
+        with mock.patch.object(stages, "start_within_budget", start), pytest.raises(RunBusy):
+            scored.evaluate(rows)
+        start(*arguments)
+
+    before = scored.notebook.tasks
+    with mock.patch.object(stages, "start_within_budget", start_after_second_call):
+        first = scored.evaluate(rows)
+    assert scored.evaluate(rows).task == first.task
+    assert scored.notebook.tasks.keys() - before.keys() == {first.task}
 
 
 def test_three_batch_sizes_settle_in_the_same_state(scored: Scored, folder: Path) -> None:
