@@ -80,6 +80,8 @@ def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: 
         if journal.is_finished and client.read(tasks.TASKS, journal.latest) is None:
             continue  # a development chain began again
         if not journal.is_finished:
+            for _ in run.check_proofs():  # this journals the refund of a task that has ended since
+                pass
             run.retry()
         if any(entry.state is EntryState.SUBMITTED for entry in run.journal.get_round(0).values()):
             print_line(f"{run.name!r} was submitted before, so it is not paid again.")

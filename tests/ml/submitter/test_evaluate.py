@@ -18,18 +18,22 @@ import torch
 from torch import nn
 
 import solvent
+from solvent.amounts import show_amount
+from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.scores import name_results, name_statement
 from solvent.certificates.verifying import hash_file
 from solvent.ml.capture.evaluation import compiler, programs
 from solvent.ml.submitter import Request, Start
+from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult, RunBusy
 from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.runtime.pallets import tasks, workers
 from tests.solvent.certificates.chains import SOLVER
 from tests.solvent.certificates.test_command import verify
-from tests.support.chain import account
+from tests.support.chain import account, seed
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
 from tests.support.notebook import Notebook
 
@@ -358,6 +362,25 @@ def test_writing_the_model_again_keeps_its_scores_and_another_model_removes_them
     with pytest.warns(UserWarning, match="were replaced"):
         notebook.me.task(scored.evaluation.task).result().certify(folder, notebook.client)
     assert not (folder / "evaluations").exists()
+
+
+def test_the_refund_of_a_cancelled_task_does_not_count_as_paid(tmp_path: Path, monkeypatch: Any) -> None:
+    model = nn.Linear(6, 3)
+    rows = torch.randn(20, 6), torch.randint(3, (20,))
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        notebook.site.market.leave(SOLVER)
+        with (
+            mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
+            solvent.evaluate(model, rows, **terms_of(notebook))
+        (task_id,) = notebook.tasks
+        assert notebook.client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+        with pytest.raises(BudgetExceeded) as refusal:
+            solvent.evaluate(model, rows, **terms_of(notebook) | {"budget": 1e-6})
+        (journal,) = list_runs().values()
+        paid = journal.fees + paid_for(notebook.client.read(tasks.TASKS, task_id))
+    assert f"of which {show_amount(paid)} was paid before" in str(refusal.value)
 
 
 def test_a_corrupt_solver_is_slashed_and_another_gives_the_true_score(tmp_path: Path, monkeypatch: Any) -> None:
