@@ -30,7 +30,7 @@ from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, proofs, tasks
+from solvent.runtime.pallets import balances, proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.finetuning.test_one_task import assert_same_bits, train_locally
 from tests.finetuning.test_parts import EVERY_TWO, QUIET, Lit, Net, Reporter, assert_alike, make
@@ -40,6 +40,12 @@ from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 BEST = EVERY_TWO | {"load_best_model_at_end": True}
+
+
+@pytest.fixture(autouse=True)
+def declared_workers(notebook: Notebook) -> None:
+    """Let both workers declare their runtime version, without which parts wait for each other."""
+    notebook.wait_for(lambda: len(list(notebook.client.items(workers.KNOWLEDGE))) == 2)
 
 
 def list_statuses(notebook: Notebook) -> list[str]:
