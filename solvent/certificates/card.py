@@ -177,12 +177,18 @@ def _render_section(title: str, lines: Iterable[str]) -> str:
 
 
 def _describe_steps(certified: Certified) -> Iterator[str]:
-    if certified.last.origins:  # the spec of a merge says nothing about the training of its shards
-        return
-    spec = certified.last.spec
-    yield f"Last step of the program: {spec.first_step + spec.steps:,} of {spec.scalar_rows:,}"
-    yield f"Stored samples in a step: {spec.data.batch_size:,} of {spec.data.sample_count:,}"
-    yield f"Mode: {escape_markdown(spec.mode)}"
+    parts = [certified.last]
+    while parts[0].origins:
+        before = certified.lineage[parts[0].origins[0].base]
+        if (before.spec.program, before.task.final_root) != (parts[0].spec.program, parts[0].spec.start):
+            return  # the spec of a merge says nothing about the training of its shards
+        parts.insert(0, before)
+    first, *later = (part.spec for part in parts)
+    last_step = first.first_step + first.steps + sum(spec.steps for spec in later)
+    division = f", in {len(parts):,} tasks" if later else ""
+    yield f"Last step of the program: {last_step:,} of {first.scalar_rows:,}{division}"
+    yield f"Stored samples in a step: {first.data.batch_size:,} of {first.data.sample_count:,}"
+    yield f"Mode: {escape_markdown(', '.join(sorted({part.spec.mode for part in parts})))}"
 
 
 def _describe_loss(loss: float | None) -> list[str]:
