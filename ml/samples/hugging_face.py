@@ -57,8 +57,10 @@ def read_splits(train: Any, test: Any | None, target: str | None) -> tables.Part
     is_flat = all(type(kind).__name__ in ("Value", "ClassLabel") for kind in train.features.values())
     if is_flat and train.format["type"] is None and len(train.column_names) >= FEWEST_COLUMNS:
         return tables.build_parts(parts[0], parts[1] if parts[1:] else None, target)
-    split_fields, note = _to_fields(parts, target)
-    first, *others = (replace(build_fields(fields), note=note) for fields in split_fields)
+    split_fields, layout = _to_fields(parts, target)
+    note = str(layout) if layout else ""
+    class_count = len(layout.classes) if layout else 0
+    first, *others = (replace(build_fields(fields), note=note, named_classes=class_count) for fields in split_fields)
     return first, others[0] if others else None
 
 
@@ -69,19 +71,19 @@ def read_fields(data: Any) -> dict[str, Array]:
 
 def _to_fields(
     parts: list[dict[str, Array]], target: str | None, with_classes: bool = True
-) -> tuple[list[dict[str, Array]], str]:
-    """Drop the text that a tokenizer leaves, and number the classes of a text target. Also return a note on those."""
+) -> tuple[list[dict[str, Array]], tables.Layout | None]:
+    """Drop the text that a tokenizer leaves, and number the classes of a text target. Also return their layout."""
     names = [name for name, column in parts[0].items() if not (tables.is_text(column) or tables.is_index(name, column))]
     if not names:
         raise DataMalformed(f"the columns {', '.join(parts[0])} hold text only: tokenize it with dataset.map first")
     decoded = images.decode_columns([{name: _widen(part[name]) for name in names if name in part} for part in parts])
     label = tables.named_target(parts[0], target)
     if not with_classes or label not in parts[0] or label in names or (target is None and len(names) > 1):
-        return decoded, ""
+        return decoded, None
     layout = replace(tables.find_layout(parts[0], label), texts=())
     for fields, part in zip(decoded, parts, strict=True):
         fields[layout.target] = tables.read_target(part, layout).astype(np.int64)
-    return decoded, str(layout)
+    return decoded, layout
 
 
 def choose_splits(splits: Mapping[str, Any], target: str | None) -> tuple[Any, Any]:

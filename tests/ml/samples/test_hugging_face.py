@@ -13,9 +13,11 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
+import torch
 from PIL import Image
 from torch.utils.data import DataLoader
 
+from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
 from solvent.ml.samples.sources import load_data
 from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 
@@ -40,6 +42,15 @@ def assert_same(found: Any, data: Any, names: str) -> None:
     for name, array in found.fields.items():
         is_color = name == "image" and array.ndim == 4
         assert np.array_equal(np.moveaxis(array, 1, -1) if is_color else array, expected[name])
+
+
+def test_an_evaluation_refuses_text_labels_that_lack_a_class(hub: Any) -> None:
+    model = torch.nn.Linear(2, 3)
+    train = hub.Dataset.from_dict({"features": [[0.5, 1.5], [1.5, 2.5], [9.5, 0.5]], "label": ["ant", "bee", "cat"]})
+    test = train.select([2, 1])
+    with pytest.raises(CannotEvaluate, match="has 3 classes, but the data names only 2"):
+        describe_evaluation(model, test)
+    assert describe_evaluation(model, (train, test)).rows.data.fields["labels"].tolist() == [2, 1]
 
 
 def test_features_have_the_values_and_types_of_the_numpy_format(hub: Any, tmp_path: Path) -> None:
