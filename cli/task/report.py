@@ -206,6 +206,8 @@ def _show_start(offer: Offer) -> None:
     # Weights that workers fetch from a hub are not uploaded; `needs.base_model` reports those.
     weights = None if offer.options.base_url else _find_initial_weights(offer)
     say_compiled(bundle.compared_steps, bundle.comparison_note, weights)
+    if bundle.unpadding_note:
+        say(bundle.unpadding_note)
     if offer.spec.base and uses_int8(check_bytes(bundle.record.train)):
         say("The error of int8 was checked with the file's own weights, not with those that this task starts from.")
     if offer.needs.base_model:

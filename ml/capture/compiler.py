@@ -144,8 +144,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             compared = comparing_once(cheapest, scalars, start, config.source_file, compare)
         record = narrow_record(record, formats_of(halves)) if unpadded and not compared.is_unpadded else cheapest
         if unpadded and compared.is_unpadded:
-            gas_share = check_program(unpadded).gas / step.gas
-            padding, batches = describe_batches(config.arrangement, config.train, gas_share)
+            padding, batches = describe_batches(config.arrangement, config.train, skips_padding=True)
         notes = [
             batches,
             *find_suspicious_settings(training, train, config.arrangement.recording if config.arrangement else None),

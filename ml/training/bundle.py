@@ -279,6 +279,15 @@ class Bundle:
         return str(self._comparison().get("note", ""))
 
     @property
+    def unpadding_note(self) -> str:
+        """Return a note on what this form of the program saves; empty if it computes the padding."""
+        padded = self.padded.record.train
+        if padded == self.record.train:
+            return ""
+        saving = 1 - check_bytes(self.record.train).gas / check_bytes(padded).gas
+        return f"Only attention computes the padding, which saves {saving:.0%} of the gas."
+
+    @property
     def padding(self) -> float:
         """Return the share of the samples' tokens, or of a recording's rows, that are padding."""
         return float(self._comparison().get("padding", 0))

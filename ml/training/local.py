@@ -106,7 +106,7 @@ def outline(bundle: Bundle) -> Outline:
         newest=newest.name,
         compared_steps=bundle.compared_steps,
         data_note=bundle.data_note,
-        comparison_note=bundle.comparison_note,
+        comparison_note=f"{bundle.comparison_note} {bundle.unpadding_note}".strip(),
         weights=weights,
     )
 

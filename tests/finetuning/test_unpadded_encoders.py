@@ -138,7 +138,9 @@ def task_file(monkeypatch: pytest.MonkeyPatch, elsewhere: None) -> Path:
     return Path("task.py").resolve()
 
 
-def test_a_script_that_paid_for_the_padded_program_pays_nothing_again(notebook: Notebook, task_file: Path) -> None:
+def test_a_script_that_paid_for_the_padded_program_pays_nothing_again(
+    notebook: Notebook, task_file: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     build = runpy.run_path(str(task_file))["build"]
     first = build()
     with compiling_as_released():
@@ -146,10 +148,12 @@ def test_a_script_that_paid_for_the_padded_program_pays_nothing_again(notebook: 
     again = build()
     solvent.train(again, **notebook.terms)
     assert len(notebook.tasks) == 1
+    assert "of the gas" not in capsys.readouterr().out
     torch.testing.assert_close(again.model.state_dict(), first.model.state_dict(), rtol=0, atol=0)
 
     solvent.train(build(), name="another", certify="unpadded", **notebook.terms)
     assert len({spec.program for spec in notebook.tasks.values()}) == 2
+    assert "Only attention computes the padding" in capsys.readouterr().out
     for folder in ("padded", "unpadded"):
         report = verify(notebook.site, Path(folder), "--task", task_file)
         assert report["verdict"] == "verified"

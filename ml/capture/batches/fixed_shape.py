@@ -43,7 +43,6 @@ OUTLIERS = (
     "Every row is as long as the longest sequence, which costs about {ratio:.1f} times as much as your batches: a "
     "max_length of {advised:,} would cut at most {share:.0%} of them."
 )
-UNPADDED = "Only attention computes the padding, which saves {:.0%} of the gas."
 PADDED = (
     "{names} padded to the longest of all batches, which {effect}: make the model ignore padding, as with an attention "
     "mask, or pad all batches to one length."
@@ -256,10 +255,10 @@ def _choose_fillings(
     return {kind: choose_filling(fields, full, probe, may_weigh) for kind, fields in short.items()}
 
 
-def describe_batches(arranged: Arrangement | None, data: Dataset, gas_share: float | None = None) -> tuple[float, str]:
+def describe_batches(arranged: Arrangement | None, data: Dataset, skips_padding: bool = False) -> tuple[float, str]:
     """Return the share of padding in a training's samples, and the note about them that goes with its price.
 
-    :param gas_share: if the program skips padding, its gas relative to the one that does not.
+    :param skips_padding: whether only attention computes the padding.
     """
     if arranged is None:
         used, stored = measure_tokens(data.fields, {})
@@ -277,9 +276,9 @@ def describe_batches(arranged: Arrangement | None, data: Dataset, gas_share: flo
     if steps > updates:
         note += f" Its {updates:,} updates take {steps:,} steps of the program."
     notes = list(arranged.notes)
-    if gas_share is not None:  # long outliers then cost little
+    if skips_padding:  # long outliers then cost little
         about_outliers = OUTLIERS.partition("{")[0]
-        notes = [UNPADDED.format(1 - gas_share), *(line for line in notes if not line.startswith(about_outliers))]
+        notes = [line for line in notes if not line.startswith(about_outliers)]
     return arranged.padding, " ".join([note, *notes])
 
 

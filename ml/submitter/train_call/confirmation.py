@@ -49,6 +49,7 @@ def confirm_price(run: Run, cap: Cap, public_name: str, allowlist: Allowlist | N
         describe_excess(maximum, limit, covers_fees, "`budget`"),
         offer.needs.base_model,
         offer.needs.int8_advice,
+        offer.bundle.unpadding_note,
         *describe_guarantees(run.quote.guarantees),
         describe_readers(allowlist, keeps_samples_local(offer.bundle)),
         describe_obstacle(offer),

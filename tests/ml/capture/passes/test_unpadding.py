@@ -116,7 +116,9 @@ def test_an_encoder_trains_as_in_pytorch_for_less_gas(tmp_path, options, is_left
     bundle = assert_same_training(config, tmp_path, wanted)
     share = check_bytes(bundle.record.train).gas / check_bytes(bundle.padded.record.train).gas
     assert share < 0.8
-    assert f"saves {1 - share:.0%} of the gas" in bundle.comparison_note
+    assert f"saves {1 - share:.0%} of the gas" in bundle.unpadding_note
+    earlier = bundle.with_program(check_bytes(bundle.padded.record.train).root)
+    assert "saves" not in earlier.comparison_note + earlier.unpadding_note
 
 
 @pytest.mark.extended
@@ -206,7 +208,7 @@ def test_padding_is_computed_unless_the_comparison_confirms_the_other_program(tm
     refuted = compile_task(config, tmp_path / "refuted")
     assert refuted.record == uncompared.record
     assert refuted.compared_steps == len(LENGTHS)
-    assert "saves" not in refuted.comparison_note
+    assert "saves" not in refuted.comparison_note + refuted.unpadding_note
 
 
 def compute_batch_loss(program, bundle, batch):
