@@ -9,7 +9,7 @@ import argparse
 import json
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -47,13 +47,16 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
     (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
     go to ``on_warning``, or are logged. If it ``is_released``, a loader is read as release 0.2.0 did. With
-    ``as_script``, random initial weights are kept where `solvent.train` keeps them. With ``for_verification``, a
-    trainer may stop early or pick its best checkpoint. Raises `TaskFileError` or the errors of the capture.
+    ``as_script``, random initial weights are kept where `solvent.train` keeps them, and casts round them. With
+    ``for_verification``, a trainer may stop early or pick its best checkpoint. Raises `TaskFileError` or the errors
+    of the capture.
     """
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
     on_warning = on_warning or partial(warn, str(path))
-    with disabling_wrappers(), choosing_options(options):
+    with choosing_options(options), ExitStack() as wrappers:
+        seen = wrappers.enter_context(disabling_wrappers())
+        seen.is_script = as_script
         if path.suffix in SUFFIXES:
             config = from_archive(path, on_warning, settings or Settings(), steps, batch_size)
         elif settings is not None:
@@ -64,6 +67,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
             config = from_task_file(path, on_warning, steps, batch_size, constants, is_released, for_verification)
         if as_script:
             forget_origins()
+            wrappers.close()  # a script's model is saved and loaded again in its own dtypes
         compile_task(config, folder, shards)
 
 
@@ -97,7 +101,7 @@ def main() -> None:
         "--report-progress", action="store_true", help="report progress to the parent process on stderr"
     )
     parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
-    parser.add_argument("--as-script", action="store_true", help="keep random initial weights, as solvent.train does")
+    parser.add_argument("--as-script", action="store_true", help="keep the initial weights that a script would have")
     parser.add_argument("--for-verification", action="store_true", help="accept a trainer that picks its result")
     arguments = parser.parse_args()
     sys.path.append(str(arguments.file.resolve().parent))  # for the user's modules beside it

@@ -66,12 +66,20 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
         return _take_drawn_scalars(verified, open_task(source, scratch).with_halves(halves), source, scratch)
     bundle = _compile_closest(source, scratch, last.spec, halves)
     first = list_parts(verified.certified)[0].spec
-    if _list_uploaded_draws(verified.certified, first, bundle):
+    # A script's weights can differ from a task file's: it uploads what it drew, and its casts to half precision round.
+    if _lacks_halves(bundle) or (not first.base and bundle.start_root != first.start):
         with suppress(CaptureFailed):
             as_script = _compile_closest(source, scratch / "script", last.spec, halves, as_script=True)
-            if as_script.start_root == first.start:
+            if not _lacks_halves(as_script) and (_lacks_halves(bundle) or as_script.start_root == first.start):
                 bundle = as_script
+    if not first.base:
+        require(not _lacks_halves(bundle), f"{OTHER_BASE}, which has frozen weights in another precision")
     return _take_drawn_scalars(verified, bundle, source, scratch)
+
+
+def _lacks_halves(bundle: Bundle) -> bool:
+    """Return whether a bundle was fitted to weights in half precision that its task file did not give in that form."""
+    return not find_halves(bundle.start_layout).items() <= Bundle.open(bundle.folder).halves.items()
 
 
 def _take_drawn_scalars(verified: Verified, bundle: Bundle, file: Path, scratch: Path) -> Bundle:

@@ -105,6 +105,18 @@ def build():
     callbacks = [EarlyStoppingCallback()]
     return Trainer(model, TrainingArguments(**OPTIONS), train_dataset=rows, eval_dataset=rows, callbacks=callbacks)
 """
+HALF_ADAPTER = """
+from tests.finetuning.test_parts import Reporter
+
+OPTIONS |= {{"max_steps": 4, "save_strategy": "steps", "save_steps": 2}}
+
+def build():
+    torch.manual_seed(0)
+    base = AutoModelForCausalLM.from_pretrained("llama", dtype=torch.bfloat16)
+    trainer = build_trainer(get_peft_model(base, LoraConfig(r=2, task_type="CAUSAL_LM")))
+    {}
+    return trainer
+"""
 CLASSIFIER = """
 from transformers import AutoModelForSequenceClassification
 
@@ -545,3 +557,21 @@ def test_a_continuation_with_other_files_is_not_verified_whoever_writes_its_fold
     assert not is_verified
     _, is_verified = train_from(Start(fine_tunes=later), tmp_path / "tuned")
     assert is_verified == (outdated != ALTERED_MODEL)
+
+
+@pytest.mark.parametrize("callbacks", ["", "trainer.add_callback(Reporter())"], ids=["one task", "parts"])
+def test_a_scripts_adapter_on_a_base_that_it_rounded_to_half_precision_is_confirmed(
+    gallery: CertifiedFolders, tmp_path: Path, callbacks: str
+) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(COMMON + HALF_ADAPTER.format(callbacks))
+    trainer = runpy.run_path(str(file))["build"]()
+    solvent.train(trainer, name=tmp_path.name, certify=tmp_path / "model", **gallery.notebook.terms)
+    assert len(verify_folder(tmp_path / "model", gallery.notebook.site.genesis).certified.lineage) == 1 + bool(
+        callbacks
+    )
+    document = verify(gallery.notebook.site, tmp_path / "model", "--task", file, "--replay", "all")
+    assert document["ok"], document
+    if not callbacks:
+        file.write_text(file.read_text().replace("torch.bfloat16", "torch.float16"))
+        assert "base model is not the one" in verify(gallery.notebook.site, tmp_path / "model", "--task", file)["error"]

@@ -44,6 +44,13 @@ class FoundWrappers:
     """Whether the user's code is still building and loading its model."""
     halves: list[torch.dtype] = field(default_factory=list)
     """The half-precision dtypes that it asked for meanwhile, the latest last."""
+    is_script: bool = False
+    """Whether to build the model as a script does before it calls `solvent.train`, where a cast does round."""
+
+    @property
+    def keeps_casts(self) -> bool:
+        """Whether a cast to half precision takes effect now."""
+        return self.is_script and self.is_building
 
     def ask(self, dtype: torch.dtype) -> None:
         """Record that the user's code asked for a half-precision dtype, and got float32."""
@@ -71,7 +78,7 @@ class _Wider(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        if _reads_bytes(func, args):
+        if self.seen.keeps_casts or _reads_bytes(func, args):
             return func(*args, **kwargs)
         if func in NARROWING:
             func, args = Tensor.to, (args[0], NARROWING[func])
@@ -121,6 +128,9 @@ def disabling_wrappers() -> Iterator[FoundWrappers]:
     set_default = torch.set_default_dtype
 
     def set_wider_default(kind: torch.dtype) -> None:  # as `from_pretrained` does for a checkpoint in half precision
+        if seen.keeps_casts:
+            set_default(kind)
+            return
         if kind in NARROW:
             seen.ask(kind)
             if LOADS_IN_THIS_THREAD not in os.environ:
