@@ -24,7 +24,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.train_call import trainer_adapter
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.support.notebook import Notebook
 
@@ -84,6 +84,7 @@ def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_p
     settings = EVERY_TWO | {"max_steps": 4}
     plain = make(tmp_path / "plain", **settings)
     wanted = plain.train()
+    notebook.wait_for(lambda: len(list(notebook.client.items(workers.KNOWLEDGE))) == 2)  # else no part is cut
     trainer = make(tmp_path / "ours", reporter := Reporter(), **settings)
     output = solvent.train(trainer, name="net", **notebook.terms)
     assert (output.global_step, output.training_loss) == (4, pytest.approx(wanted.training_loss, rel=1e-3))
