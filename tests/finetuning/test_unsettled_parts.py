@@ -30,7 +30,7 @@ from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, proofs, tasks
+from solvent.runtime.pallets import balances, proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.finetuning.test_one_task import assert_same_bits, train_locally
 from tests.finetuning.test_parts import EVERY_TWO, QUIET, Lit, Net, Reporter, assert_alike, make
@@ -40,6 +40,12 @@ from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 BEST = EVERY_TWO | {"load_best_model_at_end": True}
+
+
+@pytest.fixture(autouse=True)
+def declared_workers(notebook: Notebook) -> None:
+    """Let both workers declare their runtime version, without which parts wait for each other."""
+    notebook.wait_for(lambda: len(list(notebook.client.items(workers.KNOWLEDGE))) == 2)
 
 
 def list_statuses(notebook: Notebook) -> list[str]:
@@ -229,6 +235,7 @@ def test_the_submitter_certifies_a_cut_part_after_the_chain_has_pruned_its_progr
         trained.certify("model", client)
     certified = verify_folder("model", notebook.site.genesis).certified
     assert certified.list_lacking(certified.last) == []
+    assert "Last step of the program: 8 of 8, in 2 tasks" in Path("model/README.md").read_text()
 
 
 def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(notebook: Notebook, tmp_path: Path) -> None:
