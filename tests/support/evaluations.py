@@ -15,7 +15,7 @@ from torch import Tensor
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
 from solvent.ml.capture.evaluation import compiler, programs
 from solvent.ml.capture.evaluation.config import describe_evaluation
-from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluation
 from solvent.ml.training.local import local_job, run_locally
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.support.notebook import Notebook
@@ -29,7 +29,7 @@ def evaluate_locally(model: Any, data: Any, **settings: Any) -> Evaluation:
         _, state = run_locally(bundle, 0, 1, lambda *_: None)
         job, _ = local_job(bundle, check_bytes(bundle.record.train), 0)
     tables = {name: np.asarray(state[TABLE_PREFIX + name]).tobytes() for name in COLUMNS[config.scorer]}
-    return Evaluation.of(b"", config.scorer, tables, job.data, 0)
+    return read_evaluation(b"", config.scorer, tables, job.data, 0)
 
 
 def terms_of(notebook: Notebook) -> dict[str, Any]:

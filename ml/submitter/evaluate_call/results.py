@@ -33,16 +33,16 @@ class Evaluation:
     cost: int
     """What the task and its transactions cost, in nano-SOLV, whichever call paid that."""
 
-    @classmethod
-    def of(cls, task: bytes, scorer: str, tables: Mapping[str, bytes], data: DataSource, cost: int) -> Evaluation:
-        """Read the tables of a task that evaluated ``data``."""
-        columns = {name: np.frombuffer(table, "<f4").tolist() for name, table in tables.items()}
-        metrics = compute_metrics(scorer, columns, data.sample_count)
-        rows = order_rows(tables, data)
-        if scorer != REGRESSION:
-            rows = {name: column[:, 0] for name, column in rows.items()}
-            rows |= {name: column.astype(np.int64) for name, column in rows.items() if name not in FLOAT_COLUMNS}
-        return cls(task, scorer, metrics, rows, data.root, cost)
+
+def read_evaluation(task: bytes, scorer: str, tables: Mapping[str, bytes], data: DataSource, cost: int) -> Evaluation:
+    """Read the tables of a task that evaluated ``data``."""
+    columns = {name: np.frombuffer(table, "<f4").tolist() for name, table in tables.items()}
+    metrics = compute_metrics(scorer, columns, data.sample_count)
+    rows = order_rows(tables, data)
+    if scorer != REGRESSION:
+        rows = {name: column[:, 0] for name, column in rows.items()}
+        rows |= {name: column.astype(np.int64) for name, column in rows.items() if name not in FLOAT_COLUMNS}
+    return Evaluation(task, scorer, metrics, rows, data.root, cost)
 
 
 def order_rows(tables: Mapping[str, bytes], data: DataSource) -> dict[str, np.ndarray]:

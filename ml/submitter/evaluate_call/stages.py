@@ -24,7 +24,7 @@ from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.submitter.engine.retry import Waiting, patiently
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
-from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluation
 from solvent.ml.submitter.evaluate_call.runs import (
     Payment,
     claiming,
@@ -142,7 +142,7 @@ def _finish(run: Run, scorer: str, folder: ScoreFolder | None) -> Evaluation:
     evaluated = follow_evaluation(run)
     spec = patiently(run.client, partial(take_snapshot, run.client, evaluated.name)).task.spec
     tables = {name: evaluated.state[TABLE_PREFIX + name].astype("<f4").tobytes() for name in COLUMNS[scorer]}
-    evaluation = Evaluation.of(evaluated.name, scorer, tables, spec.data, count_spent(run))
+    evaluation = read_evaluation(evaluated.name, scorer, tables, spec.data, count_spent(run))
     print_line(f"On {spec.data.sample_count:,} rows: {show_metrics(evaluation.metrics)}. {describe_cost(run)}.")
     if folder is not None:
         folder.add(run.client, evaluated, spec.base, scorer, b"".join(tables.values()))

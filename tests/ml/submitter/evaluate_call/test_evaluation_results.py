@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from solvent.formats.evaluation_format import CLASSIFICATION, ORDER_SEED
-from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.submitter.evaluate_call.results import read_evaluation
 from solvent.ml.training.job import epoch_order
 from solvent.runtime.vm.job import DataSource
 
@@ -17,7 +17,7 @@ def test_each_row_gets_its_own_result_and_classes_are_integers() -> None:
     assert order.tolist() != sorted(order)
     tables = {name: np.array(column, "<f4")[order].tobytes() for name, column in columns.items()}
 
-    evaluation = Evaluation.of(bytes(32), CLASSIFICATION, tables, data, cost=0)
+    evaluation = read_evaluation(bytes(32), CLASSIFICATION, tables, data, cost=0)
     assert {name: column.tolist() for name, column in evaluation.rows.items()} == columns
     assert evaluation.rows["predicted"].dtype == np.int64
     assert (evaluation.metrics["accuracy"], evaluation.metrics["loss"]) == (0.8, 1.5)
