@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -200,6 +201,7 @@ def test_a_state_that_no_node_has_any_more_comes_from_a_url_past_servers_that_li
         files |= {"/noise": bytes(1000), "/other": encode_tensors({**state, "w1": state["w1"] + 1})}
         files |= {"/state": encode_tensors(state)}
         market.chain.blobs.clear()
+        shutil.rmtree(solver.session.folder / base.hex())  # or the solver would start from its own checkpoint
 
         tiny = last_part(market, base)
         for blob in (tiny.data_blob, tiny.scalars_blob):

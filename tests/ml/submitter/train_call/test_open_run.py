@@ -38,9 +38,9 @@ def test_a_task_that_arrives_while_the_repeated_call_is_priced_is_not_paid_again
         mempool.append(call)
         raise KeyboardInterrupt
 
-    def include_and_price(*arguments: Any) -> Any:
+    def include_and_price(*arguments: Any, **keywords: Any) -> Any:
         assert notebook.client.wait(notebook.client.submit(*mempool.pop())).ok
-        return pricing_step(*arguments)
+        return pricing_step(*arguments, **keywords)
 
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
         with monkeypatch.context() as patches:
