@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from solvent.amounts import show_amount
 from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.errors import InvalidRequest
@@ -75,7 +76,9 @@ def test_a_higher_value_buys_more_stake_then_more_audits_then_a_full_audit(me: S
     answer = me.client.call("tasks_estimate", *("0x" + one.hex() for one in encoded))
     assert answer["escrow"] == str(full.estimate.escrow)
     assert int(answer["assurance"]["detection"]) == full.guarantee.honest_detection
-    assert int(answer["assurance"]["deterred"]) == full.assurance.deterred
+    # The RPC's figure assumes honest verifiers, as it did in 0.4.0. Its text has the one that allows for collusion.
+    assert int(answer["assurance"]["deterred"]) > full.assurance.deterred
+    assert f"only {show_amount(full.assurance.deterred, 'down')} is deterred" in answer["assurance"]["text"]
 
 
 @pytest.mark.story
