@@ -28,3 +28,15 @@ def collecting_only_new_objects() -> Iterator[None]:
         yield
     finally:
         gc.unfreeze()
+
+
+@contextmanager
+def pausing_collection() -> Iterator[None]:
+    """Pause garbage collection in a block whose new objects nearly all stay alive."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()

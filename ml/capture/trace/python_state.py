@@ -10,7 +10,7 @@ import functools
 import random
 import sys
 from argparse import Namespace
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -21,11 +21,15 @@ import numpy as np
 from torch import Tensor, nn
 from torch.optim.lr_scheduler import LRScheduler
 
+from solvent.ml.capture.garbage import pausing_collection
+
 LONGEST = 1000
 """Lists and dictionaries with more entries are data, and are not looked into."""
 OF_TORCH = frozenset(name for name in vars(nn.Module()) if not name.endswith("hooks"))
 LEAVES = frozenset({type(None), bool, int, float, str})
 """The types of most variables. They lead to no other state."""
+_PLAIN_DICTS = (dict, OrderedDict)
+"""Every module has a dozen of these for its hooks, so they are most of a model's state, and get a fast path."""
 Chance = random.Random | np.random.RandomState | np.random.Generator
 
 
@@ -51,6 +55,8 @@ class Place:
 
     def read(self) -> dict[Any, Any]:
         """Return the variables as they are now."""
+        if type(self.holder) in _PLAIN_DICTS and not self.holder:
+            return {}
         if isinstance(self.holder, CellType):
             with suppress(ValueError):  # nothing is assigned yet
                 return {"": self.holder.cell_contents}
@@ -73,6 +79,8 @@ class Place:
     def restore(self, before: dict[Any, Any]) -> None:
         """Restore the variables that `read` returned."""
         now = self.read()
+        if not now and not before:
+            return
         if self.is_list and len(now) != len(before):
             self.holder.clear()
             self.holder.extend(before.values())
@@ -87,6 +95,7 @@ class Place:
 class PythonState:
     """All Python state that is reachable from some objects. Mutable during the search."""
 
+    @pausing_collection()
     def __init__(self, roots: Iterable[Any]) -> None:
         self.places: list[Place] = []
         self.schedulers: list[Place] = []
@@ -97,6 +106,9 @@ class PythonState:
             if id(value) in seen:
                 continue
             seen[id(value)] = value
+            if type(value) in _PLAIN_DICTS and not value:
+                self.places.append(_place_of_container(name, value))
+                continue
             if isinstance(value, Chance) and not isinstance(value, random.SystemRandom):
                 self.chances.append(value)
             waiting.extend((name, part) for part in _parts_of(value))
@@ -106,6 +118,7 @@ class PythonState:
                 variables = place.read().items()
                 waiting.extend((place.name(key), value) for key, value in variables if type(value) not in LEAVES)
 
+    @pausing_collection()
     def read(self) -> dict[Place, dict[Any, Any]]:
         return {place: place.read() for place in self.places}
 
@@ -153,8 +166,7 @@ def _parts_of(value: Any) -> Iterable[Any]:
 def _places_of(name: str, value: Any) -> Iterator[Place]:
     if isinstance(value, dict | list | deque):
         if len(value) <= LONGEST and type(value).__module__ in ("builtins", "collections"):
-            own, of, owner = name.partition(" of ")
-            yield Place(value, f"{own}[{{}}]{of}{owner}")
+            yield _place_of_container(name, value)
     elif isinstance(value, FunctionType):
         if is_users_module(value.__module__):
             yield from _places_of_function(value)
@@ -170,6 +182,11 @@ def _places_of(name: str, value: Any) -> Iterator[Place]:
         and not isinstance(value, Tensor | ModuleType)
     ):
         yield Place(vars(value), "{} of " + type(value).__name__)
+
+
+def _place_of_container(name: str, container: Any) -> Place:
+    own, of, owner = name.partition(" of ")
+    return Place(container, f"{own}[{{}}]{of}{owner}")
 
 
 def _places_of_function(function: FunctionType) -> Iterator[Place]:

@@ -7,7 +7,6 @@ operator. One without a rule is rejected with the user's line that called it.
 from __future__ import annotations
 
 import copy
-import gc
 import logging
 import operator
 import warnings
@@ -26,6 +25,7 @@ from torch.fx.experimental.proxy_tensor import make_fx
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 
 from solvent.ml.capture.builder import Builder, Ref, Refused, UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.garbage import pausing_collection
 from solvent.ml.capture.init.initializers import MAX_EMBEDDED, list_numbers
 from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
@@ -177,7 +177,7 @@ def _trace(
     # mkldnn has recurrent layers of its own; without it they are traced step by step.
     with (
         _quiet(),
-        _keeping_garbage(),
+        pausing_collection(),
         keeping_whole_stacks(),
         asking_every_expert(),
         without_branches(),
@@ -204,18 +204,6 @@ def _trace(
             if isinstance(error, OPEN):
                 raise UnsupportedOperator("a branch or shape", source, DEPENDS_ON_DATA) from error
             raise UnsupportedOperator("the training step", source, f"it cannot be traced: {reason}") from error
-
-
-@contextmanager
-def _keeping_garbage() -> Iterator[None]:
-    """Pause garbage collection: nearly everything that a trace allocates stays alive."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 @contextmanager
