@@ -102,11 +102,16 @@ def measure_errors(task: CapturedTask, training: Trainable, batch: Batch, halves
     values = [checked.node_starts[node] for node in nodes[:: -(-len(nodes) // MEASURED_LAYERS)]]
     scalars, states = without_accumulation(task.scalar_names, task.scalars), list[State]()
     probes = _probe(checked, values), _probe(check_program(program), [number[value] for value in values])
+
+    def keep(state: State) -> None:
+        # Views would keep all of the program's memory alive.
+        states.append({name: tensor.clone() for name, tensor in state.items()})
+
     with stage("measuring the error of int8", len(probes), "steps") as advance:
         for probe in probes:
             names = [entry.name for entry in probe.state]
             probing = replace(task, train=probe, scalars=scalars)
-            run_program(probing, training, [(0, batch, True)], halves, names, (), states.append)
+            run_program(probing, training, [(0, batch, True)], halves, names, (), keep)
             advance(len(states))
     errors = _compare(*states)
     # A loss near 0 has no meaningful relative error.
