@@ -16,6 +16,8 @@ from importlib import import_module
 from pydoc_data.topics import topics
 from typing import Any
 
+from solvent.bench.training.submitter_profile import profiling
+
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 EPOCHS = 3
 STEPS = 30
@@ -93,14 +95,16 @@ def run(job: str, settings: str, folder: str) -> dict[str, Any]:
     if job == "download":
         return {}
     began = time.process_time()
+    profile: dict[str, float] = {}
     if job == "pytorch":
         trainer.train()
     else:
         import solvent
 
-        solvent.train(trainer, budget=100_000)
+        with profiling() as profile:
+            solvent.train(trainer, budget=100_000)
     losses = [entry["loss"] for entry in trainer.state.log_history if "loss" in entry]
-    return {"last_loss": float(losses[-1]), "training_cpu_seconds": time.process_time() - began}
+    return {"last_loss": float(losses[-1]), "training_cpu_seconds": time.process_time() - began, "profile": profile}
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from solvent.bench.report import Progress, Report, Table
-from solvent.bench.training import encoder
+from solvent.bench.training import encoder, submitter_profile
 from solvent.bench.training.roles import PYTORCH, SUBMITTER, Case, Usage, require_libraries
 from solvent.cli.url_options import ALLOWED_VARIABLE
 
@@ -67,7 +67,8 @@ def run(
             cases.append(measurement(Case(Path(folder), progress, **ONE_THREAD)))
         progress(_summarise(cases[-1]))
     has_writes = all(case["roles"][ALL]["written_bytes"] for case in cases)
-    return Report("finetune", {"cases": cases}, tuple(map(_tabulate, cases)), () if has_writes else (NO_WRITES,))
+    tables = tuple(tabulate(case) for case in cases for tabulate in (_tabulate, _tabulate_profile))
+    return Report("finetune", {"cases": cases}, tables, () if has_writes else (NO_WRITES,))
 
 
 def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
@@ -120,6 +121,7 @@ def _compare(case: Case, command: Command) -> dict[str, Any]:
     roles[ALL] = {name: sum(usage[name] for usage in network) for name in Usage._fields}
     return {
         "roles": roles,
+        "submitter_profile": submitter_profile.add_script(ours["profile"], case.usage[SUBMITTER].cpu_seconds),
         "wall_seconds": seconds,
         "pytorch_wall_seconds": their_seconds,
         "pytorch_training_cpu_seconds": theirs["training_cpu_seconds"],
@@ -151,6 +153,16 @@ def _tabulate(case: dict[str, Any]) -> Table:
     )
     ratio = ">x PyTorch"
     return Table(title, ("role", ">wall s", ratio, ">CPU s", ratio, ">written GB", ratio, ">peak GB"), tuple(rows))
+
+
+def _tabulate_profile(case: dict[str, Any]) -> Table:
+    profile = case["submitter_profile"]
+    lines = {activity: profile[activity] for activity in submitter_profile.FLOOR}
+    lines["floor: the sum of these"] = sum(lines.values())
+    lines[submitter_profile.REST] = profile[submitter_profile.REST]
+    baseline = case["roles"][PYTORCH]["cpu_seconds"]
+    rows = tuple((name, f"{seconds:,.1f}", _format_ratio(seconds, baseline)) for name, seconds in lines.items())
+    return Table("The submitter's CPU time, sampled", ("activity", ">CPU s", ">x PyTorch"), rows)
 
 
 def _format_ratio(value: float, baseline: float) -> str:

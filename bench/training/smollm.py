@@ -14,6 +14,8 @@ from importlib import import_module
 from pydoc_data.topics import topics
 from typing import Any
 
+from solvent.bench.training.submitter_profile import profiling
+
 
 def download(name: str) -> dict[str, Any]:
     """Fill the hub's local cache, and return the prefix of the repository's URLs."""
@@ -64,9 +66,14 @@ def run(job: str, name: str, steps: str, batch_size: str, tokens: str, folder: s
         return download(name)
     dtype = "float32" if job == "pytorch" else "auto"
     trainer, began = build_trainer(name, dtype, int(steps), int(batch_size), int(tokens), folder), time.process_time()
-    trainer.train() if job == "pytorch" else train_with_solvent(trainer)
+    profile: dict[str, float] = {}
+    if job == "pytorch":
+        trainer.train()
+    else:
+        with profiling() as profile:
+            train_with_solvent(trainer)
     losses = [entry["loss"] for entry in trainer.state.log_history if "loss" in entry]
-    return {"last_loss": float(losses[-1]), "training_cpu_seconds": time.process_time() - began}
+    return {"last_loss": float(losses[-1]), "training_cpu_seconds": time.process_time() - began, "profile": profile}
 
 
 if __name__ == "__main__":

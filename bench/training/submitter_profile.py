@@ -1,0 +1,84 @@
+"""A sampling profile of a script's CPU time, which separates the work that `solvent.train` cannot leave out.
+
+That work is the script's own, the passes through the model that the checks consist of, and one transfer and one hash
+of each state. Its sum is the submitter's floor with these checks, if all else were free.
+"""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from types import FrameType
+
+INTERVAL = 0.02
+"""The CPU seconds between two samples."""
+SCRIPT = "the script: imports, model, evaluations, checkpoints, exit"
+TRACING = "tracing in PyTorch"
+PYTORCH_UPDATES = "the compared updates in PyTorch"
+PROGRAM_UPDATES = "the compared updates on the exact kernels"
+TRIALS = "trial passes: samples, padding, Python state, guard"
+TRANSFERS = "transferring and hashing blobs"
+REST = "all else"
+FLOOR = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, TRIALS, TRANSFERS)
+
+ACTIVITIES = {
+    "transformers.trainer:Trainer.evaluate": SCRIPT,
+    "transformers.trainer:Trainer._save_checkpoint": SCRIPT,
+    "solvent.ml.capture.trace.tracer:_trace": TRACING,
+    "solvent.ml.capture.validate.reference_loop:_run_loop": PYTORCH_UPDATES,
+    "solvent.ml.exact.executor:Executor.advance": PROGRAM_UPDATES,
+    "solvent.ml.capture.trace.eager:Training.compute_loss": TRIALS,
+    "solvent.ml.capture.trace.eager:Training.fingerprint": TRIALS,
+    "solvent.ml.capture.batches.probe:Probe.measure": TRIALS,
+    "solvent.ml.capture.frontends.trainers.guards.step_digest:StepDigester.digest": TRIALS,
+    "solvent.connection.blobs:_transfer": TRANSFERS,
+    "solvent.runtime.commitments:chunk_leaves": TRANSFERS,
+    # Solvent's bookkeeping within the functions above.
+    "solvent.ml.capture.validate.comparison:_copy": REST,
+    "solvent.ml.capture.frontends.trainers.variables:keeping_variables": REST,
+    "solvent.ml.submitter.train_call.optimizer_state:digest_optimizer_state": REST,
+}
+"""Function -> activity. A sample counts for the innermost of these functions on its stack, or else for `REST`."""
+
+
+@contextmanager
+def profiling() -> Iterator[dict[str, float]]:
+    """Yield the CPU seconds of this block by activity, which are complete after it. Other threads count as `REST`."""
+    seconds = dict.fromkeys((*FLOOR, REST), 0.0)
+    began = time.process_time()
+    sampled_until = time.thread_time()
+
+    def take_sample(_: int, frame: FrameType | None) -> None:
+        nonlocal sampled_until
+        # Python delivers a signal only after a kernel has returned, so a sample may stand for many intervals.
+        elapsed = time.thread_time() - sampled_until
+        sampled_until += elapsed
+        seconds[_find_activity(frame)] += elapsed
+
+    earlier_handler = signal.signal(signal.SIGPROF, take_sample)
+    signal.siginterrupt(signal.SIGPROF, False)
+    signal.setitimer(signal.ITIMER_PROF, INTERVAL, INTERVAL)
+    try:
+        yield seconds
+    finally:
+        signal.setitimer(signal.ITIMER_PROF, 0)
+        signal.signal(signal.SIGPROF, earlier_handler)
+        unsampled = time.process_time() - began - sum(seconds.values())
+        seconds[REST] += unsampled
+
+
+def add_script(profile: Mapping[str, float], process_seconds: float) -> dict[str, float]:
+    """Return the profile of a whole process: its time outside of the profiled block is the script's."""
+    outside = process_seconds - sum(profile.values())
+    return {**profile, SCRIPT: profile[SCRIPT] + outside}
+
+
+def _find_activity(frame: FrameType | None) -> str:
+    while frame is not None:
+        function = f"{frame.f_globals.get('__name__')}:{frame.f_code.co_qualname}"
+        if function in ACTIVITIES:
+            return ACTIVITIES[function]
+        frame = frame.f_back
+    return REST

@@ -1,0 +1,45 @@
+"""The profile of `solvent bench finetune` names functions that exist, and counts every second once."""
+
+import inspect
+import pkgutil
+import signal
+from types import SimpleNamespace
+
+import pytest
+
+from solvent.bench.training import submitter_profile
+from solvent.bench.training.submitter_profile import ACTIVITIES, REST, SCRIPT, TRACING, TRIALS
+
+
+@pytest.mark.parametrize("name", ACTIVITIES)
+def test_an_activity_names_its_function_as_a_stack_frame_does(name):
+    function = inspect.unwrap(pkgutil.resolve_name(name))
+    assert f"{function.__globals__['__name__']}:{function.__code__.co_qualname}" == name
+
+
+def test_time_counts_for_the_innermost_activity(monkeypatch):
+    spent = []
+    clocks = SimpleNamespace(thread_time=lambda: sum(spent), process_time=lambda: sum(spent))
+    monkeypatch.setattr(submitter_profile, "time", clocks)
+    monkeypatch.setattr(submitter_profile, "INTERVAL", 0)  # only the test sends signals
+
+    def work(seconds):
+        spent.append(seconds)
+        signal.raise_signal(signal.SIGPROF)
+
+    def trial():
+        work(1)
+
+    def trace():
+        trial()
+        work(2)
+
+    monkeypatch.setitem(ACTIVITIES, f"{__name__}:{trial.__qualname__}", TRIALS)
+    monkeypatch.setitem(ACTIVITIES, f"{__name__}:{trace.__qualname__}", TRACING)
+    with submitter_profile.profiling() as profile:
+        trace()
+        work(4)
+        spent.append(8)  # after the last sample
+    whole = submitter_profile.add_script(profile, process_seconds=31)
+    counted = {activity: seconds for activity, seconds in whole.items() if seconds}
+    assert counted == {TRIALS: 1, TRACING: 2, REST: 12, SCRIPT: 16}
