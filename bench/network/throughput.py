@@ -25,7 +25,7 @@ from solvent.bench.network.transfers import verify_batch
 from solvent.bench.report import Progress, Report, Table, percentile, silent
 from solvent.client import Client, ClientError, SubmissionRefused
 from solvent.rpc.errors import ALREADY_IMPORTED
-from solvent.runtime.block import IMMORTAL, Call, sign_extrinsic, slot_of
+from solvent.runtime.block import IMMORTAL, Call, decode_extrinsic, sign_extrinsic, slot_of
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import balances, system
@@ -231,8 +231,10 @@ def count_final(client: Client, start: int, wanted: int) -> Landed:
         hash_ = client.block_hash(number)
         assert hash_ is not None
         body = client.call("chain_getBlock", "0x" + hash_.hex())["block"]["extrinsics"]
-        if len(body) > INHERENTS:
-            count_at[slot_of(client.header(hash_).digest).slot] = len(body) - INHERENTS
+        calls = [decode_extrinsic(bytes.fromhex(item.removeprefix("0x"))).call for item in body[INHERENTS:]]
+        transfers = sum(call.name == "transfer" for call in calls)  # validators send calls of their own
+        if transfers:
+            count_at[slot_of(client.header(hash_).digest).slot] = transfers
             deadline = time.monotonic() + DRAIN_SECONDS
     if not count_at:
         return Landed(0, 0, 0, 0)

@@ -6,6 +6,7 @@ import json
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -19,11 +20,14 @@ from solvent.bench.network.throughput import (
     Measured,
     Usage,
     block_capacity,
+    count_final,
     make_accounts,
     sign_all,
     verify_batch,
 )
 from solvent.bench.report import silent
+from solvent.runtime.block import Call, Inherent, Slot, decode_extrinsic
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.parameters import TOKEN
 
 GENESIS = bytes(32)
@@ -273,3 +277,16 @@ def test_votes_are_told_from_the_proposals_to_blocks_under_the_new_rules(monkeyp
     assert told[-2] == "all nodes have enacted the upgrade"
     with pytest.raises(ClusterError, match="disagree on block"):
         referendum.vote(ScriptedVoting(forks=True), silent)
+
+
+def test_only_transfers_count_as_final() -> None:
+    transfers = sign_all(make_accounts(2), 2, GENESIS)
+    inherent = encode(Inherent(Call("timestamp", "set", b"")))
+    remark = encode(replace(decode_extrinsic(transfers[0]), call=Call("system", "remark", b"")))
+    body = [f"0x{item.hex()}" for item in (inherent, inherent, remark, *transfers)]
+    client = mock.Mock()
+    client.finalized_number.return_value = 1
+    client.block_hash.return_value = GENESIS
+    client.call.return_value = {"block": {"extrinsics": body}}
+    client.header.return_value.digest = (Slot(7, bytes(32)),)
+    assert count_final(client, start=0, wanted=2) == Landed(count=2, slots=1, largest=2, between=0)
