@@ -472,7 +472,7 @@ def run_program(
 ) -> None:
     """Run the program with the exact kernels, and show the ``wanted`` tensors after each update.
 
-    The tensors that are shown may be views of the program's memory, which the next update overwrites.
+    The tensors that are shown may be views of the program's memory, so they must not be changed or kept.
 
     :param steps: for each step its number, its batch, and whether it ends an update.
     :param followed: for the first updates, the state with whose weights the next one starts.
@@ -492,11 +492,12 @@ def run_program(
     plain = {name.partition(":")[0] for name in wanted}
     read = [source.name for source in captured.train.inputs if source.kind == "batch"]
     following = iter(followed)
+    after: dict[str, np.ndarray] = {}
     for step, batch, ends in steps:
         metrics = executor.advance(job, step, {name: batch[name] for name in read}, captured.scalars[step])
         if not ends:
             continue
-        after = executor.view_state()
+        after = executor.view_state(after)
         widened = (widen_tensor(*item) for item in after.items() if item[0].partition(":")[0] in plain)
         state = {name: torch.from_numpy(np.require(array, requirements="W")) for name, array in widened}
         observe({"loss": torch.from_numpy(metrics["loss"]), **state})
