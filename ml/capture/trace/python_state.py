@@ -28,8 +28,8 @@ LONGEST = 1000
 OF_TORCH = frozenset(name for name in vars(nn.Module()) if not name.endswith("hooks"))
 LEAVES = frozenset({type(None), bool, int, float, str})
 """The types of most variables. They lead to no other state."""
-_PLAIN_DICTS = (dict, OrderedDict)
-"""Every module has a dozen of these for its hooks, so they are most of a model's state, and get a fast path."""
+_PLAIN_DICTS = frozenset({dict, OrderedDict})
+"""Empty ones get a fast path: every module has a dozen for its hooks, so they are most of a model's state."""
 Chance = random.Random | np.random.RandomState | np.random.Generator
 
 
