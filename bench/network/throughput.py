@@ -232,7 +232,8 @@ def count_final(client: Client, start: int, wanted: int) -> Landed:
         assert hash_ is not None
         body = client.call("chain_getBlock", "0x" + hash_.hex())["block"]["extrinsics"]
         calls = [decode_extrinsic(bytes.fromhex(item.removeprefix("0x"))).call for item in body[INHERENTS:]]
-        transfers = sum(call.name == "transfer" for call in calls)  # validators send calls of their own
+        # Validators send calls of their own.
+        transfers = sum(call.pallet == "balances" and call.name == "transfer" for call in calls)
         if transfers:
             count_at[slot_of(client.header(hash_).digest).slot] = transfers
             deadline = time.monotonic() + DRAIN_SECONDS
