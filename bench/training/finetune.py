@@ -157,8 +157,8 @@ def _tabulate(case: dict[str, Any]) -> Table:
 
 def _tabulate_profile(case: dict[str, Any]) -> Table:
     profile = case["submitter_profile"]
-    lines = {activity: profile[activity] for activity in submitter_profile.FLOOR}
-    lines["floor: the sum of these"] = sum(lines.values())
+    lines = {activity: profile[activity] for activity in submitter_profile.MAIN_ACTIVITIES}
+    lines["subtotal"] = sum(lines.values())
     lines[submitter_profile.REST] = profile[submitter_profile.REST]
     baseline = case["roles"][PYTORCH]["cpu_seconds"]
     rows = tuple((name, f"{seconds:,.1f}", _format_ratio(seconds, baseline)) for name, seconds in lines.items())

@@ -1,7 +1,7 @@
-"""A sampling profile of a script's CPU time, which separates the work that `solvent.train` cannot leave out.
+"""A sampling profile of a script's CPU time in `solvent.train`, by activity.
 
-That work is the script's own, the passes through the model that the checks consist of, and one transfer and one hash
-of each state. Its sum is the submitter's floor with these checks, if all else were free.
+An activity includes Solvent's overhead within it. So the sum of `MAIN_ACTIVITIES` is what this implementation would
+take if all else were free. It is no lower bound for another tracer, or for other checks.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ TRACING = "tracing in PyTorch"
 PYTORCH_UPDATES = "the compared updates in PyTorch"
 PROGRAM_UPDATES = "the compared updates on the exact kernels"
 TRIALS = "trial passes: samples, padding, Python state, guard"
-TRANSFERS = "transferring and hashing blobs"
+TRANSFERS = "transfers and Merkle hashing"
 REST = "all else"
-FLOOR = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, TRIALS, TRANSFERS)
+MAIN_ACTIVITIES = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, TRIALS, TRANSFERS)
 
 ACTIVITIES = {
     "transformers.trainer:Trainer.evaluate": SCRIPT,
@@ -38,7 +38,6 @@ ACTIVITIES = {
     # Solvent's bookkeeping within the functions above.
     "solvent.ml.capture.validate.comparison:_copy": REST,
     "solvent.ml.capture.frontends.trainers.variables:keeping_variables": REST,
-    "solvent.ml.submitter.train_call.optimizer_state:digest_optimizer_state": REST,
 }
 """Function -> activity. A sample counts for the innermost of these functions on its stack, or else for `REST`."""
 
@@ -46,7 +45,7 @@ ACTIVITIES = {
 @contextmanager
 def profiling() -> Iterator[dict[str, float]]:
     """Yield the CPU seconds of this block by activity, which are complete after it. Other threads count as `REST`."""
-    seconds = dict.fromkeys((*FLOOR, REST), 0.0)
+    seconds = dict.fromkeys((*MAIN_ACTIVITIES, REST), 0.0)
     began = time.process_time()
     sampled_until = time.thread_time()
 
