@@ -91,6 +91,9 @@ class Scenario:
     """The secret URI of the storage provider, if the scenario needs one."""
     precision: str = ""
     """The precision of the solver's matmuls, for a tolerant task."""
+    segments: int = 10
+    audits: int = 1024
+    """The most segments that are audited; by default all."""
 
 
 HONEST_SOLVER, HONEST_VERIFIER = Actor("solver", "solver", SOLVER), Actor("verifier", "verifier", VERIFIER)
@@ -119,6 +122,9 @@ SCENARIOS = {
         later=(HONEST_SOLVER,),
         parameters={"blobs": {"receipts": 1, "answer_blocks": 10}},
         holder="//Charlie",
+        # A verifier needs a checkpoint only after a gap between its segments. Such a draw nearly always has one.
+        segments=40,
+        audits=5,
     ),
     "collusion": Scenario(
         "Eve falsifies one multiplication. Dave, the only verifier on the market, passes her proofs without "
@@ -233,7 +239,7 @@ def play(
     fill_pot(client)
     if scenario.holder:
         demo.wait("a holder registers", lambda: client.read(blobs.HOLDERS, account(scenario.holder)) is not None)
-    name, _, _ = submit(client, bundle, make_terms(bundle, audits=1024, precision=scenario.precision))
+    name, _, _ = submit(client, bundle, make_terms(bundle, scenario.audits, scenario.segments, scenario.precision))
     chronicle = TimelineNarrator(demo, client, name)
 
     def on_change(snapshot: Snapshot) -> None:
