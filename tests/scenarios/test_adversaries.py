@@ -134,7 +134,12 @@ def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(scena
     # Both whistleblowers refute the proof and the verifier's pass, and each of two winners gets a quarter of a stake.
     share = solver_stake // 4 + verifier_stake // 4
     assert outcome.rewards == {ADVERSARIES[WHISTLEBLOWER]: share, "Whistleblower": share}
-    assert outcome.loss > 3 * (solver_stake + verifier_stake) // 4
+    # The accomplice may be drawn again, and then earns the fee for auditing the honest solver in place of the others.
+    honest_verifiers = HONEST_PEOPLE[VERIFIER]
+    later_fee = 0
+    if all(outcome.gains[name] <= 0 for name in honest_verifiers):
+        later_fee = max(scenarios.stage(outcome.case).honest[name] for name in honest_verifiers)
+    assert outcome.loss + later_fee > 3 * (solver_stake + verifier_stake) // 4
 
 
 @pytest.mark.extended
