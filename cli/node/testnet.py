@@ -322,7 +322,7 @@ def _take_up(folder: Path, validators: int | None) -> list[Member]:
     count = sum(member.is_validator for member in members)
     if validators not in (None, count):
         raise NoNetwork(f"{folder} holds a network of {count} validators, not of {validators}: choose a new folder")
-    say(f"Resuming the network in {folder}, with {count} validators.")
+    say(f"Resuming the network in {folder}, with {count} validator{'s' if count > 1 else ''}.")
     return members
 
 
@@ -378,6 +378,7 @@ def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) 
     secrets = {name: shlex.quote(secret_of(folder, name)) for name in (*WORKERS, "submitter")}
     say(f"RPC      {full.url} (full node; validators have the ports after it)")
     say(f"Join     solvent node --join {invitation}")
+    say("         On this machine, add: --rpc-port 0 --listen-addr /ip4/127.0.0.1/tcp/0 --no-prometheus")
     say(f"Try      solvent tx transfer --from {secrets['submitter']} --to //Bob 5 --url {full.url}")
     if workers:
         say(f"Workers  {', '.join(f'{role} as {secrets[role]}' for role in WORKERS)}, each on a different node")
