@@ -129,7 +129,7 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
                 finding, _, remedy = problem.partition(": ")
                 yield Check("bootnode", f"{address} {finding}", remedy)
         advice = (
-            "check the --bootnodes addresses and the firewall" if has_bootnodes else "specify a node with --bootnodes"
+            "check the boot nodes' addresses and the firewall" if has_bootnodes else "specify a node with --bootnodes"
         )
         yield Check("peers", "no node of this network answers", advice)
         return
