@@ -137,7 +137,7 @@ def _probe(url: str, reach: Reach, _period: int) -> str:
             )
         if status == HTTPStatus.TOO_MANY_REQUESTS:
             return f"the hub limits the requests of this address, so try again later to save the upload ({error})"
-        return f"the hub cannot be reached as workers would, without a token ({error})"
+        return f"workers could not fetch it from the hub ({error}); docs/design/availability.md has the remedies"
     return ""
 
 
