@@ -74,6 +74,6 @@ def get_metadata(node: NodeView) -> MetadataJson:
 
 @TABLE.method("state_getRuntimeVersion", at=optional(HASH))
 def get_runtime_version(node: NodeView, at: bytes | None) -> RuntimeVersionJson:
-    """Return the runtime's name and version."""
+    """Return the runtime's name and the versions of its formats. ``system_rules`` has the active runtime version."""
     state_at(node, at)
     return runtime_version()

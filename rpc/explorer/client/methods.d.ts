@@ -221,7 +221,7 @@ export interface MethodTypes {
    * `solvent.runtime.merkle.Proof`.
    */
   "state_getReadProof": { params: [keys: Array<string>, at?: string | null] | { keys: Array<string>; at?: string | null }; result: ReadProof };
-  /** Return the runtime's name and version. */
+  /** Return the runtime's name and the versions of its formats. `system_rules` has the active runtime version. */
   "state_getRuntimeVersion": { params: [at?: string | null] | { at?: string | null }; result: RuntimeVersion };
   /** Return the encoded value of a storage key at block `at` (default: the best block), or null if there is none. */
   "state_getStorage": { params: [key: string, at?: string | null] | { key: string; at?: string | null }; result: string | null };
