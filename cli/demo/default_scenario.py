@@ -141,8 +141,8 @@ def run_cheated_task(demo: DemoEnvironment, client: Client, bundle: Bundle) -> t
     demo.wait_for_worker(client, CHEAT, workers.SOLVER, cheat)
     name, spec, _ = submit(client, bundle, make_terms(bundle, audits=1024))
     demo.printer.narrate(
-        f"Task 2 asks for an audit of all {spec.audits} segments. The only solver on the market is Eve, "
-        "who falsifies one multiplication."
+        f"Task 2 asks for an audit of all {spec.audits} segments and the initialisation. The only solver on the market "
+        "is Eve, who falsifies one multiplication."
     )
 
     def on_change(snapshot: Snapshot) -> None:
