@@ -365,6 +365,14 @@ def test_a_tasks_name_is_text_and_its_cost_is_told(recorded: RecordedNode, windo
     assert window.errors(*EXPECTED) == []
 
 
+def test_a_tasks_name_in_the_list_links_to_the_task(recorded: RecordedNode, window: Browser) -> None:
+    task = recorded.answers["tasks_list"]["items"][0]
+    task["name"] = "<b>digits</b>"
+    window.open("tasks")
+    window.wait_for("<b>digits</b>")
+    assert window.one(f"td a[href='#/task/{task['task']}'] bdi").text == "<b>digits</b>"
+
+
 def test_a_model_that_many_have_trained_shows_who_trained_what(recorded: RecordedNode, window: Browser) -> None:
     task = recorded.answers["tasks_get"]
     *shards, start = ["0x" + digit * 64 for digit in "abd"]

@@ -141,7 +141,7 @@ export const taskColumns = [
   {
     head: "Task",
     cell: (one) => [
-      one.name ? [p.called(one.name), " "] : null,
+      one.name ? [h("a", { href: p.href("task", one.task) }, p.called(one.name)), " "] : null,
       p.task(one.task),
       isEvaluation(one) ? h("span", { class: "dim" }, " evaluation") : null,
     ],
