@@ -58,6 +58,8 @@ class Session:
                 with suppress(WebSocketDisconnect):
                     await self._read()
                 nursery.cancel_scope.cancel()
+        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+            pass  # the client has gone or was cut off while notifications were sent, which is no fault of the node
         finally:
             self._gate.sessions -= 1
 

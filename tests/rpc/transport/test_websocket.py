@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from solvent.client import Client
 from solvent.errors import NodeUnreachable, RpcFailed, SubscriptionEnded
 from solvent.node.service import Node
+from solvent.rpc.transport.connections import GuardedStream
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.runtime.block import extrinsic_hash
 from solvent.runtime.crypto import derive_seed, public_key
@@ -266,3 +268,19 @@ def test_an_answer_that_nobody_reads_does_not_keep_a_node_from_stopping(tmp_path
         begun = time.monotonic()
     stuck.close()
     assert time.monotonic() - begun < 15
+
+
+def test_a_subscriber_that_is_gone_when_it_is_notified_is_no_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def fail(stream: GuardedStream) -> None:
+        await trio.lowlevel.checkpoint()
+        raise trio.BrokenResourceError("broken pipe")
+
+    with running_node(tmp_path, seal_seconds=0.2) as (_, client), WebSocket(client.url, 10.0) as websocket:
+        call(websocket, "chain_subscribeNewHeads")
+        monkeypatch.setattr(GuardedStream, "uncork", fail)
+        with pytest.raises(SubscriptionEnded):  # noqa: PT012 - notifications may come before the end
+            while True:
+                websocket.receive(10.0)
+    assert [record.getMessage() for record in caplog.records if record.levelname == "ERROR"] == []
