@@ -28,6 +28,8 @@ from solvent.runtime.trees import FAN_LEVELS, climb, depth_of
 T = TypeVar("T")
 
 PIECE_BYTES = 256 * 1024
+READ_BYTES = 1024 * 1024
+"""The most bytes of a download that are taken from the socket at a time."""
 HASHED_BYTES = 256 * CHUNK_BYTES
 """Bytes of a file that are hashed at a time: whole subtrees of height `FAN_LEVELS`."""
 CHECKED_BYTES = 8 * 1024 * 1024
@@ -38,7 +40,8 @@ BUSY_SECONDS, BUSY_PATIENCE = 0.5, 120.0
 """The first pause, and the longest wait, while a node or its reverse proxy has too many transfers."""
 ON_TRANSFER: ContextVar[Callable[[int], object]] = ContextVar("on transfer", default=lambda _: None)
 """Called with the length of each piece that is uploaded or downloaded, to show progress."""
-_ZEROS = bytes(PIECE_BYTES)
+_HOLE = bytes(64 * 1024)
+"""The most bytes of a download that are tested for zeros at a time."""
 _DEADLINE = ContextVar("download_deadline", default=math.inf)
 
 
@@ -217,13 +220,17 @@ def save_blob(
 
 
 class _SparseFile(io.BufferedRandom):
-    """A new file that has holes where a piece is all zeros, as an optimizer's moments of unused tokens are."""
+    """A new file that has holes for long runs of zeros, such as an optimizer's moments of unused tokens."""
 
     def write(self, piece: Any) -> int:
-        if not _ZEROS.startswith(piece):  # a memcmp, which ends at the first other byte
-            return super().write(piece)
-        self.seek(len(piece), io.SEEK_CUR)
-        return len(piece)
+        content = memoryview(piece)
+        for start in range(0, len(content), len(_HOLE)):
+            block = content[start : start + len(_HOLE)]
+            if _HOLE.startswith(block):  # a memcmp, which ends at the first other byte
+                self.seek(len(block), io.SEEK_CUR)
+            else:
+                super().write(block)
+        return len(content)
 
 
 def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) -> None:
@@ -241,6 +248,7 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
                 sink.truncate()
             if sink.tell() + int(answer.headers.get("Content-Length", "0")) > max_bytes:
                 raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
+            _enlarge_reads(answer)
             for piece in answer.iter_bytes():
                 if not seconds_left():
                     raise BlobFailed(408, f"blob {root.hex()} did not arrive in time; {sink.tell()} bytes did")
@@ -250,6 +258,17 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
                     raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
 
     _transfer(transport, attempt)
+
+
+def _enlarge_reads(answer: httpx.Response) -> None:
+    """Have a response's connection read `READ_BYTES` at a time.
+
+    httpx has no setting for that, and with its 64 KiB most of a download's CPU time is overhead. It is not undone
+    afterwards: by then another thread may have the connection. TLS gains nothing, since a read returns one record.
+    """
+    stream = answer.extensions.get("network_stream")
+    if stream is not None and stream.get_extra_info("ssl_object") is None:
+        stream.read = lambda _, timeout=None: type(stream).read(stream, READ_BYTES, timeout)
 
 
 def _reason(answer: httpx.Response) -> str:

@@ -7,8 +7,10 @@ from collections.abc import AsyncGenerator, Iterator
 from pathlib import Path
 
 import pytest
+from httpcore._backends.sync import SyncStream
 
 from solvent.client import BlobFailed, Client
+from solvent.connection.blobs import READ_BYTES
 from solvent.node.blobs.errors import BlobBusy, BlobError, BlobMissing, BlobQuotaExceeded, BlobUnavailable
 from solvent.node.service import Node
 from solvent.runtime.blob_access import upload_message
@@ -118,3 +120,22 @@ def test_an_upload_can_be_asked_how_far_it_is(both: tuple[Node, Client]) -> None
     assert (answer.status, answer.headers["Upload-Offset"], answer.read()) == (202, "1000", b"")
     connection.close()
     assert client.put_blob(DATA, ALICE) == root
+
+
+def test_a_download_reads_large_pieces_and_leaves_its_connection_usable(
+    both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, client = both
+    root = client.put_blob(DATA, ALICE)
+    sizes = []
+    read = SyncStream.read
+
+    def read_and_note(stream: SyncStream, max_bytes: int, timeout: float | None = None) -> bytes:
+        sizes.append(max_bytes)
+        return read(stream, max_bytes, timeout)
+
+    monkeypatch.setattr(SyncStream, "read", read_and_note)
+    assert client.get_blob(root) == DATA
+    assert READ_BYTES in sizes
+    assert client.call("system_name") == "solvent"
+    assert client.get_blob(root) == DATA
