@@ -21,6 +21,7 @@ from torch._subclasses.fake_tensor import DataDependentOutputException, DynamicO
 from torch._subclasses.functional_tensor import FunctionalTensorMode
 from torch.func import functionalize
 from torch.fx import traceback as fx_traceback
+from torch.fx._lazy_graph_module import _use_lazy_graph_module
 from torch.fx.experimental.proxy_tensor import make_fx
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 
@@ -178,6 +179,7 @@ def _trace(
     with (
         _quiet(),
         pausing_collection(),
+        _use_lazy_graph_module(True),  # only the graph is read, so its Python code need not be generated
         keeping_whole_stacks(),
         asking_every_expert(),
         without_branches(),
