@@ -45,7 +45,7 @@ from solvent.ml.capture.trace.lazy_weights import (
 )
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
-from solvent.ml.capture.validate.offloading import release_memory
+from solvent.ml.capture.validate.offloading import measure_spare_memory, release_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.exact.executor import Executor
@@ -61,9 +61,10 @@ from solvent.ml.training.tensors import widen_tensor
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import SolventError
-from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.program import Named, Program
+from solvent.runtime.vm.schedule import Schedule, compute_schedule, prefers_recomputation
 
 FIRST_STEPS, STEPS_AT_THE_TOP = 3, 2
 """How many steps are compared from the start, and at the schedule's highest rate."""
@@ -383,10 +384,11 @@ def _record(sides: ComparedRuns, frozen: Collection[str]) -> Reference:
     A lazy weight that is ``frozen`` in the program, and that PyTorch has not written either, needs no comparison.
     """
     reference = Reference()
+    spare_per_state = measure_spare_memory() // sides.count
 
     def observe(state: State) -> None:
         changed = {name: tensor for name, tensor in state.items() if name not in frozen or find_stored(tensor) is None}
-        reference.states.append(_copy(changed))
+        reference.states.append(_copy(changed, spare_per_state))
         advance(len(reference.states))
 
     with stage("running PyTorch for comparison", sides.count, "steps") as advance, _running(sides.training) as warned:
@@ -406,9 +408,11 @@ def _record(sides: ComparedRuns, frozen: Collection[str]) -> Reference:
     return reference
 
 
-def _copy(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
-    """Copy a state, to disk if it is large: several states of a model would fill memory."""
-    room = torch.from_numpy(allocate_array((sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values()),), np.uint8))
+def _copy(state: Mapping[str, Tensor], spare_bytes: int) -> dict[str, Tensor]:
+    """Copy a state, to disk if it is large and exceeds ``spare_bytes``: several states of a model may fill memory."""
+    size = sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values())
+    allocate = np.empty if size <= spare_bytes else allocate_array
+    room = torch.from_numpy(allocate((size,), np.uint8))
     copies, start = dict[str, Tensor](), 0
     for name, tensor in state.items():
         copies[name] = room[start : start + tensor.nbytes].view(tensor.dtype).view(tensor.shape).copy_(tensor)
@@ -479,7 +483,8 @@ def run_program(
     """
     formats = formats_of(halves)
     checked = check_program(narrow_program(check_program(captured.train), formats) if formats else captured.train)
-    executor, job = Executor(checked), standalone_job(checked, captured.scalar_names)
+    executor = Executor(checked, recompute=_choose_schedule(checked))
+    job = standalone_job(checked, captured.scalar_names)
     start = {join_name(name, formats[name]): as_state_array(half) for name, half in halves.items()}
     tensors = training.state()
     for name, _, kind in checked.start_state:
@@ -508,6 +513,14 @@ def run_program(
                 if name.startswith("model.") and tensor.dtype == torch.float32
             }
             executor.load({name: weights.get(name, after[name]) for name, _, _ in checked.start_state})
+
+
+def _choose_schedule(checked: CheckedProgram) -> Schedule | None:
+    """Return a schedule that keeps a large step's activations, if memory allows; else None, for the default one."""
+    if not prefers_recomputation(checked):
+        return None
+    keeping = compute_schedule(checked, kept_bytes=checked.value_bytes)
+    return keeping if keeping is not None and keeping.size <= measure_spare_memory() else None
 
 
 # -- What both are given ----------------------------------------------------------------------------------------------

@@ -14,6 +14,9 @@ import torch
 from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from solvent.machine.resources import available_memory
+from solvent.ml.exact.spare_memory import SHARE, compute_spare_memory
+
 MAX_KEPT_BYTES = 32 * 2**20
 """The bytes of a forward pass's saved tensors that stay in memory, at least."""
 KEPT_PER_TRAINED_BYTE = 2
@@ -31,6 +34,15 @@ def release_memory() -> None:
     """Return freed memory to the system. glibc keeps the holes that activations leave between small objects."""
     if sys.platform == "linux" and (trim := getattr(ctypes.CDLL(None), "malloc_trim", None)):
         trim(0)
+
+
+def measure_spare_memory() -> int:
+    """Return the bytes that the comparison may use for activations to save time, and again for copies of the state.
+
+    The user's setting can only lower them. Both are granted before either is allocated, and gradients come on top.
+    """
+    available = available_memory()
+    return min(compute_spare_memory(available), int(SHARE * available))
 
 
 class TooLarge(Exception):
@@ -55,7 +67,7 @@ class Offloader:
         dense = [weight for weight in weights if weight.layout == torch.strided]
         self._weights = {weight.untyped_storage()._cdata for weight in dense}
         trained_bytes = sum(weight.nbytes for weight in dense if weight.requires_grad)
-        self._max_kept = max(MAX_KEPT_BYTES, KEPT_PER_TRAINED_BYTE * trained_bytes)
+        self._max_kept = max(MAX_KEPT_BYTES, KEPT_PER_TRAINED_BYTE * trained_bytes, measure_spare_memory())
         self._file = tempfile.TemporaryFile(prefix="solvent-")  # noqa: SIM115 - __exit__ closes it
         self._kept = self._end = 0
 

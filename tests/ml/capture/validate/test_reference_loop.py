@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -13,6 +14,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils.data import DataLoader
 
+from solvent.bench.weights.large_programs import of_activations
 from solvent.ml.capture import compiler
 from solvent.ml.capture.batches import arrangement
 from solvent.ml.capture.optim.accumulation import MicroSteps
@@ -20,7 +22,9 @@ from solvent.ml.capture.trace import objective
 from solvent.ml.capture.trace.eager import SuppliedRandomNumbers
 from solvent.ml.capture.validate import comparison, constant_rng, offloading, reference_loop
 from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.exact.spare_memory import KEEP_VARIABLE
 from solvent.ml.samples import loaders, sources
+from solvent.runtime.vm.check import check_program
 from tests.ml.capture.by_hand import compiled
 
 pytestmark = pytest.mark.extended
@@ -139,6 +143,7 @@ def long_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
         monkeypatch.setattr(module, "LONG_STEP", 0)
     monkeypatch.setattr(offloading, "MAX_KEPT_BYTES", 0)
     monkeypatch.setattr(offloading, "KEPT_PER_TRAINED_BYTE", 0)
+    monkeypatch.setenv(KEEP_VARIABLE, "0")
     monkeypatch.setattr(offloading, "MIN_MOVED_BYTES", 8)
     monkeypatch.setattr(reference_loop, "_run_loop", lambda *given: runs.append(given[-2]) or run(*given))  # type: ignore[func-returns-value]
     return runs
@@ -204,7 +209,12 @@ def test_a_difference_in_the_last_chunk_is_found(wrong: float, monkeypatch: pyte
     assert not comparison._is_near({"model.w": 0 * wanted}, {"model.w": wanted}, {"model.w": actual})
 
 
-def test_activations_stay_in_memory_up_to_twice_the_trained_weights(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("available", "moved_if_frozen"), [(0, 3 * 32), (4 * 32, 2 * 32)])
+def test_activations_stay_in_memory_up_to_twice_the_trained_weights_or_a_quarter_of_the_available(
+    available: int, moved_if_frozen: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv(KEEP_VARIABLE, raising=False)
+    monkeypatch.setattr(offloading, "available_memory", lambda: available)
     monkeypatch.setattr(offloading, "MAX_KEPT_BYTES", 0)
     monkeypatch.setattr(offloading, "MIN_MOVED_BYTES", 8)
 
@@ -214,7 +224,43 @@ def test_activations_stay_in_memory_up_to_twice_the_trained_weights(monkeypatch:
             return offloader._end
 
     assert count_moved(torch.ones(8, requires_grad=True)) == 32
-    assert count_moved(torch.ones(8)) == 3 * 32
+    assert count_moved(torch.ones(8)) == moved_if_frozen
+
+
+@pytest.mark.parametrize(("setting", "spare"), [("", 100), ("1", 100), ("0", 0)])
+def test_the_setting_can_only_lower_the_spare_memory(setting: str, spare: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(KEEP_VARIABLE, setting)
+    monkeypatch.setattr(offloading, "available_memory", lambda: 400)
+    assert offloading.measure_spare_memory() == spare
+
+
+def test_the_program_keeps_its_activations_only_in_a_quarter_of_the_available_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.delenv(KEEP_VARIABLE, raising=False)
+    monkeypatch.setattr(comparison, "prefers_recomputation", lambda _: True)
+    program = check_program(of_activations())
+
+    def choose(available: int) -> Any:
+        monkeypatch.setattr(offloading, "available_memory", lambda: available)
+        return comparison._choose_schedule(program)
+
+    keeping = choose(1 << 40)
+    assert keeping.gas == program.gas
+    assert [choose(4 * keeping.size - 4), choose(4 * keeping.size)] == [None, keeping]
+
+
+@pytest.mark.parametrize(("spare_bytes", "files"), [(63, 1), (64, 0)])
+def test_a_state_is_copied_to_disk_only_if_it_exceeds_the_spare_memory(
+    spare_bytes: int, files: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    allocate = mock.Mock(wraps=comparison.allocate_array)
+    monkeypatch.setattr(comparison, "allocate_array", allocate)
+    weight = torch.arange(16.0)
+    copy = comparison._copy({"model.w": weight}, spare_bytes)
+    weight.zero_()
+    assert copy["model.w"].tolist() == list(range(16))
+    assert allocate.call_count == files
 
 
 def test_a_large_models_wrong_rate_is_refused(
