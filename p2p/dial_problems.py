@@ -21,7 +21,10 @@ NO_HANDSHAKE = (
     "accepts a connection, but no handshake: check that this is its peer port, not its RPC port. If so, it has too "
     "many connections, or has banned this IP address"
 )
-HUNG_UP = "ends the connection after the handshake: it may have banned this node, or have too many peers"
+HUNG_UP = (
+    "ends the connection after the handshake: it may have banned this node, have too many peers, or have seen it on "
+    "another chain in the last minute"
+)
 
 
 def describe_dial_error(error: Exception) -> str:
