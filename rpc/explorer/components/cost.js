@@ -46,6 +46,10 @@ export function costPanel(task, isOver) {
         h("strong", {}, p.amount(task.cost)),
         [", without transaction and storage fees. Of ", escrow, " in escrow, ", p.amount(refund), " was refunded."],
       ]
-    : ["This task costs its submitter at most ", escrow, ", which is in escrow. The unused part is refunded."];
+    : [
+        "This task costs its submitter at most ",
+        escrow,
+        ", without transaction and storage fees. That is in escrow, and the unused part is refunded.",
+      ];
   return p.section("Cost", null, h("p", {}, summary), h("ul", { class: "shares" }, parts(task, refund)));
 }
