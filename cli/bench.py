@@ -235,7 +235,7 @@ def exhaustive(quick: bool, as_json: bool, functions: tuple[str, ...], processes
     "--only", default="", metavar="NAME", help="Run only this library (transformers, timm, ...) or architecture."
 )
 def operators(quick: bool, as_json: bool, only: str) -> None:
-    """Survey the PyTorch operators of 230 public models, and count how many can be trained.
+    """Survey the PyTorch operators of over 200 public models, and count how many can be trained.
 
     Takes most of an hour.
     """
