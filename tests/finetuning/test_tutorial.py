@@ -43,6 +43,9 @@ def test_the_tutorial_fine_tunes_and_verifies_a_model(tmp_path: Path, monkeypatc
         save_base_model(script)
         Path("reviews.py").write_text(script, "utf-8")
         Path("use.py").write_text(use, "utf-8")
+        estimate = "solvent task estimate reviews.py"
+        assert f"`{estimate}`" in PAGE.read_text("utf-8")
+        assert "at most" in terminals.run(estimate)
         assert_shown(trained, terminals.run(train))
         assert_shown(predicted.replace("positive", "…"), terminals.run("python use.py"))  # this model knows no English
         assert_shown(verified, terminals.run(verify))
