@@ -33,6 +33,8 @@ QUICK_STEPS = 2
 ALL = "all roles"
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
 """Threads that spin while they wait would add to PyTorch's CPU time."""
+MIN_WRITTEN = 10**7
+"""A script that saves no checkpoint writes fewer bytes, and a ratio to those would mean nothing."""
 NO_WRITES = "No writes were counted. If the temporary folder is in memory, set TMPDIR to a folder on a disk."
 
 Command = Callable[[str], Sequence[str]]
@@ -145,7 +147,8 @@ def _tabulate(case: dict[str, Any]) -> Table:
             wall = (f"{wall_seconds[role]:,.0f}", _format_ratio(wall_seconds[role], wall_seconds[PYTORCH]))
         cpu = (f"{usage['cpu_seconds']:,.0f}", _format_ratio(usage["cpu_seconds"], baseline["cpu_seconds"]))
         written_bytes = usage["written_bytes"]
-        written = (f"{written_bytes / 1e9:.2f}", _format_ratio(written_bytes, baseline["written_bytes"]))
+        written_ratio = _format_ratio(written_bytes, baseline["written_bytes"])
+        written = (f"{written_bytes / 1e9:.2f}", written_ratio if baseline["written_bytes"] >= MIN_WRITTEN else "")
         rows.append((role, *wall, *cpu, *written, f"{usage['peak_bytes'] / 1e9:.2f}"))
     title = (
         f"{case['title']}: a last loss of {case['last_loss']:.4f}; PyTorch {case['pytorch_last_loss']:.4f}. "
