@@ -1,7 +1,8 @@
 """A sampling profile of a script's CPU time in `solvent.train`, by activity.
 
-An activity includes Solvent's overhead within it. So the sum of `MAIN_ACTIVITIES` is what this implementation would
-take if all else were free. It is no lower bound for another tracer, or for other checks.
+Each of `MAIN_ACTIVITIES` is work that a check or a promise of the call requires. Their sum is what this implementation
+would take if all else were free. It includes Solvent's overhead within them, so it is no lower bound for another
+tracer, or for other checks.
 """
 
 from __future__ import annotations
@@ -18,10 +19,13 @@ SCRIPT = "the script: imports, model, evaluations, checkpoints, exit"
 TRACING = "tracing in PyTorch"
 PYTORCH_UPDATES = "the compared updates in PyTorch"
 PROGRAM_UPDATES = "the compared updates on the exact kernels"
-TRIALS = "trial passes: samples, padding, Python state, guard"
+STATES = "copying and comparing their states"
+TRIALS = "trial passes: samples, padding, Python state, reloading"
+LOOP = "the trainer's loop, recorded and replayed under the guard"
+LOADING = "loading the results, and the digests of the weights"
 TRANSFERS = "transfers and Merkle hashing"
-REST = "all else"
-MAIN_ACTIVITIES = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, TRIALS, TRANSFERS)
+REST = "all else: imports, compiler passes, pricing, polling"
+MAIN_ACTIVITIES = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, STATES, TRIALS, LOOP, TRANSFERS, LOADING)
 
 ACTIVITIES = {
     "transformers.trainer:Trainer.evaluate": SCRIPT,
@@ -29,15 +33,24 @@ ACTIVITIES = {
     "solvent.ml.capture.trace.tracer:_trace": TRACING,
     "solvent.ml.capture.validate.reference_loop:_run_loop": PYTORCH_UPDATES,
     "solvent.ml.exact.executor:Executor.advance": PROGRAM_UPDATES,
-    "solvent.ml.capture.trace.eager:Training.compute_loss": TRIALS,
-    "solvent.ml.capture.trace.eager:Training.fingerprint": TRIALS,
+    "solvent.ml.capture.validate.comparison:_copy": STATES,
+    "solvent.ml.capture.validate.comparison:Reference.measure": STATES,
+    "solvent.ml.capture.validate.samples:check_samples": TRIALS,
+    "solvent.ml.capture.validate.samples:take_trial": TRIALS,
+    "solvent.ml.capture.validate.comparison:validate_static": TRIALS,
     "solvent.ml.capture.batches.probe:Probe.measure": TRIALS,
-    "solvent.ml.capture.frontends.trainers.guards.step_digest:StepDigester.digest": TRIALS,
+    "solvent.ml.capture.reloading:check_reloading": TRIALS,
+    "solvent.ml.capture.frontends.trainers.loop:LibraryLoop._record": LOOP,
+    "solvent.ml.capture.frontends.trainers.guards.guard:Guard.validate_traced": LOOP,
+    "solvent.ml.capture.frontends.trainers.loop:LibraryLoop.replay": LOOP,
     "solvent.connection.blobs:_transfer": TRANSFERS,
     "solvent.runtime.commitments:chunk_leaves": TRANSFERS,
+    "solvent.ml.submitter.train_call.call:TrainingCall.load": LOADING,
+    "solvent.ml.submitter.train_call.call:TrainingCall.load_checkpoint": LOADING,
+    "solvent.ml.submitter.train_call.user_objects:digest_weights": LOADING,
     # Solvent's bookkeeping within the functions above.
-    "solvent.ml.capture.validate.comparison:_copy": REST,
-    "solvent.ml.capture.frontends.trainers.variables:keeping_variables": REST,
+    "solvent.ml.exact.executor:Executor.__init__": REST,
+    "solvent.ml.submitter.train_call.trainer_adapter:_PartTrainer.train_until": REST,
 }
 """Function -> activity. A sample counts for the innermost of these functions on its stack, or else for `REST`."""
 
