@@ -1,8 +1,8 @@
 """A sampling profile of a script's CPU time in `solvent.train`, by activity.
 
-Each of `MAIN_ACTIVITIES` is work that a check or a promise of the call requires. Their sum is what this implementation
-would take if all else were free. It includes Solvent's overhead within them, so it is no lower bound for another
-tracer, or for other checks.
+`MAIN_ACTIVITIES` are the script, and the call's checks and transfers. Their sum is what this implementation would take
+if all else were free. It includes Solvent's overhead within them, so it is no lower bound for another tracer, or for
+other checks.
 """
 
 from __future__ import annotations
