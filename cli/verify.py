@@ -62,8 +62,8 @@ SECTIONS = {
     metavar="FILE",
     type=UserPath(exists=True),
     help="Confirm that this task file or compiled folder gives the certified program, data, base model, configuration "
-    "and tokenizer, and score the model. A task file is run as Python; its test set must give each certified score's "
-    "data and program.",
+    "and tokenizer, and score the model on its test set, if it has one. A task file is run as Python; its test set "
+    "must give each certified score's data and program.",
 )
 @click.option(
     "--spot-check",

@@ -372,7 +372,10 @@ def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask, exp
 
 
 def score_model(verified: Verified, bundle: Bundle, threads: int) -> dict[str, float]:
-    """Compute the model's ``accuracy`` on the task file's test set, or else its ``loss``, as a further finding."""
+    """Compute the model's ``accuracy`` on the task file's test set, or else its ``loss``, as a further finding.
+
+    Without a test set there is no score, and no warning about that.
+    """
     findings, state = verified.findings, bundle.blank_state()
     model = _map_model(verified) | _restore_omitted(verified, bundle)
     if layout_of(model) != layout_of({tensor.state: state[tensor.state] for tensor in bundle.record.model_tensors}):
@@ -387,5 +390,4 @@ def score_model(verified: Verified, bundle: Bundle, threads: int) -> dict[str, f
         if (loss := bundle.held_out_loss(state | model, threads, SCORED)) is not None:
             findings.established.append(f"{whose} loss on the task file's test set is {loss:.4f}.")
             return {"loss": loss}
-    findings.warnings.append("Cannot score the model: the task has no test set; a trainer's `eval_dataset` is not one.")
     return {}

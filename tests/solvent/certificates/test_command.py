@@ -67,6 +67,15 @@ def test_a_task_is_confirmed_and_other_data_or_another_base_is_refused(dev: Sett
     assert "the data is not what the task was trained on" in verify(site, folder, "--task", task)["error"]
 
 
+def test_a_task_without_a_test_set_gets_no_score_and_no_warning_about_it(dev: Settled, tmp_path: Path) -> None:
+    site = dev.site
+    folder = site.certify(site.settle(PLAN._replace(salt=1010), WEIGHTS), tmp_path / "model")
+    document = verify(site, folder, "--task", tmp_path / "model-task")
+    assert document["ok"]
+    assert not document.keys() & {"accuracy", "loss"}
+    assert document["warnings"] == verify(site, folder)["warnings"]
+
+
 @pytest.mark.extended
 def test_another_compiler_cannot_be_confirmed_and_other_learning_rates_are_refused(
     dev: Settled, tmp_path: Path
