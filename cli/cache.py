@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,8 +15,10 @@ from solvent.cli.options import JSON, SizeType
 from solvent.cli.output import print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.machine.directories import data_path
+from solvent.machine.sizes import measure_size
 from solvent.ml import training
 from solvent.ml.submitter.engine.cache_limit import list_weights, prune_weights, read_limit
+from solvent.ml.submitter.outputs.results import kept_folder
 from solvent.ml.workers.common.limits import BLOBS
 
 WORK_DIR = click.option(
@@ -30,7 +33,8 @@ def command() -> None:
     """List and prune cached weights and downloads.
 
     Tasks that you submit share one copy of their uploaded weights, up to SOLVENT_CACHE_GIB. Each worker keeps its
-    downloads for later tasks, up to its --max-disk.
+    downloads for later tasks, up to its --max-disk. Downloaded results are listed too, but not pruned: you may have the
+    only copy.
     """
 
 
@@ -47,11 +51,16 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
         with _locking(folder) as is_stopped:
             sizes = [path.stat().st_size for path in folder.glob("[0-9a-f]*")]
         caches.append(_describe("downloads", folder, sizes, 0 if is_stopped else sum(sizes), None))
+    result_sizes = _measure_files(kept_folder())
+    if result_sizes:
+        caches.append(_describe("results", kept_folder(), result_sizes, needed=sum(result_sizes), limit=None))
     if as_json:
         print_json({"caches": caches})
         return
     rows = [_format_row(cache) for cache in caches]
     print_table("", ["cache", ">files", ">size", ">in use", ">limit", "folder"], rows)
+    if result_sizes:
+        say("`solvent cache prune` leaves the results. Delete a task's folder there once you have saved its model.")
 
 
 @command.command()
@@ -62,7 +71,8 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
 def prune(keep: int, workers: bool, work_dir: Path | None, as_json: bool) -> None:
     """Delete the cached weights that no unfinished run needs.
 
-    The frozen weights of a result are then downloaded from the node, for as long as it has them.
+    The frozen weights of a result are then downloaded from the node, for as long as it has them. Downloaded results
+    are not deleted.
     """
     freed = prune_weights(keep)
     if workers:
@@ -86,8 +96,20 @@ def _describe(kind: str, folder: Path, sizes: list[int], needed: int, limit: int
 
 
 def _format_row(cache: dict[str, Any]) -> list[str]:
-    limit = "--max-disk" if cache["limit"] is None else _show(cache["limit"])
-    return [cache["kind"], f"{cache['files']:,}", _show(cache["bytes"]), _show(cache["needed"]), limit, cache["folder"]]
+    in_use = _show(cache["needed"])
+    if cache["kind"] == "results":
+        in_use = "-"  # only their owner knows which models are saved elsewhere
+        limit = "none"
+    elif cache["kind"] == "downloads":
+        limit = "--max-disk"
+    else:
+        limit = _show(cache["limit"])
+    return [cache["kind"], f"{cache['files']:,}", _show(cache["bytes"]), in_use, limit, cache["folder"]]
+
+
+def _measure_files(folder: Path) -> list[int]:
+    """Return the size of each file below a folder. A run may delete some meanwhile."""
+    return [measure_size(Path(parent, name)) for parent, _, names in os.walk(folder) for name in names]
 
 
 def _find_downloads(work_dir: Path | None) -> list[Path]:
