@@ -26,8 +26,9 @@ MAX_BLOBS = 256
 SMALL_BYTES = 1024 * 1024
 """The largest blob that travels in a batch. A larger one is worth a request that can be resumed."""
 BATCH_BYTES = 4 * 1024 * 1024
-COPIED_BYTES = 256 * 1024 * 1024
-"""How much one request asks a node to copy, so that it answers before a reverse proxy's timeout."""
+COPIED_BYTES = 32 * 1024 * 1024
+"""How much one request asks a node to copy. Progress is counted only at each answer, which must also come before a
+reverse proxy's timeout."""
 PRESENT = b"\1"
 
 

@@ -14,14 +14,15 @@ import pytest
 from solvent.client import BadAnswer, BlobFailed, Client, upload_batches
 from solvent.connection import blob_batches
 from solvent.connection.blob_reupload import Uploads
+from solvent.ml import progress
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.transfers import get_small_blobs, put_files, put_tensors, read_blob, save_state_file
 from solvent.node.service import Node
 from solvent.rpc.transport import server
-from solvent.rpc.transport.blob_batches import MAX_BLOBS, MAX_BODY_BYTES, Offered
+from solvent.rpc.transport.blob_batches import MAX_BLOBS, MAX_BODY_BYTES, Offered, Offers
 from solvent.runtime.blob_access import upload_message
-from solvent.runtime.codec import encode
+from solvent.runtime.codec import decode, encode
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import derive_seed, public_key, sign, to_ss58
 from tests.support.node import running_node
@@ -88,6 +89,28 @@ def test_tensors_that_the_node_has_within_a_blob_are_not_sent(both: tuple[Node, 
         assert len(sent) == 1
         assert sent[0] < 4000
     assert {root: client.get_blob(root) for root in CONTENTS} == CONTENTS
+
+
+def test_progress_advances_while_a_node_copies_a_small_model(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "INTERVAL", 0.0)
+    size = 4 * 2**20
+    blobs = [blob_batches.Outgoing(bytes([number]) * 32, size, bytes, source=bytes(32)) for number in range(32)]
+    reports: list[progress.Progress] = []
+    shown_while_copying = []
+
+    def copy(request: httpx.Request) -> httpx.Response:
+        shown_while_copying.append(reports[-1].done / (size * len(blobs)))
+        return httpx.Response(200, content=encode((True,) * len(decode(request.content, Offers))))
+
+    with (
+        httpx.Client(base_url="http://node", transport=httpx.MockTransport(copy)) as http,
+        progress.reporting(reports.append),
+        progress.transferring("uploading", size * len(blobs)),
+    ):
+        node: Any = SimpleNamespace(http=http)
+        blob_batches.put_batches(node, bytes(32), blobs, ALICE)
+    assert shown_while_copying == [0, 0.25, 0.5, 0.75]
+    assert reports[-1].done == reports[-1].total
 
 
 @pytest.mark.parametrize("offset", [0, 10**9])
