@@ -39,7 +39,14 @@ def describe_rules(ledger: Ledger, heard: Heard = None) -> str:
     state = ledger.state()
     version = system.RUNTIME_VERSION.get(state)
     upgrades = upgrades_to_come(state, ledger.head_number, ledger.upgrades)
-    parts = [describe_version(version), *(describe_upgrade(ledger, upgrade, heard) for upgrade in upgrades)]
+    parts = [describe_version(version)]
+    for upgrade in upgrades:
+        needs_attention = not upgrade.is_known or _is_in_danger(ledger, upgrade, heard)
+        if upgrade.height == 1 and not needs_attention:
+            # No block will run the genesis state's version.
+            parts[0] = f"{describe_version(upgrade.version)} from block 1"
+        else:
+            parts.append(describe_upgrade(ledger, upgrade, heard))
     if is_draft_requested() and not any(
         map(system.is_draft, (version, *(scheduled.version for scheduled in upgrades)))
     ):

@@ -46,6 +46,20 @@ def test_whoever_starts_a_node_reads_when_and_who_is_ready(network: Authorities)
     assert describe_rules(network.ledger, {}) == f"{to_come}; 0% of the stake is ready"
 
 
+@pytest.mark.usefixtures("sealed_only")
+def test_a_new_chain_is_described_by_the_runtime_of_its_first_block(network: Authorities) -> None:
+    network.ledger.upgrades[2] = 1
+    assert describe_rules(network.ledger) == "version 2 from block 1"
+    assert "finality stops at that block" in describe_rules(network.ledger, ready("Alice"))
+    network.ledger.upgrades[4] = 120_000
+    assert describe_rules(network.ledger).startswith("version 2 from block 1; version 4 activates at block 120000")
+
+
+def test_a_new_chain_whose_first_runtime_this_release_lacks_asks_for_another_release(network: Authorities) -> None:
+    network.ledger.upgrades[system.RULES_VERSION + 1] = 1
+    assert "this node stops at that block" in describe_rules(network.ledger)
+
+
 def test_a_day_before_an_upgrade_that_too_few_are_ready_for_the_log_is_loud(
     network: Authorities, caplog: pytest.LogCaptureFixture
 ) -> None:
