@@ -12,6 +12,7 @@
 name: solvent
 
 x-service: &service
+  pull_policy: never # a missing image is built here; a registry's image of the same name would be a stranger's
   restart: unless-stopped
   read_only: true
   tmpfs: [/tmp]

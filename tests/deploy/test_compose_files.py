@@ -38,6 +38,15 @@ def test_workers_stop_before_their_nodes_and_keep_temporary_files_on_a_volume(fi
         assert worker["environment"]["TMPDIR"] in {volume["target"] for volume in worker["volumes"]}
 
 
+@pytest.mark.parametrize("files", [PLAIN, FOUNDER, JOINER])
+def test_every_image_is_built_and_none_is_pulled(files: str, tmp_path: Path) -> None:
+    services = load_project(files, tmp_path)["services"]
+    built = {service["image"] for service in services.values() if "build" in service}
+    for name, service in services.items():
+        assert service.get("pull_policy") == "never", name
+        assert service["image"] in built, name
+
+
 def test_a_second_network_shares_no_address_or_port_with_the_first(tmp_path: Path) -> None:
     variables = {"SOLVENT_SUBNET": "10.30.34", "SOLVENT_RPC_PORT": "9945", "SOLVENT_PEER_PORT_PREFIX": "3034"}
     second = load_project(FOUNDER, tmp_path, **variables)
