@@ -48,7 +48,17 @@ def test_the_pool_is_shown_with_what_narrowed_it(recorded: RecordedNode, window:
     drawn = {"attempt": "1", "pool": pool, "required": "10000", "waited_out": True}
     recorded.answers["tasks_get"].update(assurance=ASSURANCE, pool=drawn, requirements={"slashable": False})
     window.open("task/0x00")
-    window.wait_for("5.6", "too small a bond (94.3", "did not return in time", "may keep their stake")
+    window.wait_for("5.6", "by stake", "too small a bond (94.3", "did not return in time", "may keep their stake")
+    assert window.errors(NO_SOCKET) == []
+
+
+@pytest.mark.parametrize(("status", "reason"), [("training", "no audit yet"), ("settled", "no record")])
+def test_a_task_names_the_unit_of_its_price_and_why_it_shows_no_pool(
+    recorded: RecordedNode, window: Browser, status: str, reason: str
+) -> None:
+    recorded.answers["tasks_get"].update(status=status, assurance=ASSURANCE, pool=None)
+    window.open("task/0x00")
+    window.wait_for("nano-SOLV per gas", reason)
     assert window.errors(NO_SOCKET) == []
 
 

@@ -4,12 +4,20 @@ import { h, p, f } from "./tables.js";
 import { EXCLUSION, isEvaluation } from "../lib/labels.js";
 
 const PARTS = 1e9;
+const BEFORE_AUDIT = ["profiling", "pooled", "assigned", "training", "proved"];
 
 /** A probability of detection, rounded down: 99.96 % is not certainty. */
 const chance = (parts) => f.percent(Math.floor((1000 * Number(parts)) / PARTS), 1000);
 
 /** A part of all verifier stake, rounded down. */
 const shareOf = (stake, pool) => chance((BigInt(stake) * BigInt(PARTS)) / (BigInt(pool.all_stake) || 1n));
+
+/** The share of verifier stake that could be drawn for the audit, or why there is no such figure. */
+function eligibleVerifiers(task) {
+  const pool = task.pool?.pool;
+  if (pool) return [h("span", { class: "num" }, shareOf(pool.stake, pool)), h("span", { class: "unit" }, " by stake")];
+  return BEFORE_AUDIT.includes(task.status) ? "no audit yet" : "no record";
+}
 
 /** What narrowed the pool, whether the task waits for it, and whether its solver can be slashed. */
 function poolNotes({ pool: drawn, shortage, requirements }) {
@@ -31,7 +39,6 @@ function poolNotes({ pool: drawn, shortage, requirements }) {
 
 export function assurancePanel(task) {
   const { assurance } = task;
-  const pool = task.pool?.pool;
   if (!assurance) return null;
   const isFull = assurance.level === "full";
   return p.section(
@@ -41,7 +48,7 @@ export function assurancePanel(task) {
       [
         ["detection", h("span", { class: "num" }, chance(assurance.detection))],
         ["solver's stake", p.amount(assurance.loss)],
-        ["stake in the draw", pool ? h("span", { class: "num" }, shareOf(pool.stake, pool)) : "unknown"],
+        ["eligible verifiers", eligibleVerifiers(task)],
       ],
       "columns",
     ),

@@ -73,7 +73,7 @@ const SENTENCES = {
     "The calibration was refuted. {who:verifier} was slashed {amount:slashed}; {people:winners} received {amount:share} each.",
   pooled: "Waiting for a solver{attempt:attempt}{because:reason}.{until:deadline}",
   assigned:
-    "{who:solver} was drawn as solver from {candidates:candidates}, at {number:price} units per gas, and stakes {amount:lock}.{until:deadline}",
+    "{who:solver} was drawn as solver from {candidates:candidates}, at {number:price} nano-SOLV per gas, and stakes {amount:lock}.{until:deadline}",
   accepted: "{who:solver} accepted the task and started it.{until:deadline}",
   acceptance_missed: "{who:solver} missed the deadline to accept and was fined {amount:penalty}.",
   training_missed: "{who:solver} missed the training deadline and was fined {amount:penalty}.",

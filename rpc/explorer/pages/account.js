@@ -60,7 +60,7 @@ export const workerFacts = (one, kind = "") =>
     [
       [
         "price",
-        one.price === null ? null : [p.number(one.price), h("span", { class: "unit" }, " units per gas")],
+        one.price === null ? null : [p.number(one.price), h("span", { class: "unit" }, " nano-SOLV per gas")],
       ],
       ["bond", p.amount(one.bond)],
       ["locked", p.amount(one.locked)],

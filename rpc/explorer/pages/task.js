@@ -86,8 +86,8 @@ function figures(task, origins) {
       "Price",
       Number(task.price) ? p.number(task.price) : ["≤ ", p.number(task.priceLimit)],
       Number(task.price)
-        ? `units per gas, limit ${f.grouped(task.priceLimit)}`
-        : "units per gas",
+        ? `nano-SOLV per gas, limit ${f.grouped(task.priceLimit)}`
+        : "nano-SOLV per gas",
     ],
     isOver(task) ? null : ["Escrow", p.amount(task.escrow), "held for this task"],
     ["Cost", p.rounded(task.cost), isOver(task) ? "in total" : "so far"],

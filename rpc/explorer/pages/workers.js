@@ -51,7 +51,7 @@ export const workers = {
     filters("Roles", "workers", role, [["", "all"], ...Object.entries(ROLE)]),
     p.section(
       "By bond",
-      "prices in units per gas (1 gas is 1000 scalar operations)",
+      "prices in nano-SOLV per gas (1 gas is 1000 scalar operations)",
       p.table("Workers", columns, feed.items, {
         key,
         empty: "No workers are registered. Run `solvent worker solver` to register one.",
