@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import time
 from contextlib import suppress
@@ -47,7 +48,14 @@ def probe_network(genesis: str, listen: str, contacts: Contacts, slots: SlotCloc
 
     Peers are asked to dial ``public_port``, by default the one that is listened on.
     """
-    return trio.run(_probe, genesis, listen, contacts, slots, public_port)
+    # The host warns of boot nodes on another chain or with another peer id. The result has both findings.
+    host_logger = logging.getLogger(SocketHost.__module__)
+    level = host_logger.level
+    host_logger.setLevel(logging.ERROR)
+    try:
+        return trio.run(_probe, genesis, listen, contacts, slots, public_port)
+    finally:
+        host_logger.setLevel(level)
 
 
 async def _probe(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int) -> ProbeResult:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 import shutil
 import socket
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+import trio
 from click.testing import CliRunner
 
 from solvent.cli.node.main import command
 from solvent.cli.node.readiness import judge
 from solvent.node.network_probe import ProbeResult
+from solvent.p2p.host import SocketHost
 
 
 def look(*arguments: str) -> tuple[int, dict[str, str]]:
@@ -43,6 +46,25 @@ def test_a_boot_node_without_a_peer_id_fails_the_check(tmp_path: Path) -> None:
     assert code == 1
     assert lines["bootnode"].startswith("wrong")
     assert "/ip4/127.0.0.1/tcp/30333 is ignored: its address needs a port, and must end with /p2p/" in lines["bootnode"]
+
+
+@pytest.mark.extended
+@pytest.mark.trio
+async def test_a_boot_node_on_another_chain_is_reported_without_a_log_line(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    loopback = "/ip4/127.0.0.1/tcp/0"
+    foreign = SocketHost(b"f" * 32, "other", (), loopback)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(foreign.run)
+        options = ("--base-path", str(tmp_path), "--listen-addr", loopback, "--bootnodes", foreign.addresses()[0])
+        arguments = ["check", "--chain", "local", "--rpc-port", "0", *options]
+        done = await trio.to_thread.run_sync(CliRunner().invoke, command, arguments)
+        nursery.cancel_scope.cancel()
+    assert done.exit_code == 1, done.output
+    assert done.output.count("is on another chain") == 1
+    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
+    assert logging.getLogger("solvent.p2p.host").level == logging.NOTSET
 
 
 @pytest.mark.parametrize(
