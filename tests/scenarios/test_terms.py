@@ -81,7 +81,11 @@ def test_a_submitter_is_told_who_has_not_opted_in(market: Market, private: bool)
     told = explain_allowlist_shortage(
         cast(Client, market.chain), Allowlist("", (account(WHO), account("//Verifier1"))), 1
     )
-    assert told == "" if private else f"Not opted in to private tasks: {to_ss58(account(WHO))}; ask them" in told
+    if private:
+        assert told == ""
+    else:
+        assert f"workers that do not accept private tasks: {to_ss58(account(WHO))}. " in told
+        assert "restart them with --private-tasks" in told
 
 
 def test_where_the_chain_does_not_know_its_terms_a_worker_declines(

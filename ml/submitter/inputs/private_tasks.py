@@ -117,7 +117,10 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
     )
     if not_opted_in:
         addresses = ", ".join(not_opted_in)
-        explanation += f" Not opted in to private tasks: {addresses}; ask them to run with --private-tasks."
+        explanation += (
+            f" These allowlisted accounts have workers that do not accept private tasks: {addresses}. "
+            "Ask their operators to restart them with --private-tasks, or allowlist other workers."
+        )
     return explanation
 
 
