@@ -29,8 +29,6 @@ TURNS, TIMED_STEPS = 10, 20_000
 more steps than are timed, it takes so many times as long."""
 REPLICAS = 7
 BLOCK_TIMES = (1, 2, 6, 12)
-GOALS = {"overhead_exact": 0.20, "without_replays": 0.10, "waiting": 0.02}
-"""What the protocol may add to the time of the bare kernels, at most."""
 LITEPAPER = {"overhead": 0.46, "over_replication": 14.5, "over_ethereum": 25_225.77}
 """The litepaper's figures: its gains of 1,350 % and 2,522,477 % as multiples. Its replication takes as long as 21
 trainings; eight trainings would be 8 / 1.46 = 5.5 times what its protocol takes."""
@@ -187,8 +185,8 @@ def _additions(results: dict[str, object]) -> Table:
         "without_replays": f"excluding the {results['replayed']} of {results['segments']} segments that were replayed",
         "waiting": "idle time of all four processes",
     }
-    rows = tuple((labels[name], f"{_number(results, name):.1%}", f"{goal:.0%}") for name, goal in GOALS.items())
-    return Table("Protocol overhead, relative to the exact kernels", ("", ">found", ">goal"), rows)
+    rows = tuple((label, f"{_number(results, name):.1%}") for name, label in labels.items())
+    return Table("Protocol overhead, relative to the exact kernels", ("", ">measured"), rows)
 
 
 def _comparison(results: dict[str, object]) -> Table:
@@ -250,3 +248,7 @@ def remarks(results: dict[str, object]) -> tuple[str, ...]:
         "Dispute latencies are in virtual time and exclude the players' computation. With instant blocks, a dispute "
         f"of {dispute['moves']:.0f} moves takes {dispute['seconds']:.1f} s.",
     )
+
+
+GOALS = {"overhead_exact": 0.20, "without_replays": 0.10, "waiting": 0.02}
+"""Unused; earlier releases have this name."""

@@ -34,7 +34,8 @@ from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 SENDERS = 1_000
-GOAL_PER_SECOND, GOAL_LAG = 400, 2
+GOAL_PER_SECOND = 400
+"""The transfers per second that are offered by default."""
 IDLE_SECONDS = 10.0
 STEP_SECONDS = 0.5
 """The generator hands in a step's transfers at once, and looks at the heads as often."""
@@ -352,25 +353,21 @@ def _report(measured: Measured) -> Report:
 def _tables(measured: Measured, figures: dict[str, Any]) -> tuple[Table, ...]:
     lag, growth = figures["finality_lag_blocks"], figures["memory_growth_percent"]
     whole = (
-        ("offered, per second", f"{measured.rate}", ""),
-        ("final, per second", f"{measured.per_second:.0f}", f"{GOAL_PER_SECOND}"),
-        ("final, of those offered", f"{measured.landed.count:,} of {measured.transfers:,}", ""),
-        ("submissions refused by a full pool", f"{measured.load.refused}", ""),
-        ("block capacity, per second", f"{figures['capacity_per_second']}", "600"),
-        (
-            "finality lag in blocks: median, p95, max",
-            f"{lag['median']:g}, {lag['p95']}, {lag['most']}",
-            f"{GOAL_LAG}",
-        ),
+        ("offered, per second", f"{measured.rate}"),
+        ("final, per second", f"{measured.per_second:.0f}"),
+        ("final, of those offered", f"{measured.landed.count:,} of {measured.transfers:,}"),
+        ("submissions refused by a full pool", f"{measured.load.refused}"),
+        ("block capacity, per second", f"{figures['capacity_per_second']}"),
+        ("finality lag in blocks: median, p95, max", f"{lag['median']:g}, {lag['p95']}, {lag['most']}"),
         *(
-            (f"finality lag of {size}, % of the time", f"{share}", "")
+            (f"finality lag of {size}, % of the time", f"{share}")
             for size, share in figures["finality_lag_percent"].items()
         ),
-        ("CPU us per transfer and node", f"{figures['cpu_us_per_transfer_and_node']}", ""),
-        ("CPU per transfer, in signature verifications", f"{figures['verifications_worth_of_cpu']}", ""),
-        ("CPU us per transfer of the generator", f"{figures['generator_cpu_us']}", ""),
-        ("libsodium verifications, per second", f"{figures['libsodium_verifications_per_second']:,}", ""),
-        ("memory growth after the first third, %", "" if growth is None else f"{growth:+}", "5"),
+        ("CPU us per transfer and node", f"{figures['cpu_us_per_transfer_and_node']}"),
+        ("CPU per transfer, in signature verifications", f"{figures['verifications_worth_of_cpu']}"),
+        ("CPU us per transfer of the generator", f"{figures['generator_cpu_us']}"),
+        ("libsodium verifications, per second", f"{figures['libsodium_verifications_per_second']:,}"),
+        ("memory growth after the first third, %", "" if growth is None else f"{growth:+}"),
     )
     nodes = tuple(
         (
@@ -384,4 +381,8 @@ def _tables(measured: Measured, figures: dict[str, Any]) -> tuple[Table, ...]:
         for node in NODES
     )
     columns = ("node", ">idle CPU, %", ">idle MiB", ">loaded CPU, %", ">MiB", ">CPU us per transfer")
-    return (Table("Four validators", ("", ">measured", ">goal"), whole), Table("Each node", columns, nodes))
+    return (Table("Four validators", ("", ">measured"), whole), Table("Each node", columns, nodes))
+
+
+GOAL_LAG = 2
+"""Unused; earlier releases have this name."""

@@ -46,9 +46,6 @@ from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.trees import hash_tagged
 
-TARGETS = {"cold_beside": 3_700, "warm": 6_000}
-"""Transfers per second that we want."""
-
 
 @dataclass(frozen=True)
 class Chain:
@@ -237,7 +234,6 @@ def _tables(figures: dict[str, Any]) -> tuple[Table, ...]:
         (
             label,
             f"{figures[f'{name}_per_second']:,}",
-            f"{TARGETS[name]:,}" if name in TARGETS else "",
             f"{figures[f'{name}_cpu_us']:.0f}",
         )
         for name, label in LABELS.items()
@@ -245,6 +241,10 @@ def _tables(figures: dict[str, Any]) -> tuple[Table, ...]:
     signatures = figures["signatures_cpu_us"]
     parts = (("signatures", f"{signatures:.0f}"), *((k, f"{v:.0f}") for k, v in figures["warm_parts_us"].items()))
     return (
-        Table(f"{figures['transfers']:,} transfers", ("", ">per second", ">target", ">CPU us each"), rates),
+        Table(f"{figures['transfers']:,} transfers", ("", ">per second", ">CPU us each"), rates),
         Table("One imported transfer", ("", ">us"), parts),
     )
+
+
+TARGETS = {"cold_beside": 3_700, "warm": 6_000}
+"""Unused; earlier releases have this name."""

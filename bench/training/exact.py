@@ -176,8 +176,6 @@ def _remarks(figures: Row, quick: bool, busy: bool) -> tuple[str, ...]:
             if (work := model["times"][0]["int8_work_gas"] / model["times"][0]["int8_gas"]) > 1.05
         ),
         "With QUICK_GELU: the CPU time of exact kernels with it, divided by theirs without.",
-        "Targets: 0.8 for the MLP and the transformers, 1.0 for the convolutional networks.",
-        "Targets of int8, large transformers: 0.6 with AVX2; with bfloat16 units, 0.75 for GPT-2 and 0.9 for Llama.",
         "Memory: peak resident bytes on top of what the process held before the model was built, one thread.",
         "Operators: exact kernels are timed per instruction, PyTorch by its profiler, which inflates small ones.",
         *(["With a GPU, memory is the host's. PyTorch without CUDA runs on the CPU."] if device != "cpu" else ()),

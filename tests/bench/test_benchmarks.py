@@ -58,7 +58,9 @@ def test_what_a_side_cannot_do_is_said_in_its_own_words() -> None:
 
 @pytest.mark.extended
 def test_every_transfer_is_authored_and_imported_three_ways() -> None:
-    figures = require_document(solvent.bench.network.transfers.run(count=24, rounds=1), "transfers")
+    report = solvent.bench.network.transfers.run(count=24, rounds=1)
+    assert report.tables[0].columns == ("", ">per second", ">CPU us each")
+    figures = require_document(report, "transfers")
     for way in solvent.bench.network.transfers.LABELS:
         assert figures[f"{way}_per_second"] > 0  # type: ignore[operator]
 

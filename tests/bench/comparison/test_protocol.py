@@ -43,6 +43,7 @@ def test_overhead_and_gains_follow_from_processor_time(tmp_path: Path) -> None:
     assert ("6 s", "15", "17", "108 s") in [row for table in tables(figures) for row in table.rows]
     assert json.loads(json.dumps(figures))["dispute"]["moves"] == 15
     assert all({len(row) for row in table.rows} == {len(table.columns)} for table in tables(figures))
+    assert tables(figures)[1].columns == ("", ">measured")
     assert "90.0 s" in remarks(figures)[0]
     assert tables(figures)[-1].rows[1] == ("verifier", "3.10", "11.10", "3.6")
     assert ("profiling", "0.00", "1.50", "") in tables(figures)[-1].rows

@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from solvent.bench.network import cluster_docker, recovery, referendum, upgrade
+from solvent.bench.network import cluster_docker, recovery, referendum, throughput, upgrade
 from solvent.bench.network.cluster import NODES, VALIDATORS, ChainView, ClusterError
 from solvent.bench.network.recovery import Fault, Observer, Outcome
 from solvent.bench.network.throughput import (
@@ -152,6 +152,14 @@ def test_what_limits_a_network_is_named() -> None:
     assert "CPU time" in measured(900, 5, 200, 20.0).bottleneck
     assert measured(1_000, 5, 200, 10.0).per_second == 100
     assert measured(0, 0, 0, 10.0).per_second == 0
+
+
+def test_the_throughput_table_has_only_measurements() -> None:
+    usage = Usage(10.0, dict.fromkeys(NODES, 0.5), dict.fromkeys(NODES, 100))
+    load = Load(10.0, 1.0, 0, (1,))
+    report = throughput._report(Measured(100, 1_000, 200, 15_000.0, usage, load, Landed(1_000, 5, 200, 600), usage))
+    assert report.tables[0].columns == ("", ">measured")
+    assert {len(row) for row in report.tables[0].rows} == {2}
 
 
 def test_a_transfer_costs_what_a_node_spent_above_idling() -> None:

@@ -7,7 +7,7 @@ import torch
 
 from solvent.bench.process_usage import Spent
 from solvent.bench.training.architectures import ARCHITECTURES, LLAMA
-from solvent.bench.training.exact import choose_sides, compare
+from solvent.bench.training.exact import _remarks, choose_sides, compare
 from solvent.bench.training.exact_sides import open_side
 from solvent.bench.training.lora_llama import LoraLlama
 from solvent.bench.training.torch_matmuls import name_library
@@ -18,6 +18,12 @@ def test_autocast_is_left_out_where_bfloat16_is_emulated(gflops, autocast):
     matmuls = {"float32": {"gflops": 75.0}, "bfloat16": {"gflops": gflops}}
     assert set(choose_sides(False, matmuls)) == {"exact", "int8", "eager", "compiled"} | autocast
     assert set(choose_sides(True, matmuls)) == {"exact", "int8", "eager"} | autocast - {"bfloat16_compiled"}
+
+
+def test_the_remarks_state_no_development_targets():
+    matmuls = {"float32": {"gflops": 75.0}, "bfloat16": {"gflops": 190.0}}
+    figures = {"models": [], "device": "cpu", "kernels": "avx2", "pytorch_matmuls": matmuls}
+    assert "target" not in " ".join(_remarks(figures, quick=False, busy=False)).lower()
 
 
 def test_sides_that_were_measured_under_different_load_are_compared_through_their_eager_neighbours():
