@@ -14,7 +14,7 @@ from solvent.runtime.releases.archives import read_archive
 from solvent.runtime.releases.versions import release_of
 from tests.compat import vectors
 from tests.compat.vectors import compute_vectors, expressions_of, find_changes, find_unpinned, load_vectors, read_inputs
-from tests.support.sealed import ROOT, sealing
+from tests.support.sealed import COMMITS, ROOT, sealing
 
 
 @pytest.mark.parametrize("is_compiled", [True, False], ids=["C", "Python"])
@@ -69,3 +69,9 @@ def test_recording_refuses_to_replace_a_release_or_to_contradict_one(
     with pytest.raises(SystemExit, match=r"trees.FAN_LEVELS\s+was 6\s+is  7"):
         vectors.main()
     assert load_vectors() == {"9.0.0": {"trees.FAN_LEVELS": "6"}}
+
+
+def test_the_guide_records_new_vectors_with_every_release_that_has_a_known_commit() -> None:
+    guide = (ROOT / "docs" / "guides" / "upgrading.md").read_text("utf-8")
+    for release in {*COMMITS, "0.5.0"}:
+        assert f"-m tests.compat.vectors {release} " in guide
