@@ -10,17 +10,21 @@ from contextlib import contextmanager
 IMMORTALS = 10_000
 """More objects than Python 3.12 freezes by itself."""
 _IS_FROZEN = threading.Event()
-"""Set once the process is seen to freeze objects itself, which must stay frozen. Counting them again would be slow."""
+"""Set within a block, and for good once the process is seen to freeze objects itself: counting them again is slow."""
 
 
 @contextmanager
 def collecting_only_new_objects() -> Iterator[None]:
     """Hide the objects that exist now from the garbage collector in this block.
 
-    A full collection walks all that PyTorch and Transformers have imported, and compiling causes many of them.
+    A full collection walks all that PyTorch and Transformers have imported, and compiling causes many of them. A nested
+    block joins the outer one.
     """
-    if _IS_FROZEN.is_set() or gc.get_freeze_count() > IMMORTALS:
-        _IS_FROZEN.set()
+    if _IS_FROZEN.is_set():
+        yield
+        return
+    _IS_FROZEN.set()
+    if gc.get_freeze_count() > IMMORTALS:  # the process's own, which must stay frozen
         yield
         return
     gc.freeze()
@@ -28,6 +32,7 @@ def collecting_only_new_objects() -> Iterator[None]:
         yield
     finally:
         gc.unfreeze()
+        _IS_FROZEN.clear()
 
 
 @contextmanager

@@ -20,3 +20,13 @@ def test_only_its_own_freezing_is_undone_even_after_an_error(
     with pytest.raises(KeyError), garbage.collecting_only_new_objects():
         raise KeyError
     assert [name for name, _, _ in collector.method_calls] == calls
+
+
+def test_a_nested_block_joins_the_outer_one_and_a_later_block_freezes_again(monkeypatch):
+    collector = mock.Mock(get_freeze_count=lambda: 0)
+    monkeypatch.setattr(garbage, "gc", collector)
+    monkeypatch.setattr(garbage, "_IS_FROZEN", threading.Event())
+    for _ in range(2):
+        with garbage.collecting_only_new_objects(), garbage.collecting_only_new_objects():
+            pass
+    assert [name for name, _, _ in collector.method_calls] == ["freeze", "unfreeze"] * 2
