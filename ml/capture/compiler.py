@@ -20,6 +20,7 @@ from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
 from solvent.ml.capture.devices import on_cpu as on_cpu
+from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.library_versions import naming_untested_versions
 from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
@@ -101,6 +102,7 @@ Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 
 @naming_untested_versions()
 @collecting_only_new_objects()
+@with_large_frame_stack
 def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundle:
     """Compile a training into ``folder``, optionally as one of several ``shards`` that split each batch.
 

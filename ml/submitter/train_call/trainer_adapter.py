@@ -17,6 +17,7 @@ from typing import Any
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
+from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import read_note
@@ -52,6 +53,7 @@ PAID = (
 )
 
 
+@with_large_frame_stack
 def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> Any:
     """Train as a library's loop does, and return what that returns. Raises as `solvent.train`."""
     settings = {name: value for name, value in settings.items() if value is not None}
