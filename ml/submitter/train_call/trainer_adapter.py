@@ -19,6 +19,7 @@ from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
 from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
+from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
@@ -65,8 +66,9 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
 
     checkpoint = loop.find_checkpoint()
     if checkpoint is None:
-        objects = UserObjects(loop.record(call.seed.value, call.seed.first, **settings))
-        run = _open_run(call, loop, objects)
+        with collecting_only_new_objects():
+            objects = UserObjects(loop.record(call.seed.value, call.seed.first, **settings))
+            run = _open_run(call, loop, objects)
         result = _run_and_load(call, loop, Position(run))
     else:
         result = _train_from_checkpoint(call, loop, checkpoint, settings)
