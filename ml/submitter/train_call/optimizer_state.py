@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import hashlib
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache, partial
 from typing import Any
 
 import torch
@@ -80,12 +82,13 @@ def load_optimizer(
         if MODEL + name in trained.state and MODEL + name not in untouched
     }
     for group in optimizer.param_groups:
+        probe = cache(partial(_probe_state, type(optimizer), group))
         for parameter in group["params"]:
             name = names.get(id(parameter))
             if name is None:
                 continue
             total_updates = optimizer_state.get(name, ParameterState()).updates + updates
-            state = _probe_state(type(optimizer), group, parameter, total_updates)
+            state = copy.deepcopy(probe(parameter.dim(), total_updates))
             for key in state.keys() & KEPT.keys():
                 state[key] = torch.tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)
             if "step" in state and (group.get("fused") or group.get("capturable")):
@@ -94,9 +97,9 @@ def load_optimizer(
                 optimizer.state[parameter] = state
 
 
-def _probe_state(optimizer_class: Any, group: Mapping[str, Any], parameter: Tensor, updates: int) -> dict[str, Tensor]:
+def _probe_state(optimizer_class: Any, group: Mapping[str, Any], dimensions: int, updates: int) -> dict[str, Tensor]:
     """Return the state of a one-element parameter after ``updates`` steps: it has PyTorch's keys and counters."""
-    probe = nn.Parameter(torch.zeros((1,) * parameter.dim(), dtype=torch.float32, device="cpu"))
+    probe = nn.Parameter(torch.zeros((1,) * dimensions, dtype=torch.float32, device="cpu"))
     options = {name: value for name, value in group.items() if name != "param_names"}
     optimizer = optimizer_class([options | {"params": [probe]}])
     probe.grad = torch.ones_like(probe)
