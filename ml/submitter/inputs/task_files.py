@@ -92,12 +92,12 @@ def file_url(url: str, name: str) -> str:
 
 def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, ...]:
     """Return the locations of hosted files, after checking the data's URLs as workers will. Raises `FetchFailed`."""
-    from solvent.downloads.remote import save_blob
-
     files = training.bundle
-    with TemporaryDirectory() as folder:
-        for url in hosting.data_urls:
-            size = bundle.data_file.stat().st_size
+    for url in hosting.data_urls:
+        from solvent.downloads.remote import save_blob  # importing aiohttp is slow
+
+        size = bundle.data_file.stat().st_size
+        with TemporaryDirectory() as folder:
             save_blob((url,), spec.data_blob, Path(folder) / files.DATA_FILE, size, hosting.reach)
 
     locations = []
