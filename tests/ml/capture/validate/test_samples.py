@@ -63,3 +63,19 @@ def test_ordinary_data_pass() -> None:
 def test_the_number_in_the_way_is_named(name: str, place: Any, value: float, words: str) -> None:
     with pytest.raises(DataMalformed, match=words):
         check(name, place, value)
+
+
+class Logarithm(nn.Linear):
+    def forward(self, count):
+        return super().forward(count.float().log())
+
+
+def test_a_smallest_value_is_found_although_the_smallest_label_is_ignored():
+    """In one batch with the largest values, the loss would leave the row of the smallest ones out, and be finite."""
+    fields = {"count": np.full((40, 1), 5), "label": np.arange(40) % 3}
+    fields["count"][31] = 0
+    model = Logarithm(1, 3)
+    objective = find_objective(model, nn.CrossEntropyLoss(ignore_index=0), list(fields))
+    training = Training(model, objective, torch.optim.SGD(model.parameters()))
+    with pytest.raises(DataMalformed, match=r"count\[31, 0\] is 0, for which the loss is nan"):
+        check_samples(training, as_dataset(fields), batch_size=8)
