@@ -160,9 +160,9 @@ def _tabulate(case: dict[str, Any]) -> Table:
 
 def _tabulate_profile(case: dict[str, Any]) -> Table:
     profile = case["submitter_profile"]
-    lines = {activity: profile[activity] for activity in submitter_profile.MAIN_ACTIVITIES}
-    lines["subtotal"] = sum(lines.values())
-    lines[submitter_profile.REST] = profile[submitter_profile.REST]
+    lines = {activity: profile[activity] for activity in submitter_profile.FLOOR}
+    lines["floor: the sum of the above"] = sum(lines.values())
+    lines |= {activity: profile[activity] for activity in submitter_profile.OVERHEAD}
     baseline = case["roles"][PYTORCH]["cpu_seconds"]
     rows = tuple((name, f"{seconds:,.1f}", _format_ratio(seconds, baseline)) for name, seconds in lines.items())
     return Table("The submitter's CPU time, sampled", ("activity", ">CPU s", ">x PyTorch"), rows)

@@ -1,8 +1,7 @@
 """A sampling profile of a script's CPU time in `solvent.train`, by activity.
 
-`MAIN_ACTIVITIES` are the script, and the call's checks and transfers. Their sum is what this implementation would take
-if all else were free. It includes Solvent's overhead within them, so it is no lower bound for another tracer, or for
-other checks.
+The `FLOOR` is the script, and the computing, hashing and copying that the call's checks and transfers need. It would
+remain if the `OVERHEAD` took no time. Other checks, or another tracer, have another floor.
 """
 
 from __future__ import annotations
@@ -24,8 +23,14 @@ TRIALS = "trial passes: samples, padding, Python state, reloading"
 LOOP = "the trainer's loop, recorded and replayed under the guard"
 LOADING = "loading the results, and the digests of the weights"
 TRANSFERS = "transfers and Merkle hashing"
+HOOKS = "Solvent's hooks within the script, tracing, updates and trials"
 REST = "all else: imports, compiler passes, pricing, polling"
-MAIN_ACTIVITIES = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, STATES, TRIALS, LOOP, TRANSFERS, LOADING)
+FLOOR = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, STATES, TRIALS, TRANSFERS, LOADING)
+OVERHEAD = (HOOKS, LOOP, REST)
+IN_LIBRARIES = (SCRIPT, TRACING, PYTORCH_UPDATES, TRIALS)
+"""The activities whose samples count as `HOOKS` if they are in a function of Solvent's."""
+UNPACKING = "solvent.ml.capture.validate.offloading"
+"""Its hooks are the first Python code after each kernel of a backward pass, so they get those kernels' samples."""
 
 ACTIVITIES = {
     "transformers.trainer:Trainer.evaluate": SCRIPT,
@@ -58,7 +63,7 @@ ACTIVITIES = {
 @contextmanager
 def profiling() -> Iterator[dict[str, float]]:
     """Yield the CPU seconds of this block by activity, which are complete after it. Other threads count as `REST`."""
-    seconds = dict.fromkeys((*MAIN_ACTIVITIES, REST), 0.0)
+    seconds = dict.fromkeys((*FLOOR, *OVERHEAD), 0.0)
     began = time.process_time()
     sampled_until = time.thread_time()
 
@@ -88,6 +93,13 @@ def add_script(profile: Mapping[str, float], process_seconds: float) -> dict[str
 
 
 def _find_activity(frame: FrameType | None) -> str:
+    activity = _find_enclosing_activity(frame)
+    module = str(frame.f_globals.get("__name__")) if frame else ""
+    is_hook = module.startswith("solvent.") and module != UNPACKING
+    return HOOKS if is_hook and activity in IN_LIBRARIES else activity
+
+
+def _find_enclosing_activity(frame: FrameType | None) -> str:
     while frame is not None:
         function = f"{frame.f_globals.get('__name__')}:{frame.f_code.co_qualname}"
         if function in ACTIVITIES:

@@ -8,7 +8,17 @@ from types import SimpleNamespace
 import pytest
 
 from solvent.bench.training import submitter_profile
-from solvent.bench.training.submitter_profile import ACTIVITIES, REST, SCRIPT, TRACING, TRIALS
+from solvent.bench.training.submitter_profile import (
+    ACTIVITIES,
+    HOOKS,
+    PROGRAM_UPDATES,
+    PYTORCH_UPDATES,
+    REST,
+    SCRIPT,
+    TRACING,
+    TRIALS,
+)
+from solvent.ml.capture.validate import offloading
 
 
 @pytest.mark.parametrize("name", ACTIVITIES)
@@ -43,3 +53,21 @@ def test_time_counts_for_the_innermost_activity(monkeypatch):
     whole = submitter_profile.add_script(profile, process_seconds=31)
     counted = {activity: seconds for activity, seconds in whole.items() if seconds}
     assert counted == {TRIALS: 1, TRACING: 2, REST: 12, SCRIPT: 16}
+
+
+@pytest.mark.parametrize(
+    ("innermost", "outer", "activity"),
+    [
+        ("torch.fx", "solvent.ml.capture.trace.tracer:_trace", TRACING),
+        ("solvent.ml.capture.trace.wrappers", "solvent.ml.capture.trace.tracer:_trace", HOOKS),
+        (offloading.__name__, "solvent.ml.capture.validate.reference_loop:_run_loop", PYTORCH_UPDATES),
+        ("solvent.ml.exact.kernels", "solvent.ml.exact.executor:Executor.advance", PROGRAM_UPDATES),
+    ],
+)
+def test_solvents_hooks_are_no_part_of_the_floor(innermost, outer, activity):
+    def build_frame(module, function, caller):
+        code = SimpleNamespace(co_qualname=function)
+        return SimpleNamespace(f_globals={"__name__": module}, f_code=code, f_back=caller)
+
+    frame = build_frame(innermost, "call", build_frame(*outer.split(":"), None))
+    assert submitter_profile._find_activity(frame) == activity
