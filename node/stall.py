@@ -84,7 +84,7 @@ class StallWatch:
         if foreign_bootnodes:
             return (
                 f"this node has no peers, and the boot node {min(foreign_bootnodes)} is on another chain; pass that "
-                "network's genesis file to --chain, or use other boot nodes"
+                "network's genesis file to --chain with a new --base-path, or use other boot nodes"
             )
         if self._describe_rejected_block():
             return "this node has no peers; it has banned those that sent invalid blocks"

@@ -37,6 +37,10 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     running = _find_running(local_url(joining.serving.rpc_interface, joining.serving.rpc_port), hash_)
     yield _check_keys(joining, folder, running)
     yield _check_disk(folder, joining.serving.blob_cache if joining.serving.bucket else joining.serving.blob_capacity)
+    if running is None and (folder / "db" / "CURRENT").exists():
+        # Opening a database rewrites some of its files, and would lock out a node that starts meanwhile.
+        found = f"{folder} has a chain, which is not checked; if that is another network's, use a new --base-path"
+        yield Check("data", found, is_known=False)
     yield _check_rpc(joining, running)
     listen = joining.listen
     public_port = parse_address(joining.public_addr[0]).port if joining.public_addr else 0
@@ -120,7 +124,8 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
         yield Check("bootnode", f"{actual} answers in place of {expected}", "correct its address in --bootnodes")
     if heard.foreign:
         actual = f"{', '.join(sorted(heard.foreign))} of --bootnodes is on another chain"
-        yield Check("chain", actual, "pass that network's genesis file to --chain, or use other boot nodes")
+        advice = "pass that network's genesis file to --chain with a new --base-path, or use other boot nodes"
+        yield Check("chain", actual, advice)
         if not heard.blocks:
             return
     if not heard.peers:

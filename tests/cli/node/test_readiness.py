@@ -12,6 +12,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
+from solvent.chain.storage.db import Database
 from solvent.cli.node.main import command
 from solvent.cli.node.readiness import judge
 from solvent.node.network_probe import ProbeResult
@@ -38,7 +39,17 @@ def test_a_node_is_told_what_it_lacks_before_it_starts(tmp_path: Path) -> None:
     assert "solvent validator rotate-key" in lines["keys"]
     assert "choose another with --rpc-port" in lines["rpc"]
     assert "specify a node with --bootnodes" in lines["peers"]
+    assert "data" not in lines
     assert not data.exists(), "nothing is written"
+
+
+def test_a_stopped_nodes_chain_is_left_unopened_and_not_vouched_for(tmp_path: Path) -> None:
+    Database(tmp_path / "db").close()
+    files = {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")}
+    _, lines = look("--base-path", str(tmp_path))
+    assert lines["data"].startswith("?")
+    assert "use a new --base-path" in lines["data"]
+    assert {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")} == files
 
 
 def test_a_boot_node_without_a_peer_id_fails_the_check(tmp_path: Path) -> None:
