@@ -1,4 +1,4 @@
-"""The checks of ``solvent node check``: keys, disk, ports, peers and clock."""
+"""The checks of ``solvent node check``: keys, disk, data directory, ports, peers and clock."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     yield _check_disk(folder, joining.serving.blob_cache if joining.serving.bucket else joining.serving.blob_capacity)
     if running is None and (folder / "db" / "CURRENT").exists():
         # Opening a database rewrites some of its files, and would lock out a node that starts meanwhile.
-        found = f"{folder} has a chain, which is not checked; if that is another network's, use a new --base-path"
+        found = f"{folder} has a database, whose chain is not checked; another network needs a new --base-path"
         yield Check("data", found, is_known=False)
     yield _check_rpc(joining, running)
     listen = joining.listen

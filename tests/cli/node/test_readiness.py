@@ -48,7 +48,7 @@ def test_a_stopped_nodes_chain_is_left_unopened_and_not_vouched_for(tmp_path: Pa
     files = {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")}
     _, lines = look("--base-path", str(tmp_path))
     assert lines["data"].startswith("?")
-    assert "use a new --base-path" in lines["data"]
+    assert "needs a new --base-path" in lines["data"]
     assert {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")} == files
 
 
