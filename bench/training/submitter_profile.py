@@ -1,7 +1,7 @@
 """A sampling profile of a script's CPU time in `solvent.train`, by activity.
 
-The `FLOOR` is the script, and the computing, hashing and copying that the call's checks and transfers need. It would
-remain if the `OVERHEAD` took no time. Other checks, or another tracer, have another floor.
+The `FLOOR` is the time of the script and of the call's checks and transfers, as they are implemented. It is about what
+would remain if the `OVERHEAD` took no time, and is no lower bound for another implementation.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ OVERHEAD = (HOOKS, LOOP, REST)
 IN_LIBRARIES = (SCRIPT, TRACING, PYTORCH_UPDATES, TRIALS)
 """The activities whose samples count as `HOOKS` if they are in a function of Solvent's."""
 UNPACKING = "solvent.ml.capture.validate.offloading"
-"""Its hooks are the first Python code after each kernel of a backward pass, so they get those kernels' samples."""
+"""Its hooks are the first Python code after most kernels of a compared update, so they get those kernels' samples."""
 
 ACTIVITIES = {
     "transformers.trainer:Trainer.evaluate": SCRIPT,

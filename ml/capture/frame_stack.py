@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 FRAME_SLOTS = 2**15
-"""The pointers that an enlarged frame holds: 256 KiB. CPython rounds its chunk up to a power of two, or twice that."""
+"""The pointers that an enlarged frame holds: 256 KiB. CPython rounds its chunk up to the next power of two, 512 KiB."""
 
 
 def with_large_frame_stack(function: Function) -> Function:
