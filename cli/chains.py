@@ -72,9 +72,14 @@ def load_chain_for(chain: str, folder: Path | None) -> dict[str, Any]:
     return pinned
 
 
+def has_database(folder: Path) -> bool:
+    """Return whether a data directory has a database, without opening it."""
+    return (folder / "db" / "CURRENT").is_file()
+
+
 def _recall_local_genesis(folder: Path) -> dict[str, Any] | None:
     """Return the ``local`` genesis under which a data directory's blocks were made; None if it has no blocks."""
-    if not (folder / "db" / "CURRENT").is_file():
+    if not has_database(folder):
         return None
     try:
         with Database(folder / "db", create=False) as database:

@@ -22,7 +22,7 @@ from solvent.chain.runtime_upgrades.upgrade_dry_run import (
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.db_snapshot import copy_database
 from solvent.chain.storage.store import Store
-from solvent.cli.chains import chain_options, data_of, fail_without_chain
+from solvent.cli.chains import chain_options, data_of, fail_without_chain, has_database
 from solvent.cli.options import JSON, NODE_URL, option_with_default
 from solvent.cli.output import fail, print_json, say, show_amount, with_progress_bar
 from solvent.cli.paths import UserPath
@@ -67,7 +67,7 @@ def command(
             show_rules(client.call("system_rules"), as_json)
         return
     folder = data_of(chain, base_path)
-    if not (folder / "db" / "CURRENT").is_file():
+    if not has_database(folder):
         fail_without_chain(folder)
     if keep is not None and keep.exists():
         fail(f"{keep} exists already; choose another name, or remove it first")

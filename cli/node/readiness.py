@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.chain.consensus.slots import SlotClock
+from solvent.cli.chains import has_database
 from solvent.cli.checks import Check, find_disk, refused
 from solvent.cli.node.joining import Joining
 from solvent.client import Client, ClientError
@@ -37,7 +38,7 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     running = _find_running(local_url(joining.serving.rpc_interface, joining.serving.rpc_port), hash_)
     yield _check_keys(joining, folder, running)
     yield _check_disk(folder, joining.serving.blob_cache if joining.serving.bucket else joining.serving.blob_capacity)
-    if running is None and (folder / "db" / "CURRENT").exists():
+    if running is None and has_database(folder):
         # Opening a database rewrites some of its files, and would lock out a node that starts meanwhile.
         found = f"{folder} has a database, whose chain is not checked; another network needs a new --base-path"
         yield Check("data", found, is_known=False)
