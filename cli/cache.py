@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fcntl
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,7 +14,7 @@ from solvent.cli.options import JSON, SizeType
 from solvent.cli.output import print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.machine.directories import data_path
-from solvent.machine.sizes import measure_size
+from solvent.machine.sizes import measure_files
 from solvent.ml import training
 from solvent.ml.submitter.engine.cache_limit import list_weights, prune_weights, read_limit
 from solvent.ml.submitter.outputs.results import kept_folder
@@ -51,7 +50,7 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
         with _locking(folder) as is_stopped:
             sizes = [path.stat().st_size for path in folder.glob("[0-9a-f]*")]
         caches.append(_describe("downloads", folder, sizes, 0 if is_stopped else sum(sizes), None))
-    result_sizes = _measure_files(kept_folder())
+    result_sizes = measure_files(kept_folder())
     if result_sizes:
         caches.append(_describe("results", kept_folder(), result_sizes, needed=sum(result_sizes), limit=None))
     if as_json:
@@ -105,11 +104,6 @@ def _format_row(cache: dict[str, Any]) -> list[str]:
     else:
         limit = _show(cache["limit"])
     return [cache["kind"], f"{cache['files']:,}", _show(cache["bytes"]), in_use, limit, cache["folder"]]
-
-
-def _measure_files(folder: Path) -> list[int]:
-    """Return the size of each file below a folder. A run may delete some meanwhile."""
-    return [measure_size(Path(parent, name)) for parent, _, names in os.walk(folder) for name in names]
 
 
 def _find_downloads(work_dir: Path | None) -> list[Path]:

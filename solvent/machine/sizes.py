@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import re
-from contextlib import suppress
 from fractions import Fraction
 from pathlib import Path
 
@@ -50,12 +50,12 @@ def measure_size(path: Path) -> int:
     """
     if not path.is_dir():
         return _measure_file(path)
-    size = 0
-    with suppress(FileNotFoundError):
-        for entry in path.rglob("*"):
-            if not entry.is_dir():
-                size += _measure_file(entry)
-    return size
+    return sum(measure_files(path))
+
+
+def measure_files(folder: Path) -> list[int]:
+    """Return the bytes of each file below a folder, counted as in `measure_size`."""
+    return [_measure_file(Path(parent, name)) for parent, _, names in os.walk(folder) for name in names]
 
 
 def _measure_file(path: Path) -> int:
