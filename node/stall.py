@@ -15,6 +15,7 @@ STALL_SECONDS = 30.0
 STALL_SLOTS = 10
 """A node has stalled once it has finalized nothing for `STALL_SECONDS`, and for so many slots."""
 MAX_BOOTNODES_SHOWN = 3
+FOREIGN_BOOTNODE_ADVICE = "pass that network's genesis file to --chain with a new --base-path, or use other boot nodes"
 
 
 class StallWatch:
@@ -83,8 +84,8 @@ class StallWatch:
     def _describe_isolation(self, foreign_bootnodes: Collection[str], bootnode_problems: Mapping[str, str]) -> str:
         if foreign_bootnodes:
             return (
-                f"this node has no peers, and the boot node {min(foreign_bootnodes)} is on another chain; pass that "
-                "network's genesis file to --chain with a new --base-path, or use other boot nodes"
+                f"this node has no peers, and the boot node {min(foreign_bootnodes)} is on another chain; "
+                f"{FOREIGN_BOOTNODE_ADVICE}"
             )
         if self._describe_rejected_block():
             return "this node has no peers; it has banned those that sent invalid blocks"

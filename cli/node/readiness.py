@@ -18,6 +18,7 @@ from solvent.machine.sizes import measure_size
 from solvent.node.config import BLOB_CAPACITY, local_url
 from solvent.node.network_probe import ProbeResult, probe_network
 from solvent.node.networks import compute_genesis_hash, load_peers, read_bootnodes
+from solvent.node.stall import FOREIGN_BOOTNODE_ADVICE
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.host import Contacts
 from solvent.rpc.transport.server import PortUnavailable, bind_socket
@@ -125,8 +126,7 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
         yield Check("bootnode", f"{actual} answers in place of {expected}", "correct its address in --bootnodes")
     if heard.foreign:
         actual = f"{', '.join(sorted(heard.foreign))} of --bootnodes is on another chain"
-        advice = "pass that network's genesis file to --chain with a new --base-path, or use other boot nodes"
-        yield Check("chain", actual, advice)
+        yield Check("chain", actual, FOREIGN_BOOTNODE_ADVICE)
         if not heard.blocks:
             return
     if not heard.peers:
