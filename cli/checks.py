@@ -20,6 +20,8 @@ class Check:
     found: str
     advice: str = ""
     is_known: bool = True
+    is_running: bool = False
+    """Whether the check found that the program is already running."""
 
     @property
     def is_good(self) -> bool:
@@ -48,7 +50,10 @@ def find_disk(folder: Path) -> Path:
 
 
 def print_checks(checks: Iterable[Check], command: str, as_json: bool) -> None:
-    """Print checks as they complete, then suggest ``command`` if all passed. Exits with 1 if any failed."""
+    """Print checks as they complete, then suggest ``command`` if all passed and it is not running.
+
+    Exits with 1 if any failed.
+    """
     results = []
     for check in checks:
         results.append(check)
@@ -59,6 +64,8 @@ def print_checks(checks: Iterable[Check], command: str, as_json: bool) -> None:
     is_good = all(check.is_good for check in results)
     if as_json:
         print_json({"ok": is_good, "checks": [check.document() for check in results]})
+    elif is_good and any(check.is_running for check in results):
+        say("No problems found.")
     elif is_good:
         say(f"No problems found. Start `{command}` with the same options.")
     if not is_good:

@@ -78,7 +78,9 @@ def _check_keys(joining: Joining, folder: Path, running: Client | None) -> Check
         return refused("keys", error, "pass the password file with --password-file")
     signers = keys.signers if keys else []
     if not signers:
-        advice = "start the node, then run `solvent validator rotate-key --from ACCOUNT`"
+        advice = "run `solvent validator rotate-key --from ACCOUNT`"
+        if running is None:
+            advice = f"start the node, then {advice}"
         return Check("keys", f"no session key in {folder / 'keystore'}", advice)
     names = ", ".join(to_ss58(signer.public) for signer in signers)
     if running is None:
@@ -109,7 +111,7 @@ def _check_disk(folder: Path, blobs: int) -> Check:
 def _check_rpc(joining: Joining, running: Client | None) -> Check:
     port = joining.serving.rpc_port
     if running is not None:
-        return Check("rpc", f"a node of this chain is running at {running.url}")
+        return Check("rpc", f"a node of this chain is running at {running.url}", is_running=True)
     try:
         bind_socket(joining.serving.rpc_interface, port).close()
     except PortUnavailable as error:

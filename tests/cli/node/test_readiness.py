@@ -13,6 +13,7 @@ import trio
 from click.testing import CliRunner
 
 from solvent.chain.storage.db import Database
+from solvent.cli.node import readiness
 from solvent.cli.node.main import command
 from solvent.cli.node.readiness import judge
 from solvent.node.network_probe import ProbeResult
@@ -50,6 +51,25 @@ def test_a_stopped_nodes_chain_is_left_unopened_and_not_vouched_for(tmp_path: Pa
     assert lines["data"].startswith("?")
     assert "needs a new --base-path" in lines["data"]
     assert {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")} == files
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_only_a_stopped_node_is_to_be_started(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_running: bool
+) -> None:
+    client = SimpleNamespace(url="http://127.0.0.1:9944") if is_running else None
+    monkeypatch.setattr(readiness, "_find_running", lambda *_: client)
+    monkeypatch.setattr(readiness, "probe_network", lambda *_: ProbeResult(2, 5, reached={True}))
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=2**50))
+    code, lines = look("--base-path", str(tmp_path))
+    assert code == 0
+    assert ("Start `solvent node`" in lines["problems"]) != is_running
+
+    password = tmp_path / "password"
+    password.write_text("secret\n")
+    _, lines = look("--base-path", str(tmp_path), "--validator", "--password-file", str(password))
+    assert "solvent validator rotate-key" in lines["keys"]
+    assert ("start the node" in lines["keys"]) != is_running
 
 
 def test_a_boot_node_without_a_peer_id_fails_the_check(tmp_path: Path) -> None:
