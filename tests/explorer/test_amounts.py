@@ -109,6 +109,21 @@ def test_what_a_slashed_stake_paid_is_not_counted_as_paid_by_the_escrow(
     assert assert_cost_adds_up(window, task) == [100, 50, 3, 40, -300]
 
 
+@pytest.mark.parametrize("winners", [0, 1, 2])
+def test_a_slash_names_a_share_only_for_winners_and_each_only_for_several(
+    recorded: RecordedNode, window: Browser, winners: int
+) -> None:
+    (voided,) = (entry for entry in recorded.answers["tasks_timeline"]["items"] if entry["kind"] == "proof_voided")
+    fields = voided["fields"]
+    fields["challengers"] = [to_ss58(bytes([number]) * 32) for number in range(winners)]
+    fields["share"] = str(1000 if winners else 0)
+    window.open("task/0x00")
+    window.wait_for("The proof is void")
+    (sentence,) = (element.text for element in window.all(".story-text") if "The proof is void" in element.text)
+    assert (" each" in sentence) == (winners > 1)
+    assert 0 not in amounts_in(window, ".story-text", "The proof is void")
+
+
 def test_the_parts_of_a_settlement_and_of_a_slash_add_up(chain: Chain, window: Browser) -> None:
     task = chain.result("tasks_get", chain.result("disputes_get", 0)["task"])
     window.open(f"task/{task['task']}")

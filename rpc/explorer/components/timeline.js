@@ -11,6 +11,7 @@ const TONE = {
   paid: "good",
   verdict: "good",
   proof_voided: "bad",
+  proof_forfeited: "bad",
   proof_dropped: "bad",
   slashed: "bad",
   failed: "bad",

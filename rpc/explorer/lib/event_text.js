@@ -18,6 +18,7 @@ const people = (accounts = []) =>
 const SHAPES = {
   who: (account) => p.account(account),
   people,
+  each: (accounts) => (accounts?.length > 1 ? " each" : null),
   amount: (units) => p.amount(units),
   limit: (units) => p.rounded(units, "up"),
   earlier: (units) => (units ? [p.amount(units), " was paid earlier, "] : null),
@@ -70,7 +71,7 @@ const SENTENCES = {
   profile_stood: "The calibration was not refuted. {who:verifier} was paid {amount:fee}.",
   profile_contested: "{who:challenger} disputes the calibration by {who:verifier}: {dispute:dispute}.",
   profile_refuted:
-    "The calibration was refuted. {who:verifier} was slashed {amount:slashed}; {people:winners} received {amount:share} each.",
+    "The calibration was refuted. {who:verifier} was slashed {amount:slashed}; {people:winners} received {amount:share}{each:winners}.",
   pooled: "Waiting for a solver{attempt:attempt}{because:reason}.{until:deadline}",
   assigned:
     "{who:solver} was drawn as solver from {candidates:candidates}, at {number:price} nano-SOLV per gas, and stakes {amount:lock}.{until:deadline}",
@@ -101,10 +102,12 @@ const SENTENCES = {
   dispute_claimed: "{who:challenger} challenged segment {number:segment}.",
   dispute_closed: "The challenge of segment {number:segment} by {who:challenger} is closed.",
   proof_voided:
-    "The proof is void. {who:solver} was slashed {amount:slashed}; {people:challengers} received {amount:share} each, the verifiers {amount:audits_repaid} for their audits{rest:rest} and the treasury {amount:to_treasury}.",
+    "The proof is void. {who:solver} was slashed {amount:slashed}; {people:challengers} received {amount:share}{each:challengers}, the verifiers {amount:audits_repaid} for their audits{rest:rest} and the treasury {amount:to_treasury}.",
+  proof_forfeited:
+    "The proof is void. {who:solver} was slashed {amount:slashed}; the verifiers received {amount:audits_repaid} for their audits{rest:rest} and the treasury {amount:to_treasury}.",
   proof_dropped: "The proof is void. {who:solver} was not slashed.",
   verifier_refuted:
-    "The reports of {who:verifier} were refuted. It was slashed {amount:slashed}; {people:challengers} received {amount:share} each.",
+    "The reports of {who:verifier} were refuted. It was slashed {amount:slashed}; {people:challengers} received {amount:share}{each:challengers}.",
 
   segment_reported:
     "{who:verifier} replayed segment {number:segment}: relative error {share:distance}, tolerance {share:threshold}.",
@@ -126,9 +129,10 @@ const SENTENCES = {
   witness_doubted: "{who:account} revealed its challenge: its witness differs from the one that {who:verifier} claims.",
   witness_forfeited: "{who:account} did not reveal its challenge in time and forfeited {amount:bond} to the pot.",
   witness_stood: "The witness of {who:verifier} was not refuted.",
-  witness_won: "{people:winners} found the forced error of {who:verifier} and received {amount:share} each from the pot.",
+  witness_won:
+    "{people:winners} found the forced error of {who:verifier} and received {amount:share}{each:winners} from the pot.",
   witness_refuted:
-    "{who:verifier} was slashed {amount:slashed}: {words:reason}. {people:challengers} received {amount:share} each.",
+    "{who:verifier} was slashed {amount:slashed}: {words:reason}. {people:challengers} received {amount:share}{each:challengers}.",
   witness_withheld: "{who:verifier} was slashed {amount:slashed}: {words:reason}.",
 
   placement_opened:
@@ -167,7 +171,8 @@ const SENTENCES = {
 const VARIANTS = {
   verdict: ({ failed }) => failed?.length && "verdict_against",
   verdict_near: ({ failed }) => failed?.length && "verdict_far",
-  proof_voided: ({ slashed }) => !Number(slashed) && "proof_dropped",
+  proof_voided: ({ slashed, challengers }) =>
+    Number(slashed) ? !challengers?.length && "proof_forfeited" : "proof_dropped",
   task_profiled: ({ fit }) => !fit && "task_unfit",
   segment_reported: ({ passed }) => !passed && "segment_accused",
   witness_exposed: ({ forced }) => forced && "witness_forced",
