@@ -19,6 +19,8 @@ from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.inputs.key_rotation import KeyWatch
 from solvent.moved import forward
 from solvent.runtime.market_parameters import PARTS
+from solvent.runtime.pallets.proofs import Board
+from solvent.runtime.pallets.proofs.storage import REPLACED, WINDOW
 
 __getattr__ = forward(__name__)
 
@@ -45,9 +47,15 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
         seed = read_secret(suri) if suri else b""
         key_watch = KeyWatch.of_task(client, name, seed)
         secure = secure_model(client, name, seed)
+        last_window: Board | None = None
         for snapshot in follow(client, name, timeout, key_watch, secure):
-            if not as_json:
-                display.show(label, replace(snapshot, update_ends=update_ends))
+            if as_json:
+                continue
+            if snapshot.board is not None and snapshot.board.phase == WINDOW:
+                if last_window is not None and (change := _explain_window_change(last_window, snapshot.board)):
+                    display.print(change)
+                last_window = snapshot.board
+            display.show(label, replace(snapshot, update_ends=update_ends))
     task = snapshot.task
     if as_json:
         print_json(task_document(name, task) | _progress_document(snapshot))
@@ -58,6 +66,25 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
     if task.status != "settled":
         reason = f": {snapshot.failure}" if snapshot.failure else ""
         fail(f"the task is {task.status}{reason}")
+
+
+def _explain_window_change(before: Board, after: Board) -> str:
+    """Return why a proof's challenge window restarted or grew between two boards in that phase; otherwise empty."""
+    if after.attempt != before.attempt:
+        return ""
+    if after.begun == before.begun:
+        is_longer = after.window > before.window
+        return "The challenge window is extended: a checkpoint was demanded from the solver." if is_longer else ""
+    if _count_replaced(after) > _count_replaced(before):
+        return "The challenge window restarts: a verifier was replaced."
+    # A forced error is revealed only after its window. An earlier start means that a fork moved the same window.
+    if after.begun >= before.window:
+        return "The challenge window restarts: a verifier's witness was a forced error; its true one can be challenged."
+    return ""
+
+
+def _count_replaced(board: Board) -> int:
+    return sum(audit.status == REPLACED for audit in board.audits)
 
 
 def _progress_document(snapshot: Snapshot) -> dict[str, Any]:
