@@ -209,8 +209,6 @@ def fetch_base_state(client: Client, base_id: bytes, advice: str) -> Tensors:
 
 def fetch_start(client: Client, bundle: Bundle, spec: TaskSpec, hosting: Hosting = UPLOADED) -> Tensors:
     """Return a task's start state, and check that each of the ``start_urls`` serves it. Raises `SolventError`."""
-    from solvent.downloads.remote import fetch_checked
-
     if spec.base:
         if not hosting.start_urls:
             return fetch_base_state(client, spec.base, "host that, and name its URL in `start_urls`")
@@ -224,6 +222,8 @@ def fetch_start(client: Client, bundle: Bundle, spec: TaskSpec, hosting: Hosting
                 "`start_urls` needs `continues` or `fine_tunes`: training from scratch has no start state"
             )
         layout = bundle.start_layout
+
+    from solvent.downloads.remote import fetch_checked  # slow to import
 
     decode_and_check = partial(training.tensor_files.decode_state, layout=layout, root=spec.start)
     for url in hosting.start_urls:
