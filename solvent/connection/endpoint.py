@@ -102,7 +102,8 @@ class Endpoint:
     def _exchange(self, requests: list[dict[str, Any]], answers: dict[Any, dict[str, Any]]) -> None:
         """Send requests and add their responses to ``answers``. Raises `RateLimited` if some were refused."""
         body = json.dumps(requests[0] if len(requests) == 1 else requests)
-        response = self.http.post("/", content=body, headers={"Content-Type": "application/json"})
+        # "/" gives the same URL, but httpx would parse and join it for every request.
+        response = self.http.post(self.http.base_url, content=body, headers={"Content-Type": "application/json"})
         if self.proxy is not None and response.status_code in PROXY_REFUSALS:
             raise httpx.ProxyError(f"HTTP {response.status_code} {response.reason_phrase}")
         require_node(response)
