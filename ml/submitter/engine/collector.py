@@ -23,6 +23,7 @@ from solvent.ml.submitter.plan import Finished, Job, Round
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.training.updates import ENDS
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks.storage import TRAINING
 
 REPORT_SECONDS = 2.0
 """The interval between two reports of a task that does not change."""
@@ -123,6 +124,9 @@ class Collector:
             if snapshot is None:  # it has ended, but in a block that is not final yet
                 continue
             yield from self.report(context, entry, snapshot)
+
+            if snapshot.task.status == TRAINING and not context.delivery.is_missing(entry.task):
+                continue  # there is nothing to download or report, and most polls are of this kind
 
             # Only an interim task counts before it settles, and only with its state: the solver may withhold that.
             is_delivered = yield from context.delivery.secure(entry.task)

@@ -143,6 +143,10 @@ class Delivery:
     look = secure
     """The name in releases up to 0.4.0."""
 
+    def is_missing(self, task_id: bytes) -> bool:
+        """Return whether `secure` has failed to download a task's final state, and is yet to report how that ended."""
+        return task_id in self._missing
+
     def _is_pausing(self, task_id: bytes, board: Board) -> bool:
         """Return whether the next download should wait, after several have failed."""
         if self._tries[task_id] < QUICK_TRIES:
