@@ -29,7 +29,7 @@ FLOOR = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, STATES, TRIALS, TRAN
 OVERHEAD = (HOOKS, LOOP, REST)
 IN_LIBRARIES = (SCRIPT, TRACING, PYTORCH_UPDATES, TRIALS)
 """The activities whose samples count as `HOOKS` if they are in a function of Solvent's."""
-UNPACKING = "solvent.ml.capture.validate.offloading"
+OFFLOADING_MODULE = "solvent.ml.capture.validate.offloading"
 """Its hooks are the first Python code after most kernels of a compared update, so they get those kernels' samples."""
 
 ACTIVITIES = {
@@ -95,7 +95,7 @@ def add_script(profile: Mapping[str, float], process_seconds: float) -> dict[str
 def _find_activity(frame: FrameType | None) -> str:
     activity = _find_enclosing_activity(frame)
     module = str(frame.f_globals.get("__name__")) if frame else ""
-    is_hook = module.startswith("solvent.") and module != UNPACKING
+    is_hook = module.startswith("solvent.") and module != OFFLOADING_MODULE
     return HOOKS if is_hook and activity in IN_LIBRARIES else activity
 
 
