@@ -9,8 +9,10 @@ from contextlib import contextmanager
 
 IMMORTALS = 10_000
 """More objects than Python 3.12 freezes by itself."""
-_IS_FROZEN = threading.Event()
-"""Set within a block, and for good once the process is seen to freeze objects itself: counting them again is slow."""
+_IN_BLOCK = threading.Event()
+"""Set within `collecting_only_new_objects`."""
+_PROCESS_HAS_FROZEN = threading.Event()
+"""Set for good once the process is seen to freeze objects itself. They must stay frozen, and counting them is slow."""
 
 
 @contextmanager
@@ -20,19 +22,22 @@ def collecting_only_new_objects() -> Iterator[None]:
     A full collection walks all that PyTorch and Transformers have imported, and compiling causes many of them. A nested
     block joins the outer one.
     """
-    if _IS_FROZEN.is_set():
+    if _IN_BLOCK.is_set() or _has_process_frozen():
         yield
         return
-    _IS_FROZEN.set()
-    if gc.get_freeze_count() > IMMORTALS:  # the process's own, which must stay frozen
-        yield
-        return
+    _IN_BLOCK.set()
     gc.freeze()
     try:
         yield
     finally:
         gc.unfreeze()
-        _IS_FROZEN.clear()
+        _IN_BLOCK.clear()
+
+
+def _has_process_frozen() -> bool:
+    if not _PROCESS_HAS_FROZEN.is_set() and gc.get_freeze_count() > IMMORTALS:
+        _PROCESS_HAS_FROZEN.set()
+    return _PROCESS_HAS_FROZEN.is_set()
 
 
 @contextmanager

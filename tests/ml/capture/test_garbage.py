@@ -16,7 +16,7 @@ def test_only_its_own_freezing_is_undone_even_after_an_error(
 ) -> None:
     collector = mock.Mock(get_freeze_count=lambda: frozen)  # the suite itself freezes the real one
     monkeypatch.setattr(garbage, "gc", collector)
-    monkeypatch.setattr(garbage, "_IS_FROZEN", threading.Event())
+    monkeypatch.setattr(garbage, "_PROCESS_HAS_FROZEN", threading.Event())
     with pytest.raises(KeyError), garbage.collecting_only_new_objects():
         raise KeyError
     assert [name for name, _, _ in collector.method_calls] == calls
@@ -25,7 +25,7 @@ def test_only_its_own_freezing_is_undone_even_after_an_error(
 def test_a_nested_block_joins_the_outer_one_and_a_later_block_freezes_again(monkeypatch):
     collector = mock.Mock(get_freeze_count=lambda: 0)
     monkeypatch.setattr(garbage, "gc", collector)
-    monkeypatch.setattr(garbage, "_IS_FROZEN", threading.Event())
+    monkeypatch.setattr(garbage, "_PROCESS_HAS_FROZEN", threading.Event())
     for _ in range(2):
         with garbage.collecting_only_new_objects(), garbage.collecting_only_new_objects():
             pass
