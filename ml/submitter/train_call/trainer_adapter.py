@@ -87,12 +87,13 @@ def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: An
         call = replace(call, has_checkpoint=True)  # this finds the origin of the loaded weights
 
         with resetting_optimizer_on_error(loop.optimizer):
-            interrupted = InterruptedRuns(call, loop, settings)
-            loop.optimizer.load_state_dict(dict(optimizer_state))
-            objects = UserObjects(loop.record(call.seed.first, call.seed.first, **settings))
-            position = interrupted.resume()
-            if position is None:
-                position = Position(_open_run(call, loop, objects, **interrupted.extras))
+            with collecting_only_new_objects():
+                interrupted = InterruptedRuns(call, loop, settings)
+                loop.optimizer.load_state_dict(dict(optimizer_state))
+                objects = UserObjects(loop.record(call.seed.first, call.seed.first, **settings))
+                position = interrupted.resume()
+                if position is None:
+                    position = Position(_open_run(call, loop, objects, **interrupted.extras))
             return _run_and_load(call, loop, position)
 
 
