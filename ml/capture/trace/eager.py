@@ -21,6 +21,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from solvent.ml.capture.init.distributions import normal_of
 from solvent.ml.capture.optim.optimizers import Momenta, Rates
 from solvent.ml.capture.optim.updates import nadam_momenta, with_momentum
+from solvent.ml.capture.tensor_copies import copy_tensor
 from solvent.ml.capture.trace.gamma import gamma_of, shares_of
 from solvent.ml.capture.trace.lazy_weights import (
     ROUNDING,
@@ -192,7 +193,7 @@ def nudge(model: nn.Module, roundings: int, seed: int) -> list[tuple[Tensor, Ten
     if roundings == 0:
         return []
     generator = torch.Generator().manual_seed(seed)
-    before: list[tuple[Tensor, Tensor]] = [(tensor, tensor.detach().clone()) for tensor in others]
+    before: list[tuple[Tensor, Tensor]] = [(tensor, copy_tensor(tensor)) for tensor in others]
     with torch.no_grad():
         for parameter, _ in before:
             noise = torch.rand(parameter.shape, generator=generator).mul_(2).sub_(1)  # in place: weights may be large
@@ -250,7 +251,7 @@ class SuppliedRandomNumbers(TorchDispatchMode):
 def restoring_state(training: Trainable) -> Iterator[None]:
     """Restore weights, optimizers, Python state and RNG states after this block. Inside it, gradients start empty."""
     tensors = training.tensors
-    numbers = {name: tensor.detach().clone() for name, tensor in tensors.items()}
+    numbers = {name: copy_tensor(tensor) for name, tensor in tensors.items()}
     gradients = {name: (tensor.grad, tensor.requires_grad) for name, tensor in tensors.items()}
     kept = [
         {parameter: copy.deepcopy(entries) for parameter, entries in optimizer.state.items()}

@@ -139,7 +139,9 @@ class _StoredTensor(NamedTuple):
     def to_torch(self) -> torch.Tensor:
         import torch
 
-        tensor = torch.tensor(self.array)
+        from solvent.ml.capture.tensor_copies import copy_to_tensor
+
+        tensor = copy_to_tensor(self.array)
         training.large_arrays.page_out(self.array)
         if not self.half_format:
             return tensor

@@ -17,6 +17,7 @@ from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.optim.schedules import Interval
+from solvent.ml.capture.tensor_copies import copy_to_tensor
 from solvent.ml.capture.trace.eager import KEPT, place_in_schedule
 from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.submitter.outputs.results import MODEL, Trained
@@ -90,7 +91,7 @@ def load_optimizer(
             total_updates = optimizer_state.get(name, ParameterState()).updates + updates
             state = copy.deepcopy(probe(parameter.dim(), total_updates))
             for key in state.keys() & KEPT.keys():
-                state[key] = torch.tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)
+                state[key] = copy_to_tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)
             if "step" in state and (group.get("fused") or group.get("capturable")):
                 state["step"] = state["step"].to(parameter.device)
             if state:  # plain SGD has none
