@@ -23,7 +23,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.outputs.results import kept_folder
-from solvent.ml.submitter.train_call import division, open_run
+from solvent.ml.submitter.train_call import division, open_run, optimizer_state
 from solvent.ml.training.proof import fetch_manifest
 from solvent.ml.workers.registration import declare_rules
 from solvent.runtime.pallets import proofs, tasks
@@ -67,8 +67,10 @@ def test_a_plain_loop_is_one_task_that_resumes_from_its_checkpoints_and_is_paid_
 def test_a_downloaded_checkpoint_is_hashed_once(
     notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    checked = mock.Mock(wraps=checkpoints.read_state)
-    monkeypatch.setattr(checkpoints, "read_state", checked)
+    checked = mock.Mock(wraps=checkpoints.read_hashed)
+    monkeypatch.setattr(checkpoints, "read_hashed", checked)
+    hash_moment = mock.Mock(wraps=optimizer_state.tensor_root)
+    monkeypatch.setattr(optimizer_state, "tensor_root", hash_moment)
     checked_again = []
 
     class Store(checkpoints.PartialCheckpointStore):
@@ -80,6 +82,7 @@ def test_a_downloaded_checkpoint_is_hashed_once(
     solvent.train(make(tmp_path / "ours", **EVERY_TWO), **notebook.terms)
     assert checked.call_count == len(list(kept_folder().glob("*/attempt-*/step-*"))) == 2
     assert not checked_again
+    hash_moment.assert_not_called()
 
 
 def test_checkpoints_that_are_gone_or_damaged_are_computed_with_the_same_bits(

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.ml.exact.executor import Executor
@@ -21,9 +22,9 @@ from solvent.ml.submitter.inputs.private_tasks import readable_blobs
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.outputs.results import kept_folder
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore, read_state, split_listing
+from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore, read_hashed, split_listing
 from solvent.ml.training.checkpoints.store import StoredState
-from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.hashing import compute_state_root, note_root
 from solvent.ml.training.job import JobInputs, run_segment
 from solvent.ml.training.local import local_job
 from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, state_layout
@@ -41,6 +42,13 @@ COMPUTING = (
     "The final model needs none of them: `solvent task result 0x{task}` fetches it."
 )
 PRIVATE_FOLDER = 0o700
+
+
+class _Verified(NamedTuple):
+    """What the check of a downloaded file has shown: the root of its state, and that of each tensor by name."""
+
+    root: bytes
+    tensor_roots: tuple[tuple[str, bytes], ...]
 
 
 class TaskCheckpoints:
@@ -82,14 +90,16 @@ class TaskCheckpoints:
         """Store a checkpoint if it has the root that the proof has for it."""
         blobs = readable_blobs(self._client, self._task_id)
         path = self._store.path(stored.step, stored.root)
+        tensor_roots: dict[str, bytes] = {}
 
         def verify(content: bytes | memoryview) -> None:
             # The omitted tensors are found, and checked, when the checkpoint is read.
-            read_state(content, stored.root, lambda _: {}, self._store.layout)
+            _, roots = read_hashed(content, stored.root, lambda _: {}, self._store.layout)
+            tensor_roots.update(roots)
 
         with _unless_unavailable(), transferring("downloading a checkpoint"):
             save_state_file(blobs, stored.blob, path, file_limit(self._store.layout), verify)
-            checked_in(path).add((stored.root,))
+            checked_in(path).add(_Verified(stored.root, tuple(tensor_roots.items())))
 
     def read(self, step: int) -> Tensors:
         """Return the state after a step. Raises `NoResult` if it has to be computed, and the proof has another."""
@@ -110,9 +120,12 @@ class TaskCheckpoints:
     def _load_file(self, step: int, root: bytes) -> Tensors:
         """Load a checkpoint's file. One that this process has downloaded is not hashed again, unless it has changed."""
         path = self._store.path(step, root)
-        if (root,) not in checked_in(path):
+        checks = [check for check in checked_in(path) if isinstance(check, _Verified) and check.root == root]
+        if not checks:
             return self._store.load(step, root)
-        own, left_out = split_listing(map_file(path))
+        tensor_roots = dict(checks[0].tensor_roots)
+        mapped, left_out = split_listing(map_file(path))
+        own = {name: note_root(array, tensor_roots[name]) for name, array in mapped.items()}
         frozen = self._find_frozen(left_out) if left_out else {}
         return dict(sorted((own | frozen).items()))
 

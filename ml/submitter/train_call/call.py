@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -43,7 +43,7 @@ from solvent.ml.submitter.train_call.model_origin import (
 )
 from solvent.ml.submitter.train_call.optimizer_state import (
     advance_scheduler,
-    digest_optimizer_state,
+    digest_optimizer_roots,
     load_optimizer,
     read_optimizer_state,
     without_state,
@@ -134,7 +134,7 @@ class TrainingCall:
         """Load the state after a ``step`` in the middle of a task, as `load` does with a result."""
         model = checkpoint.load_into(unwrap(self.model))
         load_optimizer(optimizer, model, checkpoint, self.carried, updates)
-        optimizer_digest = digest_optimizer_state(read_optimizer_state(model, optimizer), by_roots=True)
+        optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), checkpoint.state)
         # By these digests a call that resumes from what the trainer saves now finds its run.
         remember_checkpoint(checkpoint.name, step, StateDigests(digest_weights(self.model), optimizer_digest))
 
@@ -145,7 +145,7 @@ class TrainingCall:
         optimizer_digest = None
         if self.advances:
             load_optimizer(optimizer, model, trained, self.carried, updates)
-            optimizer_digest = digest_optimizer_state(read_optimizer_state(model, optimizer))
+            optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), trained.state)
         # By these digests a later call finds the task that its objects come from, and uploads nothing.
         remember_result(trained.name, self.model)
         if optimizer_digest is not None:
@@ -178,7 +178,8 @@ def follow_round(run: Run, number: int, display: TrainingBar, validate: Callable
         if len(run.journal.rounds) <= number:
             _run_until_round(run, number, display, validate)
         best = run.journal.rounds[number].ranking[0]
-        return run.trained(best)
+        trained = run.trained(best)
+        return replace(trained, state=run.builder.read_end(best).view_end())  # with the roots from its download
 
 
 @contextmanager

@@ -11,7 +11,12 @@ from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.continued_format import list_outdated_files
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
+from solvent.ml.submitter.train_call.optimizer_state import (
+    digest_optimizer_roots,
+    digest_optimizer_state,
+    read_optimizer_state,
+    without_state,
+)
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
@@ -32,7 +37,7 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
         raise InvalidRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
     call.carried = read_optimizer_state(unwrap(call.model), objects.trainer.optimizer) if call.advances else {}
     optimizer_digest = digest_optimizer_state(call.carried)
-    full_state_task = call.origin.find_full_state(optimizer_digest) if call.advances else None
+    full_state_task = _find_full_state(call, optimizer_digest)
 
     user_init = {}
     if not call.continues_training:  # the user's `initial` must not draw trained weights again
@@ -60,6 +65,14 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
 
     # The network does not know the model.
     return CompiledTraining(uploading.compile(call.folder), requested_start, optimizer_digest)
+
+
+def _find_full_state(call: TrainingCall, optimizer_digest: str) -> bytes | None:
+    """Return the task that has both the call's weights and its optimizer state, whichever release loaded them."""
+    origin = call.origin
+    if not call.advances or not origin.tasks:
+        return None
+    return origin.find_full_state(digest_optimizer_roots(call.carried)) or origin.find_full_state(optimizer_digest)
 
 
 def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start, base_id: bytes) -> Bundle | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import hashlib
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache, partial
 from typing import Any
@@ -21,6 +21,8 @@ from solvent.ml.capture.tensor_copies import copy_to_tensor
 from solvent.ml.capture.trace.eager import KEPT, place_in_schedule
 from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.submitter.outputs.results import MODEL, Trained
+from solvent.ml.training.hashing import get_root
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -40,16 +42,35 @@ def read_optimizer_state(model: nn.Module, optimizer: Optimizer) -> dict[str, Pa
     return optimizer_state
 
 
-def digest_optimizer_state(optimizer_state: Mapping[str, ParameterState], by_roots: bool = False) -> str:
-    """Return a digest of an optimizer's state. It is stored, so it must never change.
+def digest_optimizer_state(optimizer_state: Mapping[str, ParameterState]) -> str:
+    """Return a digest of the bytes of an optimizer's state. Fingerprints store it, so it must never change.
 
-    :param by_roots: gives another digest, which is faster: the chunks of a tensor's root are hashed side by side.
+    Releases up to 0.4.0 also stored it for the state that they loaded from a task.
     """
+    return _digest(optimizer_state, lambda _, tensor: bytes_of(tensor))
+
+
+def digest_optimizer_roots(optimizer_state: Mapping[str, ParameterState], source: Tensors | None = None) -> str:
+    """Return a digest of the roots of an optimizer's tensors. It is stored, so it must never change.
+
+    :param source: the training state that `load_optimizer` has just copied them from. Its cached roots are used.
+    """
+    arrays = source or {}
+
+    def find_root(state_name: str, tensor: Tensor) -> bytes:
+        is_exact_copy = state_name in arrays and tensor.dtype == torch.float32  # as a state's moments are
+        cached = get_root(arrays[state_name]) if is_exact_copy else None
+        return cached or tensor_root(bytes_of(tensor))
+
+    return _digest(optimizer_state, find_root)
+
+
+def _digest(optimizer_state: Mapping[str, ParameterState], read: Callable[[str, Tensor], Any]) -> str:
     digest = hashlib.blake2b(digest_size=32)
     for name, (updates, tensors) in sorted(optimizer_state.items()):
         for prefix, tensor in sorted(tensors.items()):
             digest.update(f"{prefix}.{name} {updates} {tensor.dtype}".encode())
-            digest.update(tensor_root(bytes_of(tensor)) if by_roots else bytes_of(tensor))
+            digest.update(read(f"{prefix}.{name}", tensor))
     return digest.hexdigest()
 
 

@@ -26,7 +26,12 @@ from solvent.ml.submitter.train_call.deduplication import read_live_task
 from solvent.ml.submitter.train_call.fingerprint import Fingerprint, read_fingerprint, take_fingerprint
 from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests
 from solvent.ml.submitter.train_call.open_run import reopen
-from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
+from solvent.ml.submitter.train_call.optimizer_state import (
+    digest_optimizer_roots,
+    digest_optimizer_state,
+    read_optimizer_state,
+    without_state,
+)
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
@@ -55,8 +60,6 @@ class _Candidate:
     parts: int
     has_optimizer_state: Callable[[str], bool]
     """Whether the optimizer state at that point has a digest."""
-    is_within_task: bool = False
-    """Whether that point is a checkpoint within a task. Its digest is then made of the tensors' roots."""
 
     @property
     def script_seed(self) -> int:
@@ -94,7 +97,8 @@ class InterruptedRuns:
             is_same_script = not self._scripts[candidate.script_seed].isdisjoint(candidate.read_script())
             if not is_same_script:
                 continue
-            if candidate.has_optimizer_state(digest_optimizer_state(call.carried, by_roots=candidate.is_within_task)):
+            digests = (digest(call.carried) for digest in (digest_optimizer_roots, digest_optimizer_state))
+            if any(map(candidate.has_optimizer_state, digests)):
                 position = _reopen_at_checkpoint(call, candidate, self._loop.stops)
                 if position is not None:
                     return position
@@ -121,7 +125,7 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
             for stop, step in enumerate(finished.job.checkpoints, 1):
                 digests = read_checkpoint_digests(task_id, step)
                 if digests and digests.weights == call.origin.weights and read_live_task(call.payer.client, task_id):
-                    yield _Candidate(folder, journal, stop, partial(eq, digests.optimizer), is_within_task=True)
+                    yield _Candidate(folder, journal, stop, partial(eq, digests.optimizer))
             if finished.job.checkpoints or task_id not in call.origin.tasks:
                 continue
             plan = read_plan(journal)

@@ -17,14 +17,22 @@ from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_c
 
 import solvent
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.optim.initial_state import using_optimizer_state
+from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE
-from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, read_optimizer_state, without_state
+from solvent.ml.submitter.train_call.model_origin import remember_optimizer_state
+from solvent.ml.submitter.train_call.optimizer_state import (
+    digest_optimizer_roots,
+    digest_optimizer_state,
+    load_optimizer,
+    read_optimizer_state,
+    without_state,
+)
 from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
 
@@ -119,6 +127,26 @@ def test_a_loop_of_epochs_trains_as_in_pytorch_and_its_rerun_pays_nothing(notebo
     assert_alike(script(3, train), script(3, step_locally))
     (first, _), (second, middle), (_, last) = notebook.tasks.items()
     assert [(one.base, one.init_program) for one in (middle, last)] == [(first, b""), (second, b"")]
+
+
+def test_a_state_with_the_digest_that_0_4_0_stored_is_continued(notebook: Notebook) -> None:
+    model = build()
+    optimizer = optim.Adam(model.parameters(), lr=0.05)
+    solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
+    (first,) = notebook.tasks
+    remember_optimizer_state(first, digest_optimizer_state(read_optimizer_state(model, optimizer)))
+
+    solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
+
+    _, second = notebook.tasks.values()
+    assert (second.base, second.init_program) == (first, b"")
+
+
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+def test_cached_roots_give_the_digest_that_hashing_the_optimizer_gives(dtype: torch.dtype) -> None:
+    source = note_roots({"mean.weight": X.numpy().copy()})
+    loaded = {"weight": ParameterState(3, {"mean": X.to(dtype)})}
+    assert digest_optimizer_roots(loaded, source) == digest_optimizer_roots(loaded)
 
 
 def test_rounds_without_optimizer_state_train_further_also_after_an_edit(notebook: Notebook) -> None:
