@@ -5,12 +5,12 @@ from __future__ import annotations
 import gc
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 IMMORTALS = 10_000
 """More objects than Python 3.12 freezes by itself."""
-_IN_BLOCK = threading.Event()
-"""Set within `collecting_only_new_objects`."""
+_IN_BLOCK = threading.Lock()
+"""Held within `collecting_only_new_objects`."""
 _PROCESS_HAS_FROZEN = threading.Event()
 """Set for good once the process is seen to freeze objects itself. They must stay frozen, and counting them is slow."""
 
@@ -22,16 +22,13 @@ def collecting_only_new_objects() -> Iterator[None]:
     A full collection walks all that PyTorch and Transformers have imported, and compiling causes many of them. A nested
     block joins the outer one.
     """
-    if _IN_BLOCK.is_set() or _has_process_frozen():
+    with ExitStack() as stack:
+        if _IN_BLOCK.acquire(blocking=False):
+            stack.callback(_IN_BLOCK.release)
+            if not _has_process_frozen():
+                gc.freeze()
+                stack.callback(gc.unfreeze)
         yield
-        return
-    _IN_BLOCK.set()
-    gc.freeze()
-    try:
-        yield
-    finally:
-        gc.unfreeze()
-        _IN_BLOCK.clear()
 
 
 def _has_process_frozen() -> bool:
