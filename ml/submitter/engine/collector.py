@@ -126,7 +126,7 @@ class Collector:
             yield from self.report(context, entry, snapshot)
 
             if snapshot.task.status == TRAINING and not context.delivery.is_missing(entry.task):
-                continue  # there is nothing to download or report, and most polls are of this kind
+                continue  # it has no proof yet, so asking the node for one would only slow most polls down
 
             # Only an interim task counts before it settles, and only with its state: the solver may withhold that.
             is_delivered = yield from context.delivery.secure(entry.task)

@@ -1,0 +1,33 @@
+"""A task that is training is asked for its model only if an earlier solver has failed to deliver one."""
+
+from types import SimpleNamespace
+from unittest.mock import MagicMock
+
+import pytest
+
+from solvent.ml.submitter.engine.collector import Collector
+from solvent.ml.submitter.engine.retry import Waiting
+from solvent.ml.submitter.engine.snapshots import Snapshot
+from solvent.ml.submitter.plan import Job
+
+TASK = bytes(32)
+NOTICE = Waiting("The solver did not deliver the model.")
+
+
+@pytest.mark.parametrize(
+    ("status", "is_missing", "is_secured"),
+    [("training", False, False), ("training", True, True), ("assigned", False, True), ("proved", False, True)],
+)
+def test_only_a_training_task_without_a_missing_model_is_not_secured(status, is_missing, is_secured):
+    job = Job(until=10)
+    task = SimpleNamespace(status=status, spec=SimpleNamespace(scalar_names=()))
+    context = MagicMock()
+    context.journal.current_entries = {job.key: SimpleNamespace(task=TASK, name="net", key=job.key)}
+    context.builder.plan.count_required.return_value = 1
+    context.watcher.poll.return_value = {TASK: Snapshot(task, 0, None, None)}
+    context.delivery.is_missing.return_value = is_missing
+    context.delivery.secure.return_value = [NOTICE]
+
+    events = list(Collector().collect(context, [job], patience=1, threads=1))
+
+    assert (NOTICE in events) == is_secured
