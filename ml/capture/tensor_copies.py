@@ -1,7 +1,7 @@
 """Copies of weights and moments in memory that NumPy allocates.
 
 NumPy asks Linux for huge pages, and PyTorch does not. With small pages, most of the time of a large copy goes to page
-faults.
+faults. Such a tensor is on the CPU whatever the default device, and cannot be resized.
 """
 
 from __future__ import annotations

@@ -57,7 +57,9 @@ class Trained:
 
     def model(self) -> dict[str, torch.Tensor]:
         """Return the model's parameters and buffers by their PyTorch names. Frozen ones keep their dtype."""
-        return {name: stored.to_torch() for name, stored in self._collect_tensors().items()}
+        import torch
+
+        return {name: stored.to_torch(torch.tensor) for name, stored in self._collect_tensors().items()}
 
     def _collect_tensors(self) -> dict[str, _StoredTensor]:
         """Return the model's tensors by their PyTorch names, with those that stayed on this machine."""
@@ -77,6 +79,8 @@ class Trained:
         """
         import torch
 
+        from solvent.ml.capture.tensor_copies import copy_to_tensor
+
         targets = {**dict(module.named_parameters()), **dict(module.named_buffers())}
         trained = self._collect_tensors()
         for name in sorted({*targets, *trained}):
@@ -90,7 +94,7 @@ class Trained:
                 )
         with torch.no_grad():
             for name, target in targets.items():
-                target.copy_(trained[name].to_torch())
+                target.copy_(trained[name].to_torch(copy_to_tensor))
         return module
 
     def save(self, path: Path | str) -> int:
@@ -136,12 +140,10 @@ class _StoredTensor(NamedTuple):
     def shape(self) -> tuple[int, ...]:
         return self.array.shape[:-1] if self.half_format else self.array.shape
 
-    def to_torch(self) -> torch.Tensor:
+    def to_torch(self, copy: Callable[[np.ndarray], torch.Tensor]) -> torch.Tensor:
         import torch
 
-        from solvent.ml.capture.tensor_copies import copy_to_tensor
-
-        tensor = copy_to_tensor(self.array)
+        tensor = copy(self.array)
         training.large_arrays.page_out(self.array)
         if not self.half_format:
             return tensor

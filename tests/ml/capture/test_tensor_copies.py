@@ -32,6 +32,10 @@ def test_a_tensors_copy_is_equal_and_independent(make):
     assert torch.equal(original, make())
 
 
+def test_a_large_copy_is_in_numpys_memory():
+    assert not copy_tensor(make_large()).untyped_storage().resizable()
+
+
 def test_a_lazy_weights_copy_is_not_widened():
     stored = make_large().bfloat16()
     assert find_stored(copy_tensor(LazyWeight.of(stored))).data_ptr() == stored.data_ptr()

@@ -5,11 +5,13 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
+import numpy as np
 import pytest
 import torch
 from torch import nn, optim
 
 import solvent
+from solvent.ml.submitter.outputs.results import Trained
 from tests.support.notebook import Notebook
 
 
@@ -30,3 +32,9 @@ def test_a_model_of_mixed_precision_is_trained_and_keeps_its_dtypes(
     after = model.state_dict()
     assert {name: after[name].dtype for name in before} == {name: tensor.dtype for name, tensor in before.items()}
     assert not torch.equal(after["2.weight"], before["2.weight"])
+
+
+def test_a_trained_models_tensors_are_on_the_default_device() -> None:
+    trained = Trained(bytes(32), {"model.weight": np.ones(2, np.float32)}, None)
+    with torch.device("meta"):
+        assert trained.model()["weight"].is_meta
