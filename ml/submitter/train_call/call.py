@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -21,7 +22,7 @@ from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.engine.cost_cap import Cap
-from solvent.ml.submitter.engine.retry import Waiting
+from solvent.ml.submitter.engine.retry import Waiting, patiently
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
@@ -133,8 +134,8 @@ class TrainingCall:
     def load_checkpoint(self, checkpoint: Trained, step: int, optimizer: Optimizer, updates: int) -> None:
         """Load the state after a ``step`` in the middle of a task, as `load` does with a result."""
         model = checkpoint.load_into(unwrap(self.model))
-        load_optimizer(optimizer, model, checkpoint, self.carried, updates)
-        optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), checkpoint.state)
+        copied = load_optimizer(optimizer, model, checkpoint, self.carried, updates)
+        optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
         # By these digests a call that resumes from what the trainer saves now finds its run.
         remember_checkpoint(checkpoint.name, step, StateDigests(digest_weights(self.model), optimizer_digest))
 
@@ -144,8 +145,8 @@ class TrainingCall:
         model = trained.load_into(unwrap(self.model))
         optimizer_digest = None
         if self.advances:
-            load_optimizer(optimizer, model, trained, self.carried, updates)
-            optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), trained.state)
+            copied = load_optimizer(optimizer, model, trained, self.carried, updates)
+            optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
         # By these digests a later call finds the task that its objects come from, and uploads nothing.
         remember_result(trained.name, self.model)
         if optimizer_digest is not None:
@@ -178,8 +179,8 @@ def follow_round(run: Run, number: int, display: TrainingBar, validate: Callable
         if len(run.journal.rounds) <= number:
             _run_until_round(run, number, display, validate)
         best = run.journal.rounds[number].ranking[0]
-        trained = run.trained(best)
-        return replace(trained, state=run.builder.read_end(best).view_end())  # with the roots from its download
+        final = patiently(run.client, partial(run.builder.read_end, best))
+        return replace(run.trained(best), state=final.view_end())  # with the roots from its download
 
 
 @contextmanager

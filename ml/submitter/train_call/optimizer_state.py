@@ -50,16 +50,14 @@ def digest_optimizer_state(optimizer_state: Mapping[str, ParameterState]) -> str
     return _digest(optimizer_state, lambda _, tensor: bytes_of(tensor))
 
 
-def digest_optimizer_roots(optimizer_state: Mapping[str, ParameterState], source: Tensors | None = None) -> str:
+def digest_optimizer_roots(optimizer_state: Mapping[str, ParameterState], copied: Tensors | None = None) -> str:
     """Return a digest of the roots of an optimizer's tensors. It is stored, so it must never change.
 
-    :param source: the training state that `load_optimizer` has just copied them from. Its cached roots are used.
+    :param copied: what `load_optimizer` has just returned. The cached roots of these arrays are used.
     """
-    arrays = source or {}
 
     def find_root(state_name: str, tensor: Tensor) -> bytes:
-        is_exact_copy = state_name in arrays and tensor.dtype == torch.float32  # as a state's moments are
-        cached = get_root(arrays[state_name]) if is_exact_copy else None
+        cached = get_root(copied[state_name]) if copied and state_name in copied else None
         return cached or tensor_root(bytes_of(tensor))
 
     return _digest(optimizer_state, find_root)
@@ -91,10 +89,12 @@ def load_optimizer(
     trained: Trained,
     optimizer_state: Mapping[str, ParameterState],
     updates: int,
-) -> None:
+) -> Tensors:
     """Give an optimizer the state of a task that made ``updates`` after the ``optimizer_state`` ones.
 
     As in PyTorch, tensors have their parameter's dtype and device, and a parameter without a gradient has none.
+
+    :returns: the tensors of the task's state that were copied without rounding.
     """
     assert trained.bundle is not None
     untouched = find_untouched(check_bytes(trained.bundle.record.train))
@@ -103,6 +103,7 @@ def load_optimizer(
         for name, parameter in model.named_parameters()
         if MODEL + name in trained.state and MODEL + name not in untouched
     }
+    copied = {}
     for group in optimizer.param_groups:
         probe = cache(partial(_probe_state, type(optimizer), group))
         for parameter in group["params"]:
@@ -112,11 +113,16 @@ def load_optimizer(
             total_updates = optimizer_state.get(name, ParameterState()).updates + updates
             state = copy.deepcopy(probe(parameter.dim(), total_updates))
             for key in state.keys() & KEPT.keys():
-                state[key] = copy_to_tensor(trained.state[f"{KEPT[key]}.{name}"]).to(parameter)
+                state_name = f"{KEPT[key]}.{name}"
+                moment = copy_to_tensor(trained.state[state_name])
+                state[key] = moment.to(parameter)
+                if moment.dtype == parameter.dtype:
+                    copied[state_name] = trained.state[state_name]
             if "step" in state and (group.get("fused") or group.get("capturable")):
                 state["step"] = state["step"].to(parameter.device)
             if state:  # plain SGD has none
                 optimizer.state[parameter] = state
+    return copied
 
 
 def _probe_state(optimizer_class: Any, group: Mapping[str, Any], dimensions: int, updates: int) -> dict[str, Tensor]:

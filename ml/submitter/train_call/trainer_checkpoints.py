@@ -97,8 +97,8 @@ class InterruptedRuns:
             is_same_script = not self._scripts[candidate.script_seed].isdisjoint(candidate.read_script())
             if not is_same_script:
                 continue
-            digests = (digest(call.carried) for digest in (digest_optimizer_roots, digest_optimizer_state))
-            if any(map(candidate.has_optimizer_state, digests)):
+            digests = (digest_optimizer_roots, digest_optimizer_state)  # releases up to 0.4.0 stored the second
+            if any(candidate.has_optimizer_state(digest(call.carried)) for digest in digests):
                 position = _reopen_at_checkpoint(call, candidate, self._loop.stops)
                 if position is not None:
                     return position

@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_c
 
 import solvent
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
+from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
 from solvent.ml.submitter.inputs.task_files import tasks_folder
@@ -143,10 +143,19 @@ def test_a_state_with_the_digest_that_0_4_0_stored_is_continued(notebook: Notebo
 
 
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
-def test_cached_roots_give_the_digest_that_hashing_the_optimizer_gives(dtype: torch.dtype) -> None:
-    source = note_roots({"mean.weight": X.numpy().copy()})
-    loaded = {"weight": ParameterState(3, {"mean": X.to(dtype)})}
-    assert digest_optimizer_roots(loaded, source) == digest_optimizer_roots(loaded)
+def test_cached_roots_give_the_digest_that_hashing_the_optimizer_gives(dtype: torch.dtype, tmp_path: Path) -> None:
+    model = build()
+    model.unused = nn.Parameter(torch.ones(2))
+    optimizer = optim.Adam(model.parameters())
+    bundle = UserObjects(from_objects(model, LOSS, optimizer, (X, Y), steps=2)).compile_quietly(tmp_path)
+    trained = Trained(bytes(32), note_roots(run_locally(bundle, 0, 1, lambda *_: None)[1]), bundle)
+    optimizer.state[model.unused] = {"step": torch.tensor(1.0), "exp_avg": torch.ones(2)}  # the task's are zeros
+
+    copied = load_optimizer(optimizer, model.to(dtype), trained, {}, 2)
+
+    assert len(copied) == (8 if dtype == torch.float32 else 0)
+    loaded = read_optimizer_state(model, optimizer)
+    assert digest_optimizer_roots(loaded, copied) == digest_optimizer_roots(loaded)
 
 
 def test_rounds_without_optimizer_state_train_further_also_after_an_edit(notebook: Notebook) -> None:
