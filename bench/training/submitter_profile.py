@@ -52,7 +52,7 @@ ACTIVITIES = {
     "solvent.runtime.commitments:chunk_leaves": TRANSFERS,
     "solvent.ml.submitter.train_call.call:TrainingCall.load": LOADING,
     "solvent.ml.submitter.train_call.call:TrainingCall.load_checkpoint": LOADING,
-    "solvent.ml.submitter.train_call.user_objects:digest_weights": LOADING,
+    "solvent.ml.submitter.train_call.user_objects:_digest_tensors": LOADING,
     # Solvent's bookkeeping within the functions above.
     "solvent.ml.exact.executor:Executor.__init__": REST,
     "solvent.ml.submitter.train_call.trainer_adapter:_PartTrainer.train_until": REST,

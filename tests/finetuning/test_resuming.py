@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -23,9 +24,11 @@ import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.engine.task_names import read_note, write_note
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.train_call import call
 from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state
+from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.finetuning import tiny
 from tests.finetuning.test_parts import EVERY_TWO, Lit, Net, Reporter, X, Y, assert_alike, make
 from tests.support.notebook import Notebook
@@ -94,13 +97,18 @@ def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_scri
     assert (len(notebook.tasks), len(list_runs())) == (3, 1)
 
 
-def test_a_checkpoint_with_the_digest_that_0_4_0_stored_continues_its_run(
+def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run(
     notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(call, "digest_optimizer_roots", lambda state, _: digest_optimizer_state(state))
+    def remember_as_released(task_id: bytes, model: Any, **_: Any) -> None:
+        write_note(task_id, replace(read_note(task_id), model=digest_weights(model)))
+
     trainer = make(tmp_path, Reporter(interrupts=3), **THREE_AN_EPOCH)
-    with pytest.raises(KeyboardInterrupt):
-        solvent.train(trainer, **notebook.terms)
+    with monkeypatch.context() as release:
+        release.setattr(call, "digest_optimizer_roots", lambda state, _: digest_optimizer_state(state))
+        release.setattr(call, "remember_result", remember_as_released)
+        with pytest.raises(KeyboardInterrupt):
+            solvent.train(trainer, **notebook.terms)
 
     solvent.train(trainer, resume_from_checkpoint=tmp_path / "checkpoint-2", **notebook.terms)
     assert (len(notebook.tasks), len(list_runs())) == (3, 1)

@@ -25,7 +25,7 @@ from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.outputs.unsaved_changes import describe_unsaved_changes
 from solvent.ml.submitter.train_call.model_origin import Origin
-from solvent.ml.submitter.train_call.user_objects import digest_weights
+from solvent.ml.submitter.train_call.user_objects import digest_weight_roots
 from solvent.ml.training.saved_models.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files, write_model_folder
 from solvent.ml.training.tensors import ArtifactError
@@ -136,7 +136,7 @@ class CertifiedFolder:
 
     def _find_final_task(self, client: Client, model: nn.Module) -> bytes | None:
         """Return the settled task whose weights the model holds. The call's own tasks come first, and need no node."""
-        weights = digest_weights(model)
+        weights = digest_weight_roots(model)
         for task_id in reversed(self.loaded_tasks):
             note = read_note(task_id)
             if note is not None and note.model == weights:

@@ -140,6 +140,11 @@ class _StoredTensor(NamedTuple):
     def shape(self) -> tuple[int, ...]:
         return self.array.shape[:-1] if self.half_format else self.array.shape
 
+    @property
+    def dtype_name(self) -> str:
+        """PyTorch's name for the tensor's own dtype."""
+        return {"bf16": "bfloat16", "f16": "float16"}[self.half_format] if self.half_format else self.array.dtype.name
+
     def to_torch(self, copy: Callable[[np.ndarray], torch.Tensor]) -> torch.Tensor:
         import torch
 
@@ -147,8 +152,18 @@ class _StoredTensor(NamedTuple):
         training.large_arrays.page_out(self.array)
         if not self.half_format:
             return tensor
-        dtype = {"bf16": torch.bfloat16, "f16": torch.float16}[self.half_format]
-        return tensor.view(dtype).squeeze(-1)
+        return tensor.view(getattr(torch, self.dtype_name)).squeeze(-1)
+
+
+def find_loaded_roots(trained: Trained, module: torch.nn.Module) -> dict[int, bytes]:
+    """Return the cached roots of the tensors that `Trained.load_into` has just copied unconverted, by identity."""
+    stored = trained._collect_tensors()
+    roots = {}
+    for name, tensor in (*module.named_parameters(), *module.named_buffers()):
+        root = training.hashing.get_root(stored[name].array)
+        if root is not None and str(tensor.dtype) == f"torch.{stored[name].dtype_name}":
+            roots[id(tensor)] = root
+    return roots
 
 
 def _describe_shape(shape: tuple[int, ...] | None) -> str:

@@ -28,7 +28,7 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
-from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.outputs.results import Trained, find_loaded_roots
 from solvent.ml.submitter.plan import CheckpointStops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
@@ -50,7 +50,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     without_state,
 )
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots
 from solvent.moved import forward
 
 __getattr__ = forward(__name__)
@@ -136,8 +136,9 @@ class TrainingCall:
         model = checkpoint.load_into(unwrap(self.model))
         copied = load_optimizer(optimizer, model, checkpoint, self.carried, updates)
         optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
+        weights_digest = digest_weight_roots(self.model, find_loaded_roots(checkpoint, model))
         # By these digests a call that resumes from what the trainer saves now finds its run.
-        remember_checkpoint(checkpoint.name, step, StateDigests(digest_weights(self.model), optimizer_digest))
+        remember_checkpoint(checkpoint.name, step, StateDigests(weights_digest, optimizer_digest))
 
     @stage("loading the weights")
     def load(self, trained: Trained, optimizer: Optimizer, updates: int) -> None:
@@ -148,7 +149,7 @@ class TrainingCall:
             copied = load_optimizer(optimizer, model, trained, self.carried, updates)
             optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
         # By these digests a later call finds the task that its objects come from, and uploads nothing.
-        remember_result(trained.name, self.model)
+        remember_result(trained.name, self.model, known=find_loaded_roots(trained, model))
         if optimizer_digest is not None:
             remember_optimizer_state(trained.name, optimizer_digest)
         self.certified.note_loaded(trained)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from weakref import WeakSet
@@ -20,7 +21,7 @@ from solvent.ml.submitter.engine.journal import Journal, list_runs
 from solvent.ml.submitter.engine.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
-from solvent.ml.submitter.train_call.user_objects import digest_weights
+from solvent.ml.submitter.train_call.user_objects import digest_weight_roots, digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import tasks
 
@@ -41,19 +42,22 @@ class Origin:
     tasks: tuple[bytes, ...]
     is_trained: bool
     """Whether an earlier call has trained this model."""
+    weight_roots: str = ""
+    """The other digest of the weights, which is stored for those that are loaded from a task."""
 
     @classmethod
     def of(cls, client: Client, model: nn.Module) -> Origin:
         """Look a model up among this machine's tasks."""
         weights = digest_weights(model)
+        weight_roots = digest_weight_roots(model)
         settled = []
         for task_id, note in read_notes():
-            if note.model != weights:
+            if note.model not in (weight_roots, weights):  # releases up to 0.4.0 stored the second
                 continue
             task = client.read(tasks.TASKS, task_id)  # a development chain may have lost it
             if task is not None and task.status == tasks.TaskStatus.SETTLED and not _was_refuted(task_id, task):
                 settled.append(task_id)
-        return cls(weights, tuple(settled), is_trained=bool(settled) or model in _ADVANCED)
+        return cls(weights, tuple(settled), is_trained=bool(settled) or model in _ADVANCED, weight_roots=weight_roots)
 
     @property
     def task(self) -> bytes | None:
@@ -89,11 +93,16 @@ def has_optimizer_state(task_id: bytes, digest: str) -> bool:
         return False
 
 
-def remember_result(task_id: bytes, model: nn.Module, optimizer: str = "") -> None:
-    """Store the digest of the weights that were loaded from a task, and any digest of its ``optimizer``'s state."""
+def remember_result(
+    task_id: bytes, model: nn.Module, optimizer: str = "", known: Mapping[int, bytes] | None = None
+) -> None:
+    """Store the digest of the weights that were loaded from a task, and any digest of its ``optimizer``'s state.
+
+    ``known`` is as in `digest_weight_roots`.
+    """
     note = read_note(task_id)
     if note is not None:
-        write_note(task_id, replace(note, model=digest_weights(model)))
+        write_note(task_id, replace(note, model=digest_weight_roots(model, known)))
     if optimizer:
         remember_optimizer_state(task_id, optimizer)
 

@@ -63,7 +63,7 @@ def digest_optimizer_roots(optimizer_state: Mapping[str, ParameterState], copied
     return _digest(optimizer_state, find_root)
 
 
-def _digest(optimizer_state: Mapping[str, ParameterState], read: Callable[[str, Tensor], Any]) -> str:
+def _digest(optimizer_state: Mapping[str, ParameterState], read: Callable[[str, Tensor], bytes | memoryview]) -> str:
     digest = hashlib.blake2b(digest_size=32)
     for name, (updates, tensors) in sorted(optimizer_state.items()):
         for prefix, tensor in sorted(tensors.items()):

@@ -34,7 +34,7 @@ from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_erro
 from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts, settle_checkpoints
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots
 from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
 
@@ -234,7 +234,7 @@ def _report(run: Run, loop: LibraryLoop, loaded_parts: int, loaded_tasks: Sequen
     notes = [note for note in map(read_note, loaded_tasks) if note is not None]
     if len(notes) < 2:
         return
-    weights = digest_weights(loop.model)
+    weights = digest_weight_roots(loop.model)
     matching = [note for note in notes if note.model == weights]
     if matching and notes[-1].model != weights:
         print_line(f"The model is the best part's: `solvent task result` fetches it as {matching[-1].name!r}.")

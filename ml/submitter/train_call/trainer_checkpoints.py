@@ -124,7 +124,9 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
             task_id = finished.task
             for stop, step in enumerate(finished.job.checkpoints, 1):
                 digests = read_checkpoint_digests(task_id, step)
-                if digests and digests.weights == call.origin.weights and read_live_task(call.payer.client, task_id):
+                if digests is None or digests.weights != call.origin.weight_roots:
+                    continue
+                if read_live_task(call.payer.client, task_id):
                     yield _Candidate(folder, journal, stop, partial(eq, digests.optimizer))
             if finished.job.checkpoints or task_id not in call.origin.tasks:
                 continue

@@ -29,6 +29,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.weights.start_weights import describe_drawn, describe_weights
 from solvent.moved import forward
+from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
 
@@ -133,11 +134,27 @@ class UserObjects:
 
 
 def digest_weights(model: nn.Module) -> str:
-    """Return a digest of a model's weights and buffers. It is stored, so it must never change."""
+    """Return a digest of the bytes of a model's weights and buffers. Fingerprints store it, so it must never change.
+
+    Releases up to 0.4.0 also stored it for the weights that they loaded from a task.
+    """
+    return _digest_tensors(model, bytes_of)
+
+
+def digest_weight_roots(model: nn.Module, known: Mapping[int, bytes] | None = None) -> str:
+    """Return a digest of the roots of a model's weights and buffers. It is stored, so it must never change.
+
+    :param known: the roots that need not be computed, by the identity of their tensors.
+    """
+    roots = known or {}
+    return _digest_tensors(model, lambda tensor: roots.get(id(tensor)) or tensor_root(bytes_of(tensor)))
+
+
+def _digest_tensors(model: nn.Module, read: Callable[[Tensor], bytes | memoryview]) -> str:
     digest = hashlib.blake2b(digest_size=32)
     for name, tensor in sorted((*model.named_parameters(), *model.named_buffers())):
         digest.update(f"{name} {tuple(tensor.shape)} {tensor.dtype}".encode())
-        digest.update(bytes_of(tensor))
+        digest.update(read(tensor))
     return digest.hexdigest()
 
 

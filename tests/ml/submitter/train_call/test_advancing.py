@@ -6,6 +6,7 @@ import copy
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ import solvent
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start
+from solvent.ml.submitter.engine.task_names import read_note, write_note
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
@@ -31,7 +33,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
@@ -129,11 +131,12 @@ def test_a_loop_of_epochs_trains_as_in_pytorch_and_its_rerun_pays_nothing(notebo
     assert [(one.base, one.init_program) for one in (middle, last)] == [(first, b""), (second, b"")]
 
 
-def test_a_state_with_the_digest_that_0_4_0_stored_is_continued(notebook: Notebook) -> None:
+def test_a_state_with_the_digests_that_0_4_0_stored_is_continued(notebook: Notebook) -> None:
     model = build()
     optimizer = optim.Adam(model.parameters(), lr=0.05)
     solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
     (first,) = notebook.tasks
+    write_note(first, replace(read_note(first), model=digest_weights(model)))
     remember_optimizer_state(first, digest_optimizer_state(read_optimizer_state(model, optimizer)))
 
     solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)

@@ -11,7 +11,9 @@ import torch
 from torch import nn, optim
 
 import solvent
+from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.train_call.user_objects import digest_weight_roots
 from tests.support.notebook import Notebook
 
 
@@ -32,6 +34,8 @@ def test_a_model_of_mixed_precision_is_trained_and_keeps_its_dtypes(
     after = model.state_dict()
     assert {name: after[name].dtype for name in before} == {name: tensor.dtype for name, tensor in before.items()}
     assert not torch.equal(after["2.weight"], before["2.weight"])
+    ((_, note),) = read_notes()
+    assert note.model == digest_weight_roots(model)  # cached roots stand only for what was copied unconverted
 
 
 def test_a_trained_models_tensors_are_on_the_default_device() -> None:
