@@ -44,7 +44,7 @@ class Note:
     spec: str = ""
     """The encoded spec in hex, if `solvent.train` submitted it, so that a repeated call can send the same."""
     model: str = ""
-    """The digest of the trained model, once it was loaded."""
+    """The `digest_weight_roots` of the trained model once it was loaded; `digest_weights` if 0.4.0 or earlier did."""
 
 
 def write_note(task_id: bytes, note: Note) -> None:

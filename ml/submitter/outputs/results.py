@@ -77,24 +77,7 @@ class Trained:
 
         :raises IncompatibleStart: if names or shapes differ.
         """
-        import torch
-
-        from solvent.ml.capture.tensor_copies import copy_to_tensor
-
-        targets = {**dict(module.named_parameters()), **dict(module.named_buffers())}
-        trained = self._collect_tensors()
-        for name in sorted({*targets, *trained}):
-            module_shape = tuple(targets[name].shape) if name in targets else None
-            trained_shape = trained[name].shape if name in trained else None
-            if module_shape != trained_shape:
-                raise IncompatibleStart(
-                    f"{name!r} is {_describe_shape(module_shape)} in this {type(module).__name__}, and "
-                    f"{_describe_shape(trained_shape)} in the model of task 0x{self.name.hex()}; build the module as "
-                    "its task file does"
-                )
-        with torch.no_grad():
-            for name, target in targets.items():
-                target.copy_(trained[name].to_torch(copy_to_tensor))
+        load_weights(self, module)
         return module
 
     def save(self, path: Path | str) -> int:
@@ -140,11 +123,6 @@ class _StoredTensor(NamedTuple):
     def shape(self) -> tuple[int, ...]:
         return self.array.shape[:-1] if self.half_format else self.array.shape
 
-    @property
-    def dtype_name(self) -> str:
-        """PyTorch's name for the tensor's own dtype."""
-        return {"bf16": "bfloat16", "f16": "float16"}[self.half_format] if self.half_format else self.array.dtype.name
-
     def to_torch(self, copy: Callable[[np.ndarray], torch.Tensor]) -> torch.Tensor:
         import torch
 
@@ -152,17 +130,35 @@ class _StoredTensor(NamedTuple):
         training.large_arrays.page_out(self.array)
         if not self.half_format:
             return tensor
-        return tensor.view(getattr(torch, self.dtype_name)).squeeze(-1)
+        dtype = {"bf16": torch.bfloat16, "f16": torch.float16}[self.half_format]
+        return tensor.view(dtype).squeeze(-1)
 
 
-def find_loaded_roots(trained: Trained, module: torch.nn.Module) -> dict[int, bytes]:
-    """Return the cached roots of the tensors that `Trained.load_into` has just copied unconverted, by identity."""
-    stored = trained._collect_tensors()
+def load_weights(trained: Trained, module: torch.nn.Module) -> dict[int, bytes]:
+    """Do as `Trained.load_into`. Return the cached roots of what was copied unconverted, by its target's identity."""
+    import torch
+
+    from solvent.ml.capture.tensor_copies import copy_to_tensor
+
+    targets = {**dict(module.named_parameters()), **dict(module.named_buffers())}
+    sources = trained._collect_tensors()
+    for name in sorted({*targets, *sources}):
+        module_shape = tuple(targets[name].shape) if name in targets else None
+        trained_shape = sources[name].shape if name in sources else None
+        if module_shape != trained_shape:
+            raise IncompatibleStart(
+                f"{name!r} is {_describe_shape(module_shape)} in this {type(module).__name__}, and "
+                f"{_describe_shape(trained_shape)} in the model of task 0x{trained.name.hex()}; build the module as "
+                "its task file does"
+            )
     roots = {}
-    for name, tensor in (*module.named_parameters(), *module.named_buffers()):
-        root = training.hashing.get_root(stored[name].array)
-        if root is not None and str(tensor.dtype) == f"torch.{stored[name].dtype_name}":
-            roots[id(tensor)] = root
+    with torch.no_grad():
+        for name, target in targets.items():
+            source = sources[name].to_torch(copy_to_tensor)
+            target.copy_(source)
+            root = training.hashing.get_root(sources[name].array)
+            if root is not None and source.dtype == target.dtype:
+                roots[id(target)] = root
     return roots
 
 

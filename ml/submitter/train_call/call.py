@@ -28,7 +28,7 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
-from solvent.ml.submitter.outputs.results import Trained, find_loaded_roots
+from solvent.ml.submitter.outputs.results import Trained, load_weights
 from solvent.ml.submitter.plan import CheckpointStops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
@@ -133,23 +133,25 @@ class TrainingCall:
     @stage("loading the weights")
     def load_checkpoint(self, checkpoint: Trained, step: int, optimizer: Optimizer, updates: int) -> None:
         """Load the state after a ``step`` in the middle of a task, as `load` does with a result."""
-        model = checkpoint.load_into(unwrap(self.model))
+        model = unwrap(self.model)
+        roots = load_weights(checkpoint, model)
         copied = load_optimizer(optimizer, model, checkpoint, self.carried, updates)
         optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
-        weights_digest = digest_weight_roots(self.model, find_loaded_roots(checkpoint, model))
+        weights_digest = digest_weight_roots(self.model, roots)
         # By these digests a call that resumes from what the trainer saves now finds its run.
         remember_checkpoint(checkpoint.name, step, StateDigests(weights_digest, optimizer_digest))
 
     @stage("loading the weights")
     def load(self, trained: Trained, optimizer: Optimizer, updates: int) -> None:
         """Load the result of ``updates`` updates into the model and, if the call advances, into the optimizer."""
-        model = trained.load_into(unwrap(self.model))
+        model = unwrap(self.model)
+        roots = load_weights(trained, model)
         optimizer_digest = None
         if self.advances:
             copied = load_optimizer(optimizer, model, trained, self.carried, updates)
             optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
         # By these digests a later call finds the task that its objects come from, and uploads nothing.
-        remember_result(trained.name, self.model, known=find_loaded_roots(trained, model))
+        remember_result(trained.name, self.model, known=roots)
         if optimizer_digest is not None:
             remember_optimizer_state(trained.name, optimizer_digest)
         self.certified.note_loaded(trained)

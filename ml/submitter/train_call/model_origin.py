@@ -43,7 +43,7 @@ class Origin:
     is_trained: bool
     """Whether an earlier call has trained this model."""
     weight_roots: str = ""
-    """The other digest of the weights, which is stored for those that are loaded from a task."""
+    """The model's `digest_weight_roots`, by which results and checkpoints are recognised."""
 
     @classmethod
     def of(cls, client: Client, model: nn.Module) -> Origin:

@@ -11,9 +11,11 @@ import torch
 from torch import nn, optim
 
 import solvent
+from solvent.ml.capture.trace.lazy_weights import as_state_array
 from solvent.ml.submitter.engine.task_names import read_notes
-from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.outputs.results import Trained, load_weights
 from solvent.ml.submitter.train_call.user_objects import digest_weight_roots
+from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from tests.support.notebook import Notebook
 
 
@@ -42,3 +44,15 @@ def test_a_trained_models_tensors_are_on_the_default_device() -> None:
     trained = Trained(bytes(32), {"model.weight": np.ones(2, np.float32)}, None)
     with torch.device("meta"):
         assert trained.model()["weight"].is_meta
+
+
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16, torch.float16])
+def test_only_weights_that_are_loaded_unconverted_keep_their_roots(dtype: torch.dtype) -> None:
+    halves = as_state_array(torch.full((1, 2), 0.1, dtype=torch.bfloat16))
+    state = note_roots({"model.weight:bf16": halves, "model.bias": np.full(1, 0.1, np.float32)})
+    model = nn.Linear(2, 1, dtype=dtype)
+
+    roots = load_weights(Trained(bytes(32), state, None), model)
+
+    assert (id(model.weight) in roots, id(model.bias) in roots) == (dtype == torch.bfloat16, dtype == torch.float32)
+    assert digest_weight_roots(model, roots) == digest_weight_roots(model)
