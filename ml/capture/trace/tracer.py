@@ -127,6 +127,7 @@ def _trace_quickly(
 
     def functional(*arguments: Tensor) -> list[Any]:
         nonlocal written
+        # PyTorch's C++ functionalization is faster, but gives other programs, and certificates depend on their bytes.
         with FunctionalTensorMode():
             wrapped = [to_fun(argument) for argument in arguments]
             results = flat(*wrapped)
