@@ -40,6 +40,7 @@ from solvent.ml.capture.trace.experts import asking_every_expert
 from solvent.ml.capture.trace.masks import Selecting
 from solvent.ml.capture.trace.objective import ObjectiveError
 from solvent.ml.capture.trace.packed_sequences import packing
+from solvent.ml.capture.trace.repeated_calls import reusing_equal_calls
 from solvent.ml.capture.trace.source_lines import keeping_whole_stacks, locate, locate_error
 from solvent.ml.progress import stage
 from solvent.runtime.vm.program import Input
@@ -50,6 +51,7 @@ STATE_DTYPES = {**DTYPE_NAMES, torch.int64: "i32", torch.bool: "i32"}
 """How buffers are kept: counters and masks as i32."""
 
 
+@pausing_collection()  # until the graph is dropped, so that the collector visits its nodes only once
 def lower_function(
     model: nn.Module,
     builder: Builder,
@@ -128,7 +130,7 @@ def _trace_quickly(
     def functional(*arguments: Tensor) -> list[Any]:
         nonlocal written
         # PyTorch's C++ functionalization is faster, but gives other programs, and certificates depend on their bytes.
-        with FunctionalTensorMode():
+        with reusing_equal_calls(), FunctionalTensorMode():
             wrapped = [to_fun(argument) for argument in arguments]
             results = flat(*wrapped)
             written = any(has_data_mutation(tensor) for tensor, flag in zip(wrapped, flags, strict=False) if flag)
