@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from types import CellType, CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from torch import Tensor, nn
@@ -29,7 +29,6 @@ OF_TORCH = frozenset(name for name in vars(nn.Module()) if not name.endswith("ho
 LEAVES = frozenset({type(None), bool, int, float, str})
 """The types of most variables. They lead to no other state."""
 _PLAIN_DICTS = frozenset({dict, OrderedDict})
-"""Empty ones get a fast path: every module has a dozen for its hooks, so they are most of a model's state."""
 Chance = random.Random | np.random.RandomState | np.random.Generator
 
 
@@ -55,8 +54,6 @@ class Place:
 
     def read(self) -> dict[Any, Any]:
         """Return the variables as they are now."""
-        if type(self.holder) in _PLAIN_DICTS and not self.holder:
-            return {}
         if isinstance(self.holder, CellType):
             with suppress(ValueError):  # nothing is assigned yet
                 return {"": self.holder.cell_contents}
@@ -92,6 +89,46 @@ class Place:
                 self.write(key, value)
 
 
+class _EmptyDict(NamedTuple):
+    """A dictionary that was empty when it was found, as the variable ``key`` of its ``owner``."""
+
+    entries: dict[Any, Any]
+    owner: Place
+    key: Any
+
+    @property
+    def place(self) -> Place:
+        return _place_of_container(self.owner.name(self.key), self.entries)
+
+
+class _EmptyDicts(Place):
+    """A tuple of `_EmptyDict` as one place. A variable's key is a position in it, and a key of that dictionary.
+
+    Every module has a dozen of them for its hooks. As places of their own they would take most of the time.
+    """
+
+    holder: tuple[_EmptyDict, ...]
+
+    def name(self, key: tuple[int, Any]) -> str:
+        position, own_key = key
+        return self.holder[position].place.name(own_key)
+
+    def read(self) -> dict[Any, Any]:
+        filled = [(position, entries) for position, (entries, _, _) in enumerate(self.holder) if entries]
+        return {(position, key): value for position, entries in filled for key, value in entries.items()}
+
+    def write(self, key: tuple[int, Any], value: Any) -> None:
+        position, own_key = key
+        self.holder[position].entries[own_key] = value
+
+    def restore(self, before: dict[Any, Any]) -> None:
+        earlier: dict[int, dict[Any, Any]] = {position: {} for position, _ in self.read()}
+        for (position, key), value in before.items():
+            earlier.setdefault(position, {})[key] = value
+        for position, variables in earlier.items():
+            self.holder[position].place.restore(variables)
+
+
 class PythonState:
     """All Python state that is reachable from some objects. Mutable during the search."""
 
@@ -101,22 +138,24 @@ class PythonState:
         self.schedulers: list[Place] = []
         self.chances: list[Any] = [random, np.random]
         waiting, seen = deque(("", root) for root in roots), dict[int, Any]()
+        empty_dicts: dict[int, _EmptyDict] = {}
         while waiting:
             name, value = waiting.popleft()
             if id(value) in seen:
                 continue
             seen[id(value)] = value
-            if type(value) in _PLAIN_DICTS and not value:
-                self.places.append(_place_of_container(name, value))
-                continue
             if isinstance(value, Chance) and not isinstance(value, random.SystemRandom):
                 self.chances.append(value)
-            waiting.extend((name, part) for part in _parts_of(value))
+            waiting.extend((name, part) for part in _parts_of(value) if part is not None)
             for place in _places_of(name, value):
                 self.places.append(place)
                 self.schedulers += [place] if isinstance(value, LRScheduler) else []
-                variables = place.read().items()
-                waiting.extend((place.name(key), value) for key, value in variables if type(value) not in LEAVES)
+                for key, variable in place.read().items():
+                    if type(variable) in _PLAIN_DICTS and not variable:
+                        empty_dicts.setdefault(id(variable), _EmptyDict(variable, place, key))
+                    elif type(variable) not in LEAVES:
+                        waiting.append((place.name(key), variable))
+        self.places.append(_EmptyDicts(tuple(empty_dicts.values()), label=""))
 
     @pausing_collection()
     def read(self) -> dict[Place, dict[Any, Any]]:

@@ -34,6 +34,7 @@ class Net(torch.nn.Linear):
 model = Net(3, 3)
 model.kept, model.count, model.ticks = {{"steps": 0}}, counting(), itertools.count()
 optimizer = torch.optim.SGD(model.parameters())
+model.counts = {{}}
 model.schedule = torch.optim.lr_scheduler.StepLR(optimizer, 10)
 """
 
@@ -55,6 +56,7 @@ def frozen(before: str, condition: str) -> str | None:
         ("calls += 1", "calls > 500", "calls is Python state"),
         ("Net.shared += 1", "Net.shared > 500", "Net.shared is Python state"),
         ("self.kept['steps'] += 1", "self.kept['steps'] % 100", "kept[steps] of Net is Python state"),
+        ("self.counts[0] = self.counts.get(0, 0) + 1", "self.counts[0] > 500", "counts[0] of Net is Python state"),
         ("self.late = getattr(self, 'late', 0) + 1", "self.late > 500", "late of Net is Python state"),
         ("history.append(1)", "len(history) > 500", "history is Python state"),
         ("", "self.count() > 500", "inner is Python state"),
