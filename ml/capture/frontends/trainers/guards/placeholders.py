@@ -14,10 +14,11 @@ import functools
 import hashlib
 import math
 import mmap
+import sys
 import weakref
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
-from types import CodeType
+from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
 import torch
@@ -268,9 +269,18 @@ class Dataflow(TorchDispatchMode):
 
     def _find_caller(self) -> tuple[CodeType | None, int]:
         """Return the innermost line that is neither PyTorch's nor Solvent's. Note any of the user's code."""
-        frames = [frame for frame in list_frames(ENTRY) if not get_module(frame).startswith("torch.")]
-        self.has_run_users_code = self.has_run_users_code or any(is_users(get_module(frame)) for frame in frames)
-        return (frames[0].f_code, frames[0].f_lineno) if frames else (None, 0)
+        # This runs for every operator, on a stack of a hundred frames. `list_frames` would take a fifth of the step.
+        caller: tuple[CodeType | None, int] = (None, 0)
+        frame: FrameType | None = sys._getframe(1)
+        while frame is not None and frame.f_code.co_qualname != ENTRY:
+            is_skipped, is_users_code = _classify_module(frame.f_globals.get("__name__"))
+            if not is_skipped and caller[0] is None:
+                caller = frame.f_code, frame.f_lineno
+            if is_users_code:
+                self.has_run_users_code = True
+                break
+            frame = frame.f_back
+        return caller
 
     def _read_scalar(self, placeholder: Tensor) -> bool | int | float:
         if placeholder.dtype == torch.bool:
@@ -283,6 +293,12 @@ class Dataflow(TorchDispatchMode):
                 self.users_branches.add(line)
             return False
         return UNREAD_NAN if placeholder.is_floating_point() else 0
+
+
+@functools.cache
+def _classify_module(name: str | None) -> tuple[bool, bool]:
+    """Return whether a module is PyTorch's or Solvent's, and whether it is the user's."""
+    return str(name).startswith(("torch.", "solvent.")), is_users(str(name))
 
 
 def _has_users_saving_hooks() -> bool:
