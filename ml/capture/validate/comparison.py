@@ -179,9 +179,12 @@ class Reference:
         def observe(actual: State) -> None:
             wanted = self.states[len(distances)]
             measured = wanted if names is None else names[len(distances)]
-            distances.append({name: _distance(wanted[name], actual[name]) for name in measured if name in actual})
-            if also:
-                also(wanted, actual)
+            with (
+                torch._C.DisableTorchFunction()
+            ):  # the capture's modes are for the user's code, and only slow this down
+                distances.append({name: _distance(wanted[name], actual[name]) for name in measured if name in actual})
+                if also:
+                    also(wanted, actual)
             advance(len(distances))
 
         with stage(f"comparing {what} with PyTorch", len(self.states), "steps") as advance:
@@ -363,7 +366,10 @@ def _has_changed_alike(name: str, start: State, wanted: State, actual: State) ->
 
 def _split(*tensors: Tensor) -> Iterator[tuple[Tensor, ...]]:
     """Yield the same `CHUNK` elements of tensors of one shape."""
-    return zip(*(torch.split(tensor.detach().reshape(-1), CHUNK) for tensor in tensors), strict=True)
+    flat = tuple(tensor.detach().reshape(-1) for tensor in tensors)
+    if all(tensor.numel() <= CHUNK for tensor in flat):  # as with adapters, where splitting would take most of the time
+        return iter([flat])
+    return zip(*(torch.split(tensor, CHUNK) for tensor in flat), strict=True)
 
 
 def _subtract(first: Tensor, other: Tensor) -> Iterator[Tensor]:
