@@ -12,11 +12,13 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn.utils.parametrize import type_before_parametrizations
 
 from solvent.ml.capture.saving import UNSAVED
+from solvent.ml.capture.trace.operation_digest import bytes_of
 
 TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")
 """The packages whose hooks and wrappers only serve training, such as those of gradient checkpointing."""
@@ -149,7 +151,11 @@ def have_same_values(tensor: Tensor, loaded: Tensor) -> bool:
     if not tensor.is_floating_point():
         return torch.equal(tensor, loaded)
     dtype = min(tensor.dtype, loaded.dtype, key=lambda dtype: dtype.itemsize)
-    return torch.equal(tensor.to(dtype), loaded.to(dtype))
+    tensor = tensor.to(dtype)
+    loaded = loaded.to(dtype)
+    # Bytes are compared several times as fast as numbers in half precision.
+    has_same_bits = tensor.shape == loaded.shape and np.array_equal(bytes_of(tensor), bytes_of(loaded))
+    return has_same_bits or torch.equal(tensor, loaded)
 
 
 def compare_tokenizers(tokenizer: Any, loaded: Any) -> Iterator[str]:
