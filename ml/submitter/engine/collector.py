@@ -129,7 +129,9 @@ class Collector:
                 continue  # it has no proof yet, so asking the node for one would only slow most polls down
 
             # Only an interim task counts before it settles, and only with its state: the solver may withhold that.
-            is_delivered = yield from context.delivery.secure(entry.task)
+            is_delivered = context.delivery.has_downloaded(entry.task, snapshot.task)
+            if not is_delivered:
+                is_delivered = yield from context.delivery.secure(entry.task)
             if job.checkpoints and is_delivered:
                 self._download_checkpoints(context, job, entry, snapshot.task.attempt)
             is_usable = snapshot.over or (job.is_interim and is_delivered)

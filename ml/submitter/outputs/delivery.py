@@ -143,6 +143,10 @@ class Delivery:
     look = secure
     """The name in releases up to 0.4.0."""
 
+    def has_downloaded(self, task_id: bytes, task: Task) -> bool:
+        """Return whether `secure` has downloaded the final state of this unsettled proof. The node is not asked."""
+        return task.status in proofs.LIVE_STATUSES and (task_id, task.attempt) in self._downloaded
+
     def is_missing(self, task_id: bytes) -> bool:
         """Return whether `secure` has failed to download a task's final state, and is yet to report how that ended."""
         return task_id in self._missing
