@@ -123,15 +123,32 @@ class _StoredTensor(NamedTuple):
     def shape(self) -> tuple[int, ...]:
         return self.array.shape[:-1] if self.half_format else self.array.shape
 
-    def to_torch(self, copy: Callable[[np.ndarray], torch.Tensor]) -> torch.Tensor:
+    @property
+    def dtype(self) -> torch.dtype:
+        import numpy as np
         import torch
 
+        if self.half_format:
+            return {"bf16": torch.bfloat16, "f16": torch.float16}[self.half_format]
+        return torch.from_numpy(np.empty(0, self.array.dtype)).dtype
+
+    def to_torch(self, copy: Callable[[np.ndarray], torch.Tensor]) -> torch.Tensor:
         tensor = copy(self.array)
         training.large_arrays.page_out(self.array)
-        if not self.half_format:
-            return tensor
-        dtype = {"bf16": torch.bfloat16, "f16": torch.float16}[self.half_format]
-        return tensor.view(dtype).squeeze(-1)
+        return tensor.view(self.dtype).squeeze(-1) if self.half_format else tensor
+
+    def is_equal_to(self, tensor: torch.Tensor) -> bool:
+        """Return whether a dense tensor of this shape on the CPU has the same dtype and bits."""
+        import numpy as np
+        import torch
+
+        from solvent.ml.capture.trace.operation_digest import bytes_of
+
+        if not tensor.is_cpu or tensor.layout != torch.strided or tensor.dtype != self.dtype:
+            return False
+        is_equal = np.array_equal(bytes_of(tensor), training.hashing.view_content(self.array))
+        training.large_arrays.page_out(self.array)
+        return is_equal
 
 
 def load_weights(trained: Trained, module: torch.nn.Module) -> dict[int, bytes]:
@@ -154,9 +171,11 @@ def load_weights(trained: Trained, module: torch.nn.Module) -> dict[int, bytes]:
     roots = {}
     with torch.no_grad():
         for name, target in targets.items():
-            source = sources[name].to_torch(copy_to_tensor)
-            target.copy_(source)
-            root = training.hashing.get_root(sources[name].array)
+            source = sources[name]
+            # Writing a frozen weight again would give the process a private copy of its file's pages.
+            if target.requires_grad or not source.is_equal_to(target):
+                target.copy_(source.to_torch(copy_to_tensor))
+            root = training.hashing.get_root(source.array)
             if root is not None and source.dtype == target.dtype:
                 roots[id(target)] = root
     return roots
