@@ -109,6 +109,9 @@ class CertifiedFolder:
         if task_id is None:
             self._report_uncertifiable(client)
             return
+        note = read_note(task_id)
+        if note is not None and task_id in self.loaded_tasks and task_id != self.loaded_tasks[-1]:
+            print_line(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")
         command = _show_command(client, task_id)
         if self.path is None:
             print_line(f"For a folder with the model and its certificate, pass certify=FOLDER, or run: {command}")

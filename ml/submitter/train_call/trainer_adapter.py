@@ -21,7 +21,6 @@ from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.submitter.engine.retry import patiently
-from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.run import Run
@@ -34,7 +33,7 @@ from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_erro
 from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts, settle_checkpoints
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots
+from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
 
@@ -130,7 +129,7 @@ def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any
             raise
         unsettled.finish()
     call.finish()
-    _report(start.run, loop, parts.loaded_parts, call.certified.loaded_tasks)
+    _report(start.run, loop, parts.loaded_parts)
     return result
 
 
@@ -224,17 +223,9 @@ def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
             raise
 
 
-def _report(run: Run, loop: LibraryLoop, loaded_parts: int, loaded_tasks: Sequence[bytes]) -> None:
-    """Print the cost, and which part the model holds if that is not the end of the training."""
+def _report(run: Run, loop: LibraryLoop, loaded_parts: int) -> None:
+    """Print the cost, and where the training has stopped if that is before its end."""
     report = f"{run.name!r} is trained and loaded. {describe_cost(run)}."
     if loaded_parts < len(loop.stops):
         report += f" It stopped after {loaded_parts:,} of {len(loop.stops):,} parts."
     print_line(report)
-
-    notes = [note for note in map(read_note, loaded_tasks) if note is not None]
-    if len(notes) < 2:
-        return
-    weights = digest_weight_roots(loop.model)
-    matching = [note for note in notes if note.model == weights]
-    if matching and notes[-1].model != weights:
-        print_line(f"The model is the best part's: `solvent task result` fetches it as {matching[-1].name!r}.")
