@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from torch import nn
+
 from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
+from solvent.ml.capture.shared_memory import find_shared_memory
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.continued_format import list_outdated_files
@@ -19,6 +22,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
 )
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
@@ -33,6 +37,27 @@ class CompiledTraining(NamedTuple):
 
 def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraining:
     """Compile the training and compare it with PyTorch. It also reads the optimizer's state into ``call.carried``."""
+    compiled = _compile_for_cheapest_start(call, objects)
+    _require_own_memory(unwrap(call.model), compiled.bundle)
+    return compiled
+
+
+def _require_own_memory(model: nn.Module, bundle: Bundle) -> None:
+    """Raise `InvalidRequest` if a tensor that the training changes shares memory with another one.
+
+    The comparison refuses that too, but it can be turned off. One tensor's result would overwrite the other's.
+    """
+    untouched = find_untouched(check_bytes(bundle.record.train))
+    updated = {tensor.name for tensor in bundle.record.model_tensors if tensor.state not in untouched}
+    shared = find_shared_memory(dict((*model.named_parameters(), *model.named_buffers())), updated)
+    if shared is not None:
+        raise InvalidRequest(
+            f"{shared[0]} shares its memory with {shared[1]}, but a task trains each tensor on its own: tie weights by "
+            "assigning the parameter itself (b.weight = a.weight), or give one of them a copy with clone()"
+        )
+
+
+def _compile_for_cheapest_start(call: TrainingCall, objects: UserObjects) -> CompiledTraining:
     if call.advances and objects.config.mapped:
         raise InvalidRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
     call.carried = read_optimizer_state(unwrap(call.model), objects.trainer.optimizer) if call.advances else {}
