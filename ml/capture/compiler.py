@@ -61,6 +61,7 @@ from solvent.ml.training.bundle import (
     BundleRecord,
     ModelTensor,
     ProgramForms,
+    hash_weights,
     list_held_out_rows,
     narrow_record,
     save_bundle,
@@ -74,9 +75,11 @@ from solvent.ml.training.bundle import (
     save_scalar_bounds,
 )
 from solvent.ml.training.datasets.data import Dataset, data_root_of
+from solvent.ml.training.hashing import note_root
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED, WEIGHT
 from solvent.ml.training.weights.start_weights import find_untouched
+from solvent.ml.training.weights.weight_cache import cache_state
 from solvent.runtime import codec
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
@@ -103,11 +106,13 @@ Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 @naming_untested_versions()
 @collecting_only_new_objects()
 @with_large_frame_stack
-def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundle:
+def compile_task(config: TrainingConfig, folder: Path, shards: int = 1, *, caches_weights: bool = False) -> Bundle:
     """Compile a training into ``folder``, optionally as one of several ``shards`` that split each batch.
 
     The user's objects keep their state and dtypes. A model on the meta device gives a bundle that can only be priced.
     Raises `SolventError`.
+
+    :param caches_weights: write large weights into this machine's cache of weights, and only list them in the folder.
     """
     batch_size = -(-config.batch_size // shards)
     evaluation_batch = config.evaluation_batch or min(batch_size, len(config.test) or batch_size)
@@ -142,6 +147,8 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         cheapest = narrow_record(codec.replace(record, train=forms.unpadded) if forms else record, formats_of(halves))
         scalars = captured.scalars.astype("<f4").tobytes()
         start = build_start(captured, training.tensors, halves) if has_weights else {}
+        if caches_weights:  # the cache and the comparison's key need the same roots
+            start = {name: note_root(start[name].view(), root) for name, root in hash_weights(start).items()}
         compared = Compared(0, "" if has_weights else ON_META)
         if config.compare and has_weights:
             compare = partial(capture.compare, captured, unpadded, training, train, halves)
@@ -168,7 +175,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         record = save_format(folder, record, model_format)
         save_hyperparameters(folder, describe_hyperparameters(config, training) if shards == 1 else {})
         save_forms(folder, forms)
-        save_bundle(folder, record, train.fields, test.fields, scalars, start)
+        save_bundle(folder, record, train.fields, test.fields, scalars, cache_state(start) if caches_weights else start)
         if capture.local:
             save_local_tensors(folder, capture.home)
         save_comparison(folder, compared.steps, " ".join(filter(None, notes)), padding)

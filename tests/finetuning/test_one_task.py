@@ -23,7 +23,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.outputs.results import kept_folder
-from solvent.ml.submitter.train_call import division, open_run, optimizer_state, user_objects
+from solvent.ml.submitter.train_call import division, open_run, user_objects
 from solvent.ml.training.proof import fetch_manifest
 from solvent.ml.workers.registration import declare_rules
 from solvent.runtime.pallets import proofs, tasks
@@ -69,10 +69,8 @@ def test_a_downloaded_checkpoint_is_hashed_once(
 ) -> None:
     checked = mock.Mock(wraps=checkpoints.read_hashed)
     monkeypatch.setattr(checkpoints, "read_hashed", checked)
-    hash_moment = mock.Mock(wraps=optimizer_state.tensor_root)
-    monkeypatch.setattr(optimizer_state, "tensor_root", hash_moment)
-    hash_weight = mock.Mock(wraps=user_objects.tensor_root)
-    monkeypatch.setattr(user_objects, "tensor_root", hash_weight)
+    hash_tensor = mock.Mock(wraps=user_objects.tensor_root)
+    monkeypatch.setattr(user_objects, "tensor_root", hash_tensor)
     checked_again = []
 
     class Store(checkpoints.PartialCheckpointStore):
@@ -84,8 +82,7 @@ def test_a_downloaded_checkpoint_is_hashed_once(
     solvent.train(trainer := make(tmp_path / "ours", **EVERY_TWO), **notebook.terms)
     assert checked.call_count == len(list(kept_folder().glob("*/attempt-*/step-*"))) == 2
     assert not checked_again
-    hash_moment.assert_not_called()
-    assert hash_weight.call_count == 2 * len(trainer.model.state_dict())  # the user's model, before and after the call
+    assert hash_tensor.call_count == 2 * len(trainer.model.state_dict())  # the user's model, before and after the call
 
 
 def test_checkpoints_that_are_gone_or_damaged_are_computed_with_the_same_bits(

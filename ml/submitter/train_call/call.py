@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -50,7 +50,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     without_state,
 )
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 from solvent.moved import forward
 
 __getattr__ = forward(__name__)
@@ -105,7 +105,7 @@ class TrainingCall:
             self.origin = Origin.of(self.payer.client, self.model)
         self.is_later_round = self.advances and (self.origin.is_trained or self.has_checkpoint)
         self.own_name = None if self._shares_name_with_previous_round() else self.payer.name
-        start_weights = self.origin.weights if self.is_later_round else FIRST_ROUND
+        start_weights = self.start_digest if self.is_later_round else FIRST_ROUND
         user_seed = self.own_seed if request.seed is None else request.seed
         self.seed = RecordingSeed.choose(self.model, start_weights, self.own_name, user_seed)
 
@@ -116,6 +116,11 @@ class TrainingCall:
         note = read_note(self.origin.task)
         pattern = rf"{re.escape(self.payer.name)}(-\d+)?(\.\d+)?"
         return note is not None and re.fullmatch(pattern, note.name) is not None
+
+    @cached_property
+    def start_digest(self) -> str:
+        """The `digest_weights` that tells the rounds of a loop apart. Read it before any result is loaded."""
+        return digest_weights(self.model)
 
     @property
     def continues_training(self) -> bool:
@@ -135,8 +140,8 @@ class TrainingCall:
         """Load the state after a ``step`` in the middle of a task, as `load` does with a result."""
         model = unwrap(self.model)
         roots = load_weights(checkpoint, model)
-        copied = load_optimizer(optimizer, model, checkpoint, self.carried, updates)
-        optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
+        roots |= load_optimizer(optimizer, model, checkpoint, self.carried, updates)
+        optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), roots)
         weights_digest = digest_weight_roots(self.model, roots)
         # By these digests a call that resumes from what the trainer saves now finds its run.
         remember_checkpoint(checkpoint.name, step, StateDigests(weights_digest, optimizer_digest))
@@ -148,8 +153,8 @@ class TrainingCall:
         roots = load_weights(trained, model)
         optimizer_digest = None
         if self.advances:
-            copied = load_optimizer(optimizer, model, trained, self.carried, updates)
-            optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), copied)
+            roots |= load_optimizer(optimizer, model, trained, self.carried, updates)
+            optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), roots)
         # By these digests a later call finds the task that its objects come from, and uploads nothing.
         remember_result(trained.name, self.model, known=roots)
         if optimizer_digest is not None:

@@ -20,7 +20,12 @@ from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.compilation import CompiledTraining
-from solvent.ml.submitter.train_call.fingerprint import SINGLE_TASK, read_fingerprint, take_fingerprint
+from solvent.ml.submitter.train_call.fingerprint import (
+    SINGLE_TASK,
+    digest_start_as_released,
+    read_fingerprint,
+    take_fingerprint,
+)
 from solvent.ml.submitter.train_call.identity import TrainingIdentity, decode_spec
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.moved import forward
@@ -43,9 +48,10 @@ def identify_training(
     last_updates = [stop for stop in sorted({*stops, updates}) if 0 < stop <= updates]
     end_steps = tuple(compiled.bundle.update_ends[update - 1] for update in last_updates)
 
-    fingerprint = take_fingerprint(objects, account, payer.request, compiled.bundle, objects.config.initial)
+    initial = objects.config.initial
+    fingerprint = take_fingerprint(objects, account, payer.request, compiled.bundle, initial, call.origin.weights)
     if call.continues_training:  # only the state that they start from tells the rounds of a loop apart
-        fingerprint = replace(fingerprint, origin=f"{call.origin.weights} {compiled.optimizer_digest}")
+        fingerprint = replace(fingerprint, origin=f"{call.start_digest} {compiled.optimizer_digest}")
     plan: Single | Stops = Single()
     if len(end_steps) > 1:
         plan = Stops(end_steps)
@@ -94,9 +100,8 @@ class RequestedTraining:
         """
         notes = self._read_candidates()
         verdicts = self._judge(notes)
-        base = self.request.start.base or b""
         matches = [
-            EarlierTask(task_id, note, self.identity.begins_as(task_id, note, base))
+            EarlierTask(task_id, note, self._begins_as(task_id, note))
             for task_id, note in notes.items()
             if verdicts[task_id] is Verdict.SAME
         ]
@@ -130,6 +135,17 @@ class RequestedTraining:
             if verdicts[task_id] is Verdict.UNKNOWN and is_confirmed_by_user:
                 verdicts[task_id] = Verdict.SAME
         return verdicts
+
+    def _begins_as(self, task_id: bytes, note: Note) -> bool:
+        """Return whether the model has the initial or final weights of an earlier task, whichever release sent it."""
+        if self.identity.begins_as(task_id, note, self.request.start.base or b""):
+            return True
+        theirs = read_fingerprint(task_id)
+        return theirs is not None and theirs.weights == self._start_as_released
+
+    @cached_property
+    def _start_as_released(self) -> str:
+        return digest_start_as_released(self.objects, self.objects.config.initial)
 
     def _rank(self, match: EarlierTask) -> tuple[bool, bool]:
         """Prefer a task that began with the model's weights, and then one that is alive."""

@@ -25,7 +25,7 @@ from solvent.ml.submitter.compat.request_text import describe_terms
 from solvent.ml.submitter.engine.task_names import read_record
 from solvent.ml.submitter.inputs.task_files import ROOT, tasks_folder
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
+from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
@@ -89,9 +89,12 @@ def write_fingerprint(folder: Path, fingerprint: Fingerprint) -> None:
 
 
 def take_fingerprint(
-    objects: UserObjects, account: bytes, request: Request, bundle: Bundle, initial: Any
+    objects: UserObjects, account: bytes, request: Request, bundle: Bundle, initial: Any, weights: str = ""
 ) -> Fingerprint:
-    """Return the digests of a training, which compiled to ``bundle``. ``initial`` is the user's keyword."""
+    """Return the digests of a training, which compiled to ``bundle``. ``initial`` is the user's keyword.
+
+    :param weights: the model's `digest_weight_roots`, if the caller has it.
+    """
     model = objects.trainer.model
     with stage("fingerprinting the training"):
         with objects.as_captured():
@@ -100,21 +103,30 @@ def take_fingerprint(
             batch = _choose_observed_batch(objects, bundle, samples)
             operations = digest_operations(training, batch.fields)
             settings = _describe_settings(objects, training)
-            weights = digest_weights(model)
             has_frozen = not all(parameter.requires_grad for parameter in model.parameters())
             fresh = list_fresh(training.model) if has_frozen else []
         if "FEATURES" in settings:  # the samples are made by weights that stay local
             settings["features"] = bundle.record.data_root.hex()
-        distributions = sorted(dict(initial or {}).items())
         return Fingerprint(
             settings=_digest([account.hex(), describe_terms(request), settings]),
             operations=operations,
-            weights=_digest([weights, repr(distributions)]),
+            weights=_digest_start(weights or digest_weight_roots(model), initial),
             tracer=digest_sources(*TRACER),
             compiler=digest_sources(*COMPILER),
             compiled=digest_compiled(account, request, bundle),
             fresh=" ".join(fresh),
         )
+
+
+def digest_start_as_released(objects: UserObjects, initial: Any) -> str:
+    """Return the `Fingerprint.weights` that releases up to 0.4.0 stored: they hashed the bytes of float32 weights."""
+    with stage("identifying the weights"), objects.as_captured():
+        return _digest_start(digest_weights(objects.trainer.model), initial)
+
+
+def _digest_start(weights: str, initial: Any) -> str:
+    distributions = sorted(dict(initial or {}).items())
+    return _digest([weights, repr(distributions)])
 
 
 def _choose_observed_batch(objects: UserObjects, bundle: Bundle, samples: Dataset) -> Dataset:

@@ -10,6 +10,7 @@ import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
+from functools import cache, partial
 from pathlib import Path
 from weakref import WeakSet
 
@@ -21,7 +22,7 @@ from solvent.ml.submitter.engine.journal import Journal, list_runs
 from solvent.ml.submitter.engine.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
-from solvent.ml.submitter.train_call.user_objects import digest_weight_roots, digest_weights
+from solvent.ml.submitter.train_call.user_objects import ROOTS_PREFIX, digest_weight_roots, digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import tasks
 
@@ -36,28 +37,27 @@ _ADVANCED = WeakSet[nn.Module]()
 
 @dataclass(frozen=True)
 class Origin:
-    """The digest of a model's ``weights``, and the settled ``tasks`` that produced them, the latest first."""
+    """The `digest_weight_roots` of a model's ``weights``, and the settled ``tasks`` that gave them, latest first."""
 
     weights: str
     tasks: tuple[bytes, ...]
     is_trained: bool
     """Whether an earlier call has trained this model."""
-    weight_roots: str = ""
-    """The model's `digest_weight_roots`, by which results and checkpoints are recognised."""
 
     @classmethod
     def of(cls, client: Client, model: nn.Module) -> Origin:
         """Look a model up among this machine's tasks."""
-        weights = digest_weights(model)
-        weight_roots = digest_weight_roots(model)
+        weights = digest_weight_roots(model)
+        digest_as_released = cache(partial(digest_weights, model))
         settled = []
         for task_id, note in read_notes():
-            if note.model not in (weight_roots, weights):  # releases up to 0.4.0 stored the second
+            is_of_earlier_release = bool(note.model) and not note.model.startswith(ROOTS_PREFIX)
+            if note.model != (digest_as_released() if is_of_earlier_release else weights):
                 continue
             task = client.read(tasks.TASKS, task_id)  # a development chain may have lost it
             if task is not None and task.status == tasks.TaskStatus.SETTLED and not _was_refuted(task_id, task):
                 settled.append(task_id)
-        return cls(weights, tuple(settled), is_trained=bool(settled) or model in _ADVANCED, weight_roots=weight_roots)
+        return cls(weights, tuple(settled), is_trained=bool(settled) or model in _ADVANCED)
 
     @property
     def task(self) -> bytes | None:

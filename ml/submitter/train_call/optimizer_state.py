@@ -21,10 +21,9 @@ from solvent.ml.capture.tensor_copies import copy_to_tensor
 from solvent.ml.capture.trace.eager import KEPT, place_in_schedule
 from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.submitter.outputs.results import MODEL, Trained
+from solvent.ml.submitter.train_call.user_objects import find_root
 from solvent.ml.training.hashing import get_root
-from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_untouched
-from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
@@ -47,28 +46,25 @@ def digest_optimizer_state(optimizer_state: Mapping[str, ParameterState]) -> str
 
     Releases up to 0.4.0 also stored it for the state that they loaded from a task.
     """
-    return _digest(optimizer_state, lambda _, tensor: bytes_of(tensor))
+    return _digest(optimizer_state, bytes_of)
 
 
-def digest_optimizer_roots(optimizer_state: Mapping[str, ParameterState], copied: Tensors | None = None) -> str:
+def digest_optimizer_roots(
+    optimizer_state: Mapping[str, ParameterState], known: Mapping[int, bytes] | None = None
+) -> str:
     """Return a digest of the roots of an optimizer's tensors. It is stored, so it must never change.
 
-    :param copied: what `load_optimizer` has just returned. The cached roots of these arrays are used.
+    :param known: the roots that need not be computed, by the identity of their tensors.
     """
-
-    def find_root(state_name: str, tensor: Tensor) -> bytes:
-        cached = get_root(copied[state_name]) if copied and state_name in copied else None
-        return cached or tensor_root(bytes_of(tensor))
-
-    return _digest(optimizer_state, find_root)
+    return _digest(optimizer_state, partial(find_root, known or {}))
 
 
-def _digest(optimizer_state: Mapping[str, ParameterState], read: Callable[[str, Tensor], bytes | memoryview]) -> str:
+def _digest(optimizer_state: Mapping[str, ParameterState], read: Callable[[Tensor], bytes | memoryview]) -> str:
     digest = hashlib.blake2b(digest_size=32)
     for name, (updates, tensors) in sorted(optimizer_state.items()):
         for prefix, tensor in sorted(tensors.items()):
             digest.update(f"{prefix}.{name} {updates} {tensor.dtype}".encode())
-            digest.update(read(f"{prefix}.{name}", tensor))
+            digest.update(read(tensor))
     return digest.hexdigest()
 
 
@@ -89,12 +85,12 @@ def load_optimizer(
     trained: Trained,
     optimizer_state: Mapping[str, ParameterState],
     updates: int,
-) -> Tensors:
+) -> dict[int, bytes]:
     """Give an optimizer the state of a task that made ``updates`` after the ``optimizer_state`` ones.
 
     As in PyTorch, tensors have their parameter's dtype and device, and a parameter without a gradient has none.
 
-    :returns: the tensors of the task's state that were copied without rounding.
+    :returns: the cached roots of what was copied without rounding, by the identity of the optimizer's tensors.
     """
     assert trained.bundle is not None
     untouched = find_untouched(check_bytes(trained.bundle.record.train))
@@ -103,7 +99,7 @@ def load_optimizer(
         for name, parameter in model.named_parameters()
         if MODEL + name in trained.state and MODEL + name not in untouched
     }
-    copied = {}
+    roots = {}
     for group in optimizer.param_groups:
         probe = cache(partial(_probe_state, type(optimizer), group))
         for parameter in group["params"]:
@@ -113,16 +109,17 @@ def load_optimizer(
             total_updates = optimizer_state.get(name, ParameterState()).updates + updates
             state = copy.deepcopy(probe(parameter.dim(), total_updates))
             for key in state.keys() & KEPT.keys():
-                state_name = f"{KEPT[key]}.{name}"
-                moment = copy_to_tensor(trained.state[state_name])
+                array = trained.state[f"{KEPT[key]}.{name}"]
+                moment = copy_to_tensor(array)
                 state[key] = moment.to(parameter)
-                if moment.dtype == parameter.dtype:
-                    copied[state_name] = trained.state[state_name]
+                root = get_root(array)
+                if root is not None and moment.dtype == parameter.dtype:
+                    roots[id(state[key])] = root
             if "step" in state and (group.get("fused") or group.get("capturable")):
                 state["step"] = state["step"].to(parameter.device)
             if state:  # plain SGD has none
                 optimizer.state[parameter] = state
-    return copied
+    return roots
 
 
 def _probe_state(optimizer_class: Any, group: Mapping[str, Any], dimensions: int, updates: int) -> dict[str, Tensor]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from operator import eq
 from pathlib import Path
 from typing import Any
@@ -93,12 +93,14 @@ class InterruptedRuns:
         """Reopen the run that wrote the checkpoint, if any. The optimizer must have the checkpoint's state."""
         call = self._call
         call.carried = read_optimizer_state(unwrap(call.model), self._loop.optimizer)
+        digests = [  # releases up to 0.4.0 stored the second
+            cache(partial(digest, call.carried)) for digest in (digest_optimizer_roots, digest_optimizer_state)
+        ]
         for candidate in self._candidates:
             is_same_script = not self._scripts[candidate.script_seed].isdisjoint(candidate.read_script())
             if not is_same_script:
                 continue
-            digests = (digest_optimizer_roots, digest_optimizer_state)  # releases up to 0.4.0 stored the second
-            if any(candidate.has_optimizer_state(digest(call.carried)) for digest in digests):
+            if any(candidate.has_optimizer_state(digest()) for digest in digests):
                 position = _reopen_at_checkpoint(call, candidate, self._loop.stops)
                 if position is not None:
                     return position
@@ -124,7 +126,7 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
             task_id = finished.task
             for stop, step in enumerate(finished.job.checkpoints, 1):
                 digests = read_checkpoint_digests(task_id, step)
-                if digests is None or digests.weights != call.origin.weight_roots:
+                if digests is None or digests.weights != call.origin.weights:
                     continue
                 if read_live_task(call.payer.client, task_id):
                     yield _Candidate(folder, journal, stop, partial(eq, digests.optimizer))
@@ -147,7 +149,8 @@ def _identify_script(call: TrainingCall, loop: LibraryLoop, seed: int, settings:
             objects = UserObjects(config).with_initial(build_placeholder_init(unwrap(call.model)))
             bundle = objects.compile_quietly(call.folder / f"script-{seed}")
             account = account_of(call.payer.seed)
-            return _digest_script(take_fingerprint(objects, account, call.payer.request, bundle, initial=None))
+            request = call.payer.request
+            return _digest_script(take_fingerprint(objects, account, request, bundle, None, call.origin.weights))
     except SolventError:
         return set()
     finally:

@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -37,6 +38,8 @@ __getattr__ = forward(__name__)
 
 SCORED_AT_ONCE = 250
 """The batch size with which metrics are evaluated."""
+ROOTS_PREFIX = "roots:"
+"""How a result of `digest_weight_roots` begins, which tells it from one of `digest_weights`."""
 
 
 @dataclass(frozen=True)
@@ -69,7 +72,7 @@ class UserObjects:
             print_line(f"{data_note[0].upper()}{data_note[1:]}.")
         print_line("Comparing a few steps with PyTorch ...")
         with stage("compiling"):
-            bundle = compile_task(self.config, folder)
+            bundle = compile_task(self.config, folder, caches_weights=True)
 
         drawn = describe_weights(check_bytes(bundle.record.init)).drawn
         drawn_on_request = self.config.initial or {}
@@ -85,7 +88,7 @@ class UserObjects:
     def compile_quietly(self, folder: Path) -> Bundle:
         """Compile the training without comparing it with PyTorch."""
         with stage("compiling"):
-            return compile_task(replace(self.config, compare=False), folder)
+            return compile_task(replace(self.config, compare=False), folder, caches_weights=True)
 
     def build_training(self, data: Dataset) -> Training:
         """Return the model, the optimizer, and the objective that hands them a batch of ``data``."""
@@ -134,9 +137,9 @@ class UserObjects:
 
 
 def digest_weights(model: nn.Module) -> str:
-    """Return a digest of the bytes of a model's weights and buffers. Fingerprints store it, so it must never change.
+    """Return a digest of the bytes of a model's weights and buffers. It is stored, so it must never change.
 
-    Releases up to 0.4.0 also stored it for the weights that they loaded from a task.
+    It identifies the start of a later round. Releases up to 0.4.0 stored it for all other weights too.
     """
     return _digest_tensors(model, bytes_of)
 
@@ -146,8 +149,12 @@ def digest_weight_roots(model: nn.Module, known: Mapping[int, bytes] | None = No
 
     :param known: the roots that need not be computed, by the identity of their tensors.
     """
-    roots = known or {}
-    return _digest_tensors(model, lambda tensor: roots.get(id(tensor)) or tensor_root(bytes_of(tensor)))
+    return ROOTS_PREFIX + _digest_tensors(model, partial(find_root, known or {}))
+
+
+def find_root(known: Mapping[int, bytes], tensor: Tensor) -> bytes:
+    """Return the Merkle root of a tensor's bytes. It is computed unless it is ``known`` by the tensor's identity."""
+    return known.get(id(tensor)) or tensor_root(bytes_of(tensor))
 
 
 def _digest_tensors(model: nn.Module, read: Callable[[Tensor], bytes | memoryview]) -> str:

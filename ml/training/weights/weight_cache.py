@@ -14,7 +14,7 @@ from pathlib import Path
 from solvent.machine.directories import data_path
 from solvent.ml.training.atomic_files import PRIVATE, write_pieces
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, pack_listing, split_listing
-from solvent.ml.training.hashing import view_content
+from solvent.ml.training.hashing import hash_tensors, view_content
 from solvent.ml.training.large_arrays import page_out
 from solvent.ml.training.tensor_files import map_file, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
@@ -32,13 +32,27 @@ def cache_folder() -> Path:
 def share_tensors(path: Path, roots: Mapping[str, bytes]) -> None:
     """Move a state file's large tensors, of which ``roots`` are known, into the cache, and list them in their place."""
     own, listed = split_listing(map_file(path))
+    small, large = _cache_large_tensors(own, roots)
+    if large:
+        write_tensors(path, small | pack_listing([*listed, *large]))
+
+
+def cache_state(state: Tensors) -> Tensors:
+    """Write a state's large tensors into the cache. Return the content of a state file that lists them."""
+    small, large = _cache_large_tensors(state, hash_tensors(state))
+    return small | pack_listing(large) if large else small
+
+
+def _cache_large_tensors(state: Tensors, roots: Mapping[str, bytes]) -> tuple[Tensors, list[Elsewhere]]:
+    """Return the tensors that stay in a state's file, and the entries of those that are in the cache now."""
+    small = dict(state)
     large = [
-        Elsewhere(name, *kind, roots[name], roots[name], own[name].nbytes, 0, b"")
-        for name, kind in layout_of(own).items()
-        if own[name].nbytes >= MIN_SHARED_BYTES and name in roots
+        Elsewhere(name, *kind, roots[name], roots[name], state[name].nbytes, 0, b"")
+        for name, kind in layout_of(state).items()
+        if state[name].nbytes >= MIN_SHARED_BYTES and name in roots
     ]
     for entry in large:
-        array, target = own.pop(entry.name), cache_folder() / entry.root.hex()
+        array, target = small.pop(entry.name), cache_folder() / entry.root.hex()
         try:
             os.utime(target)  # it is pruned last
             map_blob(target, entry)
@@ -46,8 +60,7 @@ def share_tensors(path: Path, roots: Mapping[str, bytes]) -> None:
             write_pieces(target, [view_content(array)], PRIVATE)
             map_blob(target, entry, is_checked=True)
             page_out(array)
-    if large:
-        write_tensors(path, own | pack_listing([*listed, *large]))
+    return small, large
 
 
 def read_shared(path: Path) -> Tensors:

@@ -154,11 +154,11 @@ def test_cached_roots_give_the_digest_that_hashing_the_optimizer_gives(dtype: to
     trained = Trained(bytes(32), note_roots(run_locally(bundle, 0, 1, lambda *_: None)[1]), bundle)
     optimizer.state[model.unused] = {"step": torch.tensor(1.0), "exp_avg": torch.ones(2)}  # the task's are zeros
 
-    copied = load_optimizer(optimizer, model.to(dtype), trained, {}, 2)
+    roots = load_optimizer(optimizer, model.to(dtype), trained, {}, 2)
 
-    assert len(copied) == (8 if dtype == torch.float32 else 0)
+    assert len(roots) == (8 if dtype == torch.float32 else 0)
     loaded = read_optimizer_state(model, optimizer)
-    assert digest_optimizer_roots(loaded, copied) == digest_optimizer_roots(loaded)
+    assert digest_optimizer_roots(loaded, roots) == digest_optimizer_roots(loaded)
 
 
 def test_rounds_without_optimizer_state_train_further_also_after_an_edit(notebook: Notebook) -> None:

@@ -1,0 +1,115 @@
+"""What `solvent.train` does with the weights that it starts from: it hashes and writes them no more than it must."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from unittest import mock
+
+import numpy as np
+import pytest
+import torch
+from torch import nn, optim
+
+import solvent
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.inputs.task_files import tasks_folder
+from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.train_call import fingerprint, identity, user_objects
+from solvent.ml.training import atomic_files, hashing
+from solvent.ml.training.weights.weight_cache import cache_folder
+from tests.support.notebook import Notebook
+
+X = torch.arange(16 * 200).reshape(16, 200) ** 2 % 89 / 64
+Y = X[:, :2].argmax(dim=1)
+
+
+@pytest.fixture
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        yield notebook
+
+
+def build() -> nn.Sequential:
+    torch.manual_seed(0)
+    model = nn.Sequential(nn.Linear(200, 100), nn.Tanh(), nn.Linear(100, 2))
+    model[0].weight.data.copy_(torch.arange(20_000).reshape(100, 200) % 17 / 1000)  # as if it were pretrained
+    return model
+
+
+def train(notebook: Notebook, model: nn.Module, **keywords: object) -> None:
+    optimizer = optim.SGD(model.parameters(), lr=0.1)
+    solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=2, **notebook.terms, **keywords)
+
+
+@pytest.mark.extended
+def test_an_uploaded_weight_is_written_once_and_hashed_for_its_origin_and_for_the_upload(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model = build()
+    weight = model[0].weight.detach().numpy().tobytes()
+    uses = []
+
+    def spy(module: object, name: str, position: int = 0) -> None:
+        function = getattr(module, name)
+
+        def note(*arguments: object) -> object:
+            if bytes(arguments[position]) == weight and not notebook.tasks:  # afterwards the workers run here too
+                uses.append(name)
+            return function(*arguments)
+
+        monkeypatch.setattr(module, name, note)
+
+    spy(hashing, "tensor_root")
+    spy(user_objects, "tensor_root")
+    spy(atomic_files, "_write_sparsely", position=1)
+    monkeypatch.setattr(fingerprint, "digest_weights", mock.Mock(side_effect=AssertionError))
+    train(notebook, model)
+
+    assert uses == ["tensor_root", "tensor_root", "_write_sparsely"]
+    assert [path.read_bytes() for path in cache_folder().iterdir()] == [weight]
+
+
+@pytest.mark.extended
+def test_the_start_of_a_fingerprint_of_0_4_0_is_recognised(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    train(notebook, build())
+    (task_id,) = notebook.tasks
+    as_released = fingerprint._digest([user_objects.digest_weights(build()), "[]"])
+    stored = replace(fingerprint.read_fingerprint(task_id), weights=as_released)
+    fingerprint.write_fingerprint(tasks_folder() / task_id.hex(), stored)
+    monkeypatch.setattr(identity, "starts_alike", lambda *_: False)  # as when the uploaded weights are pruned
+
+    other = build()
+    other[0].weight.data.mul_(2)
+    with pytest.raises(InvalidRequest, match="from other initial weights"):
+        train(notebook, other)
+    train(notebook, build())
+    assert list(notebook.tasks) == [task_id]
+
+
+@pytest.mark.extended
+def test_trained_parameters_that_share_memory_are_refused_without_the_comparison_too(notebook: Notebook) -> None:
+    model = nn.Sequential(nn.Linear(200, 2), nn.Linear(2, 2), nn.Linear(2, 2))
+    model[2].weight.data = model[1].weight.data
+
+    with pytest.raises(InvalidRequest, match=r"1\.weight shares its memory with 2\.weight.*b\.weight = a\.weight"):
+        train(notebook, model, compare=False)
+    assert not notebook.tasks
+
+    model[2].weight = model[1].weight
+    train(notebook, model, compare=False)
+    assert len(notebook.tasks) == 1
+
+
+def test_a_frozen_weight_is_loaded_only_if_its_bits_differ() -> None:
+    model = nn.Linear(2, 1).requires_grad_(False)
+    model.bias.zero_()
+    writes = model.weight._version
+    state = {"model.weight": model.weight.numpy().copy(), "model.bias": np.array([-0.0], np.float32)}
+
+    Trained(bytes(32), state, None).load_into(model)
+
+    assert model.weight._version == writes
+    assert model.bias.signbit().all()
