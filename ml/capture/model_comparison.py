@@ -143,7 +143,10 @@ def _list_shapes(layer: nn.Module) -> dict[str, torch.Size]:
 
 
 def have_same_values(tensor: Tensor, loaded: Tensor) -> bool:
-    """Return whether two tensors are equal in the coarser of their dtypes. A meta tensor has no values that differ."""
+    """Return whether two tensors have the same bits or equal values, in the coarser of their dtypes.
+
+    A meta tensor has no values that differ.
+    """
     if tensor.is_meta or loaded.is_meta:
         return True
     tensor = tensor.detach().cpu()

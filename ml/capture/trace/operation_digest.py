@@ -84,7 +84,10 @@ class _Log(TorchDispatchMode):
 
 def bytes_of(tensor: Tensor) -> memoryview:
     """A tensor's numbers, in C order."""
-    return tensor.detach().cpu().contiguous().view(-1).view(torch.uint8).numpy().data
+    flat = tensor.detach().cpu().contiguous().view(-1)
+    if flat.numel() <= 1:  # which counts as contiguous with any stride
+        flat = flat.clone(memory_format=torch.contiguous_format)
+    return flat.view(torch.uint8).numpy().data
 
 
 def _storage_of(tensor: Tensor) -> object:

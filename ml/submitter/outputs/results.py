@@ -144,7 +144,8 @@ class _StoredTensor(NamedTuple):
 
         from solvent.ml.capture.trace.operation_digest import bytes_of
 
-        if not tensor.is_cpu or tensor.layout != torch.strided or tensor.dtype != self.dtype:
+        is_dense = type(tensor) in (torch.Tensor, torch.nn.Parameter) and tensor.layout == torch.strided
+        if not is_dense or not tensor.is_cpu or tensor.dtype != self.dtype:
             return False
         is_equal = np.array_equal(bytes_of(tensor), training.hashing.view_content(self.array))
         training.large_arrays.page_out(self.array)

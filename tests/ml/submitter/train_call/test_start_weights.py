@@ -105,7 +105,7 @@ def test_trained_parameters_that_share_memory_are_refused_without_the_comparison
 
 def test_a_frozen_weight_is_loaded_only_if_its_bits_differ() -> None:
     model = nn.Linear(2, 1).requires_grad_(False)
-    model.bias.zero_()
+    model.bias.data = torch.zeros(1, 3)[:, 1]  # one element, whose stride is not 1
     writes = model.weight._version
     state = {"model.weight": model.weight.numpy().copy(), "model.bias": np.array([-0.0], np.float32)}
 

@@ -130,6 +130,4 @@ def _compute_checksum(array: Any) -> int:
     if not isinstance(array, Tensor):
         return zlib.crc32(np.ascontiguousarray(array).data)
     with torch._C.DisableTorchFunction():
-        if array.numel() <= 1:  # which counts as contiguous with any stride
-            array = array.clone(memory_format=torch.contiguous_format)
         return zlib.crc32(bytes_of(array))
