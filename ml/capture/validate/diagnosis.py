@@ -20,6 +20,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.trace.branches import without_branches
 from solvent.ml.capture.trace.conditions import MaskBranchMode
@@ -120,6 +121,9 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
     for name, parameter in training.model.named_parameters():
         if parameter._backward_hooks or parameter._post_accumulate_grad_hooks:
             return f"{name} has a hook, which is not captured; move its code into a step() function, after backward()"
+    trained = [name for name, parameter in training.model.named_parameters() if parameter.requires_grad]
+    if shared := find_shared_memory(training.tensors, trained):
+        return SHARES_MEMORY.format(*shared)
     with trying(training), _Integers() as integers:
         training.compute_loss(batch, draws)
     own = training.find_own_cause(batch, draws)

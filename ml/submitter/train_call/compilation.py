@@ -8,7 +8,7 @@ from typing import NamedTuple
 from torch import nn
 
 from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
-from solvent.ml.capture.shared_memory import find_shared_memory
+from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.continued_format import list_outdated_files
@@ -45,15 +45,15 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
 def _require_own_memory(model: nn.Module, bundle: Bundle) -> None:
     """Raise `InvalidRequest` if a tensor that the training changes shares memory with another one.
 
-    The comparison refuses that too, but it can be turned off. One tensor's result would overwrite the other's.
+    The comparison refuses that too, but it can be turned off. Loading the result would overwrite one with the other.
     """
     untouched = find_untouched(check_bytes(bundle.record.train))
     updated = {tensor.name for tensor in bundle.record.model_tensors if tensor.state not in untouched}
     shared = find_shared_memory(dict((*model.named_parameters(), *model.named_buffers())), updated)
     if shared is not None:
         raise InvalidRequest(
-            f"{shared[0]} shares its memory with {shared[1]}, but a task trains each tensor on its own: tie weights by "
-            "assigning the parameter itself (b.weight = a.weight), or give one of them a copy with clone()"
+            f"{SHARES_MEMORY.format(*shared)}. Nothing was paid; `solvent task result` fetches the model of a call "
+            "that has paid before"
         )
 
 

@@ -14,6 +14,7 @@ import torch
 from torch import nn, optim
 
 import solvent
+from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
@@ -90,11 +91,14 @@ def test_the_start_of_a_fingerprint_of_0_4_0_is_recognised(notebook: Notebook, m
 
 
 @pytest.mark.extended
-def test_trained_parameters_that_share_memory_are_refused_without_the_comparison_too(notebook: Notebook) -> None:
+def test_trained_parameters_that_share_memory_are_refused_with_and_without_the_comparison(notebook: Notebook) -> None:
     model = nn.Sequential(nn.Linear(200, 2), nn.Linear(2, 2), nn.Linear(2, 2))
     model[2].weight.data = model[1].weight.data
 
-    with pytest.raises(InvalidRequest, match=r"1\.weight shares its memory with 2\.weight.*b\.weight = a\.weight"):
+    cause = r"1\.weight shares its memory with 2\.weight.*b\.weight = a\.weight"
+    with pytest.raises(DifferentTraining, match=cause):
+        train(notebook, model)
+    with pytest.raises(InvalidRequest, match=cause):
         train(notebook, model, compare=False)
     assert not notebook.tasks
 
