@@ -6,16 +6,15 @@ This module checks the arguments and connects. `solvent.ml.submitter.train_call.
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import wraps
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
@@ -172,16 +171,16 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     library_trainer = None if loop is None else model
     certified = CertifiedFolder.of(certify, library_trainer)
 
-    with _connected(account) as (seed, client), tempfile.TemporaryDirectory(prefix="solvent-") as folder:
+    with _connected(account) as (seed, client), holding_weights() as folder:
         payer = Payer(seed, client, request, cap, name)
         if loop is None:
-            call = TrainingCall(payer, model, Path(folder), advances=advance, certified=certified)
+            call = TrainingCall(payer, model, folder, advances=advance, certified=certified)
             settings |= {"steps": steps, "epochs": epochs, "validation": validation}
             train_model(call, loss, optimizer, data, settings, metrics or {})
             return model
 
         own_seed = loop.seed or None
-        call = TrainingCall(payer, loop.model, Path(folder), advances=True, own_seed=own_seed, certified=certified)
+        call = TrainingCall(payer, loop.model, folder, advances=True, own_seed=own_seed, certified=certified)
         return train_loop(call, loop, settings | {"metrics": metrics})
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import glob
 import os
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from solvent.machine.directories import data_path
@@ -63,6 +65,21 @@ def prune_weights(limit: int) -> int:
             tensor.path.unlink(missing_ok=True)
             freed += tensor.size
     return freed
+
+
+@contextmanager
+def holding_weights() -> Iterator[Path]:
+    """Yield a temporary folder for a compiled task, whose cached weights are not pruned during this block.
+
+    The cache is pruned first: a call that is refused adds weights to it, and never gets to create a run, which prunes.
+    """
+    prune_weights(read_limit())
+    runs = data_path("runs")
+    runs.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(prefix="solvent-") as folder, TemporaryDirectory(prefix="compiling-", dir=runs) as run:
+        # This counts as a run that has not started. Its samples stay in the folder, which a kill may leave behind.
+        Path(run, "task").symlink_to(folder)
+        yield Path(folder)
 
 
 def _find_needed_roots() -> set[str]:

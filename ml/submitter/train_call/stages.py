@@ -51,8 +51,8 @@ def train_model(
 
         requested = find_shuffled_training(call, objects, arguments, settings)  # only for tasks of release 0.2.0
         if requested is None:
-            # 2. Compile, and compare a few steps with PyTorch. A refusal costs nothing, and leaves only a temporary
-            # folder.
+            # 2. Compile, and compare a few steps with PyTorch. A refusal costs nothing, and leaves at most weights in
+            # the cache.
             compiled = compile_training(call, objects)
 
             # 3. Identify. The fingerprint is what a repeated call has in common with the first one.

@@ -66,7 +66,10 @@ class UserObjects:
         return replace(self, config=replace(self.config, initial=initial))
 
     def compile(self, folder: Path) -> Bundle:
-        """Compile the training, and print how it compares with PyTorch. The objects are not changed."""
+        """Compile the training, and print how it compares with PyTorch. The objects are not changed.
+
+        Large weights go into this machine's cache of weights, and the folder only lists them.
+        """
         data_note = self.config.train.note
         if data_note:
             print_line(f"{data_note[0].upper()}{data_note[1:]}.")
@@ -86,7 +89,7 @@ class UserObjects:
         return bundle
 
     def compile_quietly(self, folder: Path) -> Bundle:
-        """Compile the training without comparing it with PyTorch."""
+        """Do as `compile`, without comparing the training with PyTorch."""
         with stage("compiling"):
             return compile_task(replace(self.config, compare=False), folder, caches_weights=True)
 

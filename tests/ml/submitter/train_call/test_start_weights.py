@@ -14,11 +14,13 @@ import torch
 from torch import nn, optim
 
 import solvent
+from solvent.machine.directories import data_path
 from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
-from solvent.ml.submitter.train_call import fingerprint, identity, user_objects
+from solvent.ml.submitter.train_call import fingerprint, identity, stages, user_objects
 from solvent.ml.training import atomic_files, hashing
 from solvent.ml.training.weights.weight_cache import cache_folder
 from tests.support.notebook import Notebook
@@ -105,6 +107,29 @@ def test_trained_parameters_that_share_memory_are_refused_with_and_without_the_c
     model[2].weight = model[1].weight
     train(notebook, model, compare=False)
     assert len(notebook.tasks) == 1
+
+
+@pytest.mark.extended
+def test_the_cache_keeps_the_weights_of_a_running_call_but_not_those_of_refused_ones(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def prune_and_refuse(*_: object) -> None:
+        prune_weights(0)  # as another process may
+        raise InvalidRequest("refused")
+
+    monkeypatch.setenv(LIMIT_VARIABLE, "0")
+    monkeypatch.setattr(stages, "open_run", prune_and_refuse)
+    for factor in (2, 3):
+        model = build()
+        model[0].weight.data.mul_(factor)
+        with pytest.raises(InvalidRequest, match="refused"):
+            train(notebook, model)
+        assert [path.read_bytes() for path in cache_folder().iterdir()] == [model[0].weight.detach().numpy().tobytes()]
+
+    monkeypatch.setattr(stages, "compile_training", mock.Mock(side_effect=InvalidRequest("refused")))
+    with pytest.raises(InvalidRequest, match="refused"):
+        train(notebook, build())
+    assert not [*cache_folder().iterdir(), *data_path("runs").iterdir()]
 
 
 def test_a_frozen_weight_is_loaded_only_if_its_bits_differ() -> None:
