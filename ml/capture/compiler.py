@@ -147,7 +147,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1, *, cache
         cheapest = narrow_record(codec.replace(record, train=forms.unpadded) if forms else record, formats_of(halves))
         scalars = captured.scalars.astype("<f4").tobytes()
         start = build_start(captured, training.tensors, halves) if has_weights else {}
-        if caches_weights:  # the cache and the comparison's key need the same roots
+        if caches_weights:  # hash once, for both the cache and the comparison's key
             start = {name: note_root(start[name].view(), root) for name, root in hash_weights(start).items()}
         compared = Compared(0, "" if has_weights else ON_META)
         if config.compare and has_weights:

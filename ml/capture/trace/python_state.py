@@ -102,7 +102,7 @@ class _EmptyDict(NamedTuple):
 
 
 class _EmptyDicts(Place):
-    """A tuple of `_EmptyDict` as one place. A variable's key is a position in it, and a key of that dictionary.
+    """A tuple of `_EmptyDict` as one place. A variable's key is the pair of a position in it, and a key there.
 
     Every module has a dozen of them for its hooks. As places of their own they would take most of the time.
     """

@@ -179,9 +179,8 @@ class Reference:
         def observe(actual: State) -> None:
             wanted = self.states[len(distances)]
             measured = wanted if names is None else names[len(distances)]
-            with (
-                torch._C.DisableTorchFunction()
-            ):  # the capture's modes are for the user's code, and only slow this down
+            # The capture's modes are for the user's code, and would only slow this down.
+            with torch._C.DisableTorchFunction():
                 distances.append({name: _distance(wanted[name], actual[name]) for name in measured if name in actual})
                 if also:
                     also(wanted, actual)

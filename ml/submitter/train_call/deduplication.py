@@ -22,7 +22,7 @@ from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.compilation import CompiledTraining
 from solvent.ml.submitter.train_call.fingerprint import (
     SINGLE_TASK,
-    digest_start_as_released,
+    digest_start_bytes,
     read_fingerprint,
     take_fingerprint,
 )
@@ -141,11 +141,11 @@ class RequestedTraining:
         if self.identity.begins_as(task_id, note, self.request.start.base or b""):
             return True
         theirs = read_fingerprint(task_id)
-        return theirs is not None and theirs.weights == self._start_as_released
+        return theirs is not None and theirs.weights == self._start_bytes_digest
 
     @cached_property
-    def _start_as_released(self) -> str:
-        return digest_start_as_released(self.objects, self.objects.config.initial)
+    def _start_bytes_digest(self) -> str:
+        return digest_start_bytes(self.objects, self.objects.config.initial)
 
     def _rank(self, match: EarlierTask) -> tuple[bool, bool]:
         """Prefer a task that began with the model's weights, and then one that is alive."""

@@ -62,7 +62,10 @@ class Fingerprint:
     operations: str
     """What model and loss compute (`digest_operations`); empty if one batch does not show it."""
     weights: str
-    """The initial weights. They are kept apart: a model that is built again after a restart has others."""
+    """The initial weights. They are kept apart: a model that is built again after a restart has others.
+
+    It is a digest of their roots, or `digest_start_bytes` if a release up to 0.4.0 stored it.
+    """
     tracer: str
     """What observed the operations: PyTorch's version, and the sources that hand a batch to the model."""
     compiler: str
@@ -118,7 +121,7 @@ def take_fingerprint(
         )
 
 
-def digest_start_as_released(objects: UserObjects, initial: Any) -> str:
+def digest_start_bytes(objects: UserObjects, initial: Any) -> str:
     """Return the `Fingerprint.weights` that releases up to 0.4.0 stored: they hashed the bytes of float32 weights."""
     with stage("identifying the weights"), objects.as_captured():
         return _digest_start(digest_weights(objects.trainer.model), initial)

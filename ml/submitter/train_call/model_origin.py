@@ -37,10 +37,12 @@ _ADVANCED = WeakSet[nn.Module]()
 
 @dataclass(frozen=True)
 class Origin:
-    """The `digest_weight_roots` of a model's ``weights``, and the settled ``tasks`` that gave them, latest first."""
+    """Where a model's weights come from."""
 
     weights: str
+    """Their `digest_weight_roots`."""
     tasks: tuple[bytes, ...]
+    """The settled tasks that produced them, the latest first."""
     is_trained: bool
     """Whether an earlier call has trained this model."""
 
@@ -48,11 +50,11 @@ class Origin:
     def of(cls, client: Client, model: nn.Module) -> Origin:
         """Look a model up among this machine's tasks."""
         weights = digest_weight_roots(model)
-        digest_as_released = cache(partial(digest_weights, model))
+        digest_bytes = cache(partial(digest_weights, model))
         settled = []
         for task_id, note in read_notes():
             is_of_earlier_release = bool(note.model) and not note.model.startswith(ROOTS_PREFIX)
-            if note.model != (digest_as_released() if is_of_earlier_release else weights):
+            if note.model != (digest_bytes() if is_of_earlier_release else weights):
                 continue
             task = client.read(tasks.TASKS, task_id)  # a development chain may have lost it
             if task is not None and task.status == tasks.TaskStatus.SETTLED and not _was_refuted(task_id, task):

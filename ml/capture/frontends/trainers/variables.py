@@ -47,7 +47,10 @@ class Snapshot:
         return _list_values(self.variables.values())
 
     def list_covered(self) -> list[int]:
-        """Return the identities of the containers, tensors and arrays whose contents the snapshot has."""
+        """Return the identities of containers, tensors and arrays whose contents the snapshot has.
+
+        Empty dictionaries are left out.
+        """
         return [id(place.holder) for place in self.variables] + [id(array) for array, _ in self._copies]
 
     def has_changed(self) -> bool:

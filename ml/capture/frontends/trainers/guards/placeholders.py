@@ -273,10 +273,10 @@ class Dataflow(TorchDispatchMode):
         caller: tuple[CodeType | None, int] = (None, 0)
         frame: FrameType | None = sys._getframe(1)
         while frame is not None and frame.f_code.co_qualname != ENTRY:
-            is_skipped, is_users_code = _classify_module(frame.f_globals.get("__name__"))
-            if not is_skipped and caller[0] is None:
+            module = _classify_module(frame.f_globals.get("__name__"))
+            if not module.is_skipped and caller[0] is None:
                 caller = frame.f_code, frame.f_lineno
-            if is_users_code:
+            if module.is_users:
                 self.has_run_users_code = True
                 break
             frame = frame.f_back
@@ -295,10 +295,16 @@ class Dataflow(TorchDispatchMode):
         return UNREAD_NAN if placeholder.is_floating_point() else 0
 
 
+class _ModuleKind(NamedTuple):
+    """Whose code a module has. A line of PyTorch's or Solvent's ``is_skipped`` when an operator's caller is named."""
+
+    is_skipped: bool
+    is_users: bool
+
+
 @functools.cache
-def _classify_module(name: str | None) -> tuple[bool, bool]:
-    """Return whether a module is PyTorch's or Solvent's, and whether it is the user's."""
-    return str(name).startswith(("torch.", "solvent.")), is_users(str(name))
+def _classify_module(name: str | None) -> _ModuleKind:
+    return _ModuleKind(str(name).startswith(("torch.", "solvent.")), is_users(str(name)))
 
 
 def _has_users_saving_hooks() -> bool:
