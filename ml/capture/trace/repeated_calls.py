@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from types import MethodType
 from typing import Any, NamedTuple
 from unittest import mock
@@ -17,7 +18,7 @@ import torch
 from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensor
 from torch.fx import Node, Proxy
-from torch.fx.experimental.proxy_tensor import _ProxyTensor, get_proxy_mode
+from torch.fx.experimental.proxy_tensor import get_proxy_mode
 
 OPTION_TYPES = frozenset(
     {type(None), bool, int, float, str, torch.dtype, torch.device, torch.layout, torch.memory_format}
@@ -45,6 +46,8 @@ class _Result(NamedTuple):
     """The tracer's copy of it, which later operators do not reshape."""
     is_view: bool
     """Whether it shares the storage of the call's only tensor."""
+    tracked: Any
+    """The tracer's record of it, which is a dataclass with its ``proxy``."""
 
     def make(self, call: _Call) -> FakeTensor:
         """Return a new tensor of this layout, for an equal call."""
@@ -58,7 +61,10 @@ class _Result(NamedTuple):
 
 @contextmanager
 def reusing_equal_calls() -> Iterator[None]:
-    """Speed up the running ``make_fx`` in this block. The nodes that this adds have no stack traces."""
+    """Speed up the running ``make_fx`` in this block.
+
+    A node that this adds has no metadata but an example of its value, which it shares with equal nodes.
+    """
     mode = get_proxy_mode()
     recorder = _Recorder(mode)
     # PyTorch accepts only a method of the mode itself.
@@ -90,7 +96,7 @@ class _Recorder:
 
         node_count = len(self._tracer.graph.nodes)
         result = self._trace_call(func, types, args, kwargs)
-        # Fake tensors have a cache of their own, whose answer may have another offset than the first one.
+        # Remember the second result: from then on PyTorch answers from a cache, at times with another offset.
         if call.key in self._seen and len(self._tracer.graph.nodes) == node_count + 1:
             self._remember(func, call, result)
         self._seen.add(call.key)
@@ -140,10 +146,10 @@ class _Recorder:
         if (node.target, node.args, node.kwargs) != (func, call.args, call.kwargs):
             return
         storage = result.untyped_storage()
-        is_base = [tensor.untyped_storage() is storage for tensor in call.tensors]
-        remembered = _Result(node.meta["val"], is_view=any(is_base))
-        if remembered.is_view and len(is_base) > 1:
+        is_view = any(tensor.untyped_storage() is storage for tensor in call.tensors)
+        if is_view and len(call.tensors) > 1:
             return
+        remembered = _Result(node.meta["val"], is_view, self._tracer.tensor_tracker[result])
         if _describe_layout(remembered.make(call)) == _describe_layout(result):
             self._results[call.key] = remembered
 
@@ -151,7 +157,7 @@ class _Recorder:
         tensor = result.make(call)
         node = self._tracer.graph.call_function(func, call.args, call.kwargs)
         node.meta["val"] = result.example
-        self._tracer.tensor_tracker[tensor] = _ProxyTensor(Proxy(node, self._tracer), None)
+        self._tracer.tensor_tracker[tensor] = replace(result.tracked, proxy=Proxy(node, self._tracer))
         return tensor
 
 

@@ -46,7 +46,26 @@ def read_constants(x: Tensor) -> Tensor:
     return x * (torch.tensor(2.0) + 1).item() + (torch.tensor(5.0) + 1).item()
 
 
+def change_default_dtype(x: Tensor) -> Tensor:
+    counts = (x > 0).int()
+    narrow = counts / 2
+    torch.set_default_dtype(torch.float64)
+    try:
+        wide = counts / 2
+    finally:
+        torch.set_default_dtype(torch.float32)
+    return x + narrow + wide
+
+
+def conjugate(x: Tensor) -> Tensor:
+    """A conjugate differs from its base only by a flag, which decides what later calls become."""
+    numbers = torch.complex(x, x)
+    return x + (numbers.conj().transpose(1, 2).imag + numbers.transpose(1, 2).imag).detach()
+
+
 MODELS = {
+    "default dtype": lambda: Apply(change_default_dtype),
+    "conjugates": lambda: Apply(conjugate),
     "attention": lambda: nn.Sequential(*(nn.TransformerEncoderLayer(4, 2, 8, batch_first=True) for _ in range(5))),
     "convolution": lambda: nn.Sequential(
         *(layer for _ in range(5) for layer in (nn.Conv1d(4, 4, 3, padding=1), nn.BatchNorm1d(4), nn.ReLU(True)))
