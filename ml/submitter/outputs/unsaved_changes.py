@@ -18,6 +18,7 @@ from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.formats.model_format import ALTERED_MODEL, PLAIN, ModelFormat
 from solvent.ml.capture.companions import fix_companions
+from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.capture.reloading import check_reloading
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.submitter.inputs.continued_format import compare_formats
@@ -43,6 +44,7 @@ def describe_unsaved_changes(client: Client, task_id: bytes, model: nn.Module, p
     return OTHER_MODEL.format(differences=", ".join(differences)) if differences else ""
 
 
+@collecting_only_new_objects()
 def _describe_current_format(model: nn.Module, processor: Any, names: list[str]) -> ModelFormat | None:
     """Return the format that a task would fix now. The compiler has given its warnings already."""
     with TemporaryDirectory(prefix="solvent-") as scratch, warnings.catch_warnings(action="ignore"):
