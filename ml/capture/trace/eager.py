@@ -9,7 +9,7 @@ from __future__ import annotations
 import copy
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -155,7 +155,7 @@ class Training(Trainable):
         return float(loss.detach()) + sum(float(gradient.abs().sum()) for gradient in gradients)
 
     def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
-        with SuppliedRandomNumbers(draws):
+        with SuppliedRandomNumbers(draws) if draws else nullcontext():  # the mode slows every operator down
             return self.objective.compute(self.model, as_tensors(batch))
 
     def place(self, number: int) -> None:

@@ -93,6 +93,9 @@ class LazyWeight(Tensor):
         written = [tensor for tensor in find_written(func, args, kwargs) if isinstance(tensor, cls)]
         if written and torch.Tag.inplace_view in func.tags:
             raise NotImplementedError(f"{func} changes the shape of a loaded weight in place; assign to .data instead")
+        if not written and not kwargs and not any(isinstance(argument, list | tuple) for argument in args):
+            # As for nearly every call. The general case below takes longer than a small matmul.
+            return func(*(argument.read() if isinstance(argument, cls) else argument for argument in args))
         for tensor in written:
             tensor.numbers.make_writable()
         plain = {id(tensor): tensor.read() for tensor in tree_leaves((args, kwargs)) if isinstance(tensor, cls)}
@@ -105,8 +108,9 @@ class LazyWeight(Tensor):
         numbers, stored = self.numbers, self.stored
         if func.is_view and func is not aten.view.dtype:
             views = func(stored, *others, **kwargs)
-            if all(torch._C._is_alias_of(tensor, stored) for tensor in tree_leaves(views)):  # type: ignore[attr-defined]
-                return tree_map_only(Tensor, self._view_as, views)
+            is_single = isinstance(views, Tensor)
+            if all(torch._C._is_alias_of(view, stored) for view in ([views] if is_single else views)):  # type: ignore[attr-defined]
+                return self._view_as(views) if is_single else type(views)(map(self._view_as, views))
         if (
             func is aten.clone.default
             and self.is_whole

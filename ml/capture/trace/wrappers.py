@@ -29,6 +29,8 @@ from solvent.ml.capture.trace.lazy_weights import (
 NARROW = {torch.bfloat16, torch.float16}
 NARROWING = {Tensor.bfloat16: torch.bfloat16, Tensor.half: torch.float16}
 SET_DATA = torch._C.TensorBase.data.__set__  # type: ignore[attr-defined]
+IMPLICIT_CASTS = frozenset({*NARROWING, SET_DATA})
+"""The functions that `_Wider` looks at although no argument is a dtype."""
 LOADS_IN_THIS_THREAD = "HF_DEACTIVATE_ASYNC_LOAD"
 """The environment variable without which transformers casts weights in other threads, where no mode is active."""
 RECOMPUTATION = "_checkpoint_without_reentrant_generator" + ("_impl" if torch.__version__ >= "2.14.0.dev0" else "")
@@ -78,7 +80,8 @@ class _Wider(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        if self.seen.keeps_casts or _reads_bytes(func, args):
+        may_narrow = func in IMPLICIT_CASTS or torch.dtype in map(type, (*args, *kwargs.values()))
+        if not may_narrow or self.seen.keeps_casts or _reads_bytes(func, args):
             return func(*args, **kwargs)
         if func in NARROWING:
             func, args = Tensor.to, (args[0], NARROWING[func])
