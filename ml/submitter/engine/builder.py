@@ -14,7 +14,7 @@ from solvent.ml.submitter.engine.budget import estimate_fees
 from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part
+from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part, choose_steps
 from solvent.ml.submitter.inputs.start_state import Start, choose_start, with_init
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end, find_end
 from solvent.ml.submitter.plan import (
@@ -74,9 +74,13 @@ class Builder:
     @cached_property
     def schedules(self) -> Schedules:
         """The steps that the run trains, by variant."""
+        start = self.request.start
         schedules = {}
         for variant, bundle in self.bundles.items():
-            part = choose_part(self.client, bundle, self.request.start)
+            if start.base is None:  # `choose_part` would read the weights, which may be pruned once they are uploaded
+                schedules[variant] = range(*choose_steps(bundle.record.steps, start))
+                continue
+            part = choose_part(self.client, bundle, start)
             schedules[variant] = range(part.first_step, part.first_step + part.steps)
         return schedules
 

@@ -17,7 +17,7 @@ import solvent
 from solvent.machine.directories import data_path
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
-from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call import fingerprint, identity, stages, user_objects
@@ -130,6 +130,18 @@ def test_the_cache_keeps_the_weights_of_a_running_call_but_not_those_of_refused_
     with pytest.raises(InvalidRequest, match="refused"):
         train(notebook, build())
     assert not [*cache_folder().iterdir(), *data_path("runs").iterdir()]
+
+
+@pytest.mark.extended
+def test_a_paid_call_is_repeated_after_its_frozen_weights_are_pruned(notebook: Notebook) -> None:
+    model = build()
+    model[0].requires_grad_(False)
+    train(notebook, model)
+    assert prune_weights(0) == model[0].weight.nbytes
+
+    with pytest.warns(NothingTrained):
+        train(notebook, model)
+    assert len(notebook.tasks) == 1
 
 
 def test_a_frozen_weight_is_loaded_only_if_its_bits_differ() -> None:
