@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import glob
 import os
+import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -14,14 +15,17 @@ from typing import NamedTuple
 from solvent.machine.directories import data_path
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
-from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, Journal
-from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable
+from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, Journal, locked
+from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
 from solvent.ml.submitter.plan import Single
+from solvent.runtime.errors import SolventError
 
 LIMIT_VARIABLE = "SOLVENT_CACHE_GIB"
 DEFAULT_GIB = 20
 STARTING_SECONDS = 24 * 3600
 """How long a run without a journal may still be waiting for its user's confirmation."""
+HOLD_PREFIX = "compiling-"
+"""How the folders of `holding_weights` begin, which lie among those of the runs."""
 
 
 class CachedTensor(NamedTuple):
@@ -69,17 +73,24 @@ def prune_weights(limit: int) -> int:
 
 @contextmanager
 def holding_weights() -> Iterator[Path]:
-    """Yield a temporary folder for a compiled task, whose cached weights are not pruned during this block.
+    """Yield a temporary folder for a compiled task. During this block, the weights that it lists count as needed.
 
-    The cache is pruned first: a call that is refused adds weights to it, and never gets to create a run, which prunes.
+    A refusal prunes the cache afterwards: the call may have added weights without creating a run, which prunes.
     """
-    prune_weights(read_limit())
+    limit = read_limit()
     runs = data_path("runs")
     runs.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(prefix="solvent-") as folder, TemporaryDirectory(prefix="compiling-", dir=runs) as run:
-        # This counts as a run that has not started. Its samples stay in the folder, which a kill may leave behind.
-        Path(run, "task").symlink_to(folder)
-        yield Path(folder)
+    try:
+        with (
+            TemporaryDirectory(prefix="solvent-") as folder,
+            TemporaryDirectory(prefix=HOLD_PREFIX, dir=runs) as hold,
+            locked(Path(hold), name=HOLD_PREFIX),
+        ):
+            Path(hold, "task").symlink_to(folder)  # a link, so that a kill leaves no samples among the runs
+            yield Path(folder)
+    except SolventError:
+        prune_weights(limit)
+        raise
 
 
 def _find_needed_roots() -> set[str]:
@@ -95,7 +106,19 @@ def _find_needed_roots() -> set[str]:
     return roots
 
 
+def _is_held(hold: Path) -> bool:
+    """Return whether the process that made a folder of `holding_weights` is alive. If not, delete the folder."""
+    try:
+        with locked(hold, name=HOLD_PREFIX):
+            shutil.rmtree(hold)
+    except RunBusy:
+        return True
+    return False
+
+
 def _may_upload(run_folder: Path) -> bool:
+    if run_folder.name.startswith(HOLD_PREFIX):
+        return _is_held(run_folder)
     if not (run_folder / JOURNAL_FILE).exists():
         return time.time() - run_folder.stat().st_mtime < STARTING_SECONDS
     try:

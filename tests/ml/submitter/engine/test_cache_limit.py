@@ -2,11 +2,33 @@
 
 import os
 import shutil
+import subprocess
+import sys
 
 import pytest
 
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.engine.cache_limit import list_weights
+from solvent.ml.submitter.engine.cache_limit import list_weights, prune_weights
+
+KILLED_CALL = """
+import os, numpy
+from solvent.ml.submitter.engine.cache_limit import holding_weights, prune_weights
+from solvent.ml.training.tensor_files import write_tensors
+from solvent.ml.training.weights.weight_cache import cache_state
+
+with holding_weights() as folder:
+    write_tensors(folder / "start.safetensors", cache_state({"model.weight": numpy.ones(2**15, "f4")}))
+    os._exit(prune_weights(0) != 0)
+"""
+
+
+@pytest.mark.extended
+def test_a_call_that_was_killed_holds_no_weights(monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    subprocess.run([sys.executable, "-c", KILLED_CALL], env=os.environ | {"TMPDIR": str(tmp_path)}, check=True)
+
+    assert prune_weights(0) == 4 * 2**15
+    assert not list(data_path("runs").iterdir())
 
 
 def test_a_run_may_be_discarded_while_the_weights_are_listed(monkeypatch, tmp_path):

@@ -114,19 +114,12 @@ def test_the_cache_keeps_the_weights_of_a_running_call_but_not_those_of_refused_
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def prune_and_refuse(*_: object) -> None:
-        prune_weights(0)  # as another process may
+        assert prune_weights(0) == 0  # as another process may
+        assert len(list(cache_folder().iterdir())) == 1
         raise InvalidRequest("refused")
 
     monkeypatch.setenv(LIMIT_VARIABLE, "0")
     monkeypatch.setattr(stages, "open_run", prune_and_refuse)
-    for factor in (2, 3):
-        model = build()
-        model[0].weight.data.mul_(factor)
-        with pytest.raises(InvalidRequest, match="refused"):
-            train(notebook, model)
-        assert [path.read_bytes() for path in cache_folder().iterdir()] == [model[0].weight.detach().numpy().tobytes()]
-
-    monkeypatch.setattr(stages, "compile_training", mock.Mock(side_effect=InvalidRequest("refused")))
     with pytest.raises(InvalidRequest, match="refused"):
         train(notebook, build())
     assert not [*cache_folder().iterdir(), *data_path("runs").iterdir()]
