@@ -121,9 +121,6 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
     for name, parameter in training.model.named_parameters():
         if parameter._backward_hooks or parameter._post_accumulate_grad_hooks:
             return f"{name} has a hook, which is not captured; move its code into a step() function, after backward()"
-    trained = [name for name, parameter in training.model.named_parameters() if parameter.requires_grad]
-    if shared := find_shared_memory(training.tensors, trained):
-        return SHARES_MEMORY.format(*shared)
     with trying(training), _Integers() as integers:
         training.compute_loss(batch, draws)
     own = training.find_own_cause(batch, draws)
@@ -137,8 +134,16 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
         )
     return (
         find_state_between_steps(training, batch, draws)
+        or _describe_shared_memory(training)
         or "the cause is unknown, so please report it with your task file"
     )
+
+
+def _describe_shared_memory(training: Trainable) -> str | None:
+    """Describe a trained parameter or a buffer that shares its memory with another tensor, if any does."""
+    frozen = {name for name, parameter in training.model.named_parameters() if not parameter.requires_grad}
+    shared = find_shared_memory(training.tensors, training.tensors.keys() - frozen)
+    return SHARES_MEMORY.format(*shared) if shared else None
 
 
 class _Integers(TorchDispatchMode):

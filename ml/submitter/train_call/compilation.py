@@ -52,8 +52,8 @@ def _require_own_memory(model: nn.Module, bundle: Bundle) -> None:
     shared = find_shared_memory(dict((*model.named_parameters(), *model.named_buffers())), updated)
     if shared is not None:
         raise InvalidRequest(
-            f"{SHARES_MEMORY.format(*shared)}. Nothing was paid; `solvent task result` fetches the model of a call "
-            "that has paid before"
+            f"{SHARES_MEMORY.format(*shared)}. This call has paid nothing. If an earlier one did, "
+            "`solvent task result` fetches its model"
         )
 
 
