@@ -93,8 +93,10 @@ class LazyWeight(Tensor):
         written = [tensor for tensor in find_written(func, args, kwargs) if isinstance(tensor, cls)]
         if written and torch.Tag.inplace_view in func.tags:
             raise NotImplementedError(f"{func} changes the shape of a loaded weight in place; assign to .data instead")
-        if not written and not kwargs and not any(isinstance(argument, list | tuple) for argument in args):
-            # As for nearly every call. The general case below takes longer than a small matmul.
+        weights_and_lists = [argument for argument in args if isinstance(argument, (cls, list, tuple))]
+        has_one_weight = len(weights_and_lists) == 1 and isinstance(weights_and_lists[0], cls)
+        if has_one_weight and not written and not kwargs:
+            # As in a frozen layer's matmul, which may take less time than the general case below.
             return func(*(argument.read() if isinstance(argument, cls) else argument for argument in args))
         for tensor in written:
             tensor.numbers.make_writable()

@@ -102,9 +102,10 @@ class _EmptyDict(NamedTuple):
 
 
 class _EmptyDicts(Place):
-    """A tuple of `_EmptyDict` as one place. A variable's key is the pair of a position in it, and a key there.
+    """A tuple of `_EmptyDict` as one place.
 
-    Every module has a dozen of them for its hooks. As places of their own they would take most of the time.
+    A variable's key is a pair: a position in the tuple, and a key of the dictionary there. Every module has a dozen
+    such dictionaries for its hooks. As places of their own they would take most of the time.
     """
 
     holder: tuple[_EmptyDict, ...]

@@ -29,7 +29,7 @@ from solvent.ml.capture.trace.lazy_weights import (
 NARROW = {torch.bfloat16, torch.float16}
 NARROWING = {Tensor.bfloat16: torch.bfloat16, Tensor.half: torch.float16}
 SET_DATA = torch._C.TensorBase.data.__set__  # type: ignore[attr-defined]
-IMPLICIT_CASTS = frozenset({*NARROWING, SET_DATA})
+CASTS_WITHOUT_DTYPE = (*NARROWING, SET_DATA)
 """The functions that `_Wider` looks at although no argument is a dtype."""
 LOADS_IN_THIS_THREAD = "HF_DEACTIVATE_ASYNC_LOAD"
 """The environment variable without which transformers casts weights in other threads, where no mode is active."""
@@ -80,7 +80,7 @@ class _Wider(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        may_narrow = func in IMPLICIT_CASTS or torch.dtype in map(type, (*args, *kwargs.values()))
+        may_narrow = func in CASTS_WITHOUT_DTYPE or torch.dtype in map(type, (*args, *kwargs.values()))
         if not may_narrow or self.seen.keeps_casts or _reads_bytes(func, args):
             return func(*args, **kwargs)
         if func in NARROWING:

@@ -296,7 +296,7 @@ class Dataflow(TorchDispatchMode):
 
 
 class _ModuleKind(NamedTuple):
-    """Whose code a module has. A line of PyTorch's or Solvent's ``is_skipped`` when an operator's caller is named."""
+    """Whether a module is PyTorch's or Solvent's, and so skipped in naming a caller, and whether it is the user's."""
 
     is_skipped: bool
     is_users: bool
