@@ -83,7 +83,7 @@ def holding_weights() -> Iterator[Path]:
     try:
         with (
             TemporaryDirectory(prefix="solvent-") as folder,
-            TemporaryDirectory(prefix=HOLD_PREFIX, dir=runs) as hold,
+            TemporaryDirectory(prefix=HOLD_PREFIX, dir=runs, ignore_cleanup_errors=True) as hold,
             locked(Path(hold), name=HOLD_PREFIX),
         ):
             Path(hold, "task").symlink_to(folder)  # a link, so that a kill leaves no samples among the runs
