@@ -26,6 +26,7 @@ def test_only_a_training_task_without_a_missing_model_is_not_secured(status, is_
     context.builder.plan.count_required.return_value = 1
     context.watcher.poll.return_value = {TASK: Snapshot(task, 0, None, None)}
     context.delivery.is_missing.return_value = is_missing
+    context.delivery.has_downloaded.return_value = False
     context.delivery.secure.return_value = [NOTICE]
 
     events = list(Collector().collect(context, [job], patience=1, threads=1))

@@ -96,7 +96,7 @@ def round_otherwise(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         user_objects,
         "compile_task",
-        lambda config, folder: compiler.compile_task(replace(config, quick_gelu=True), folder),
+        lambda config, folder, **options: compiler.compile_task(replace(config, quick_gelu=True), folder, **options),
     )
     monkeypatch.setattr(fingerprint, "COMPILER", ("ml/capture/passes/quick_gelu.py",))
 
