@@ -123,6 +123,19 @@ def test_a_refusal_says_whether_a_part_is_paid(notebook: Notebook, tmp_path: Pat
     assert (read_notes("on_evaluate"), len(notebook.tasks)) == ([trainer_adapter.PAID.format(name="shrunk")], 1)
 
 
+def test_a_resumed_call_names_a_best_part_from_before_its_checkpoint(
+    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    contrary = [{"x": x, "labels": y} for x, y in zip(X, X[:, :3].argmin(1), strict=True)]
+    options = EVERY_TWO | {"held_out": contrary, "load_best_model_at_end": True}
+    solvent.train(make(tmp_path, **options), **notebook.terms)
+    capsys.readouterr()
+
+    solvent.train(make(tmp_path, **options), resume_from_checkpoint=tmp_path / "checkpoint-4", **notebook.terms)
+
+    assert "The model is the best part's: `solvent task result` fetches it as 'Net.1'" in capsys.readouterr().out
+
+
 def test_early_stopping_pays_for_no_further_part_and_loads_the_best(
     notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -18,6 +18,7 @@ from solvent.client import Client
 from solvent.machine.directories import expand_home
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.submitter.engine.journal import find_run
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import find_task, read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
@@ -110,7 +111,7 @@ class CertifiedFolder:
             self._report_uncertifiable(client)
             return
         note = read_note(task_id)
-        if note is not None and task_id in self.loaded_tasks and task_id != self.loaded_tasks[-1]:
+        if note is not None and self._is_earlier_part(task_id):
             print_line(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")
         command = _show_command(client, task_id)
         if self.path is None:
@@ -120,6 +121,13 @@ class CertifiedFolder:
         warning = describe_unsaved_changes(client, task_id, unwrap(model), find_processor(self.trainer))
         if warning:
             print_line(warning)
+
+    def _is_earlier_part(self, task_id: bytes) -> bool:
+        """Return whether a task came before the last loaded one in its run. An interrupted call may have loaded it."""
+        if not self.loaded_tasks or task_id == self.loaded_tasks[-1]:
+            return False
+        run = find_run(task_id)
+        return task_id in self.loaded_tasks or (run is not None and run == find_run(self.loaded_tasks[-1]))
 
     def _certify(self, client: Client, path: Path, task_id: bytes, start: Origin, command: str) -> None:
         if not self.loaded_tasks:  # the model came from a checkpoint, so no run was opened
