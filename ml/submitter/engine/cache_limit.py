@@ -18,14 +18,13 @@ from solvent.ml import training
 from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, Journal, locked
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
 from solvent.ml.submitter.plan import Single
-from solvent.runtime.errors import SolventError
 
 LIMIT_VARIABLE = "SOLVENT_CACHE_GIB"
 DEFAULT_GIB = 20
 STARTING_SECONDS = 24 * 3600
 """How long a run without a journal may still be waiting for its user's confirmation."""
-HOLD_PREFIX = "compiling-"
-"""How the folders of `holding_weights` begin, which lie among those of the runs."""
+HOLD_PREFIX = "call-"
+"""The name prefix of the folders that `holding_weights` makes among the runs."""
 
 
 class CachedTensor(NamedTuple):
@@ -75,7 +74,7 @@ def prune_weights(limit: int) -> int:
 def holding_weights() -> Iterator[Path]:
     """Yield a temporary folder for a compiled task. During this block, the weights that it lists count as needed.
 
-    A refusal prunes the cache afterwards: the call may have added weights without creating a run, which prunes.
+    Creating a run prunes the cache. A call that is refused with `InvalidRequest` creates none, so this prunes instead.
     """
     limit = read_limit()
     runs = data_path("runs")
@@ -88,8 +87,9 @@ def holding_weights() -> Iterator[Path]:
         ):
             Path(hold, "task").symlink_to(folder)  # a link, so that a kill leaves no samples among the runs
             yield Path(folder)
-    except SolventError:
-        prune_weights(limit)
+    except InvalidRequest:  # not after a lost task, which needs its weights to be submitted again
+        with suppress(OSError):
+            prune_weights(limit)
         raise
 
 
@@ -106,19 +106,19 @@ def _find_needed_roots() -> set[str]:
     return roots
 
 
-def _is_held(hold: Path) -> bool:
-    """Return whether the process that made a folder of `holding_weights` is alive. If not, delete the folder."""
+def _remove_if_abandoned(hold: Path) -> bool:
+    """Delete a folder of `holding_weights` if its process has ended, and return whether it has."""
     try:
         with locked(hold, name=HOLD_PREFIX):
             shutil.rmtree(hold)
     except RunBusy:
-        return True
-    return False
+        return False
+    return True
 
 
 def _may_upload(run_folder: Path) -> bool:
     if run_folder.name.startswith(HOLD_PREFIX):
-        return _is_held(run_folder)
+        return not _remove_if_abandoned(run_folder)
     if not (run_folder / JOURNAL_FILE).exists():
         return time.time() - run_folder.stat().st_mtime < STARTING_SECONDS
     try:

@@ -17,7 +17,7 @@ import solvent
 from solvent.machine.directories import data_path
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
-from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
+from solvent.ml.submitter.errors import InvalidRequest, NoResult, NothingTrained
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call import fingerprint, identity, stages, user_objects
@@ -123,6 +123,11 @@ def test_the_cache_keeps_the_weights_of_a_running_call_but_not_those_of_refused_
     with pytest.raises(InvalidRequest, match="refused"):
         train(notebook, build())
     assert not [*cache_folder().iterdir(), *data_path("runs").iterdir()]
+
+    monkeypatch.setattr(stages, "open_run", mock.Mock(side_effect=NoResult("cancelled")))
+    with pytest.raises(NoResult, match="cancelled"):
+        train(notebook, build())
+    assert len(list(cache_folder().iterdir())) == 1  # `solvent task resume` uploads it again
 
 
 @pytest.mark.extended
