@@ -143,7 +143,9 @@ def _describe_shared_memory(training: Trainable) -> str | None:
     """Describe a trained parameter or a buffer that shares its memory with another tensor, if any does."""
     frozen = {name for name, parameter in training.model.named_parameters() if not parameter.requires_grad}
     shared = find_shared_memory(training.tensors, training.tensors.keys() - frozen)
-    return SHARES_MEMORY.format(*shared) if shared else None
+    if shared is None:
+        return None
+    return f"{SHARES_MEMORY.format(*shared)}. If no step changes them, please report this with your task file"
 
 
 class _Integers(TorchDispatchMode):

@@ -111,7 +111,7 @@ class CertifiedFolder:
             self._report_uncertifiable(client)
             return
         note = read_note(task_id)
-        if note is not None and self._is_earlier_part(task_id):
+        if note is not None and self._is_other_part(task_id):
             print_line(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")
         command = _show_command(client, task_id)
         if self.path is None:
@@ -122,8 +122,8 @@ class CertifiedFolder:
         if warning:
             print_line(warning)
 
-    def _is_earlier_part(self, task_id: bytes) -> bool:
-        """Return whether a task came before the last loaded one in its run. An interrupted call may have loaded it."""
+    def _is_other_part(self, task_id: bytes) -> bool:
+        """Return whether a task is another part of the last loaded one's run. An earlier call may have loaded it."""
         if not self.loaded_tasks or task_id == self.loaded_tasks[-1]:
             return False
         run = find_run(task_id)

@@ -296,9 +296,10 @@ class Dataflow(TorchDispatchMode):
 
 
 class _ModuleKind(NamedTuple):
-    """Whether a module is PyTorch's or Solvent's, and so skipped in naming a caller, and whether it is the user's."""
+    """Whose code a module has."""
 
     is_skipped: bool
+    """Whether it is PyTorch's or Solvent's, whose lines are not named as an operator's caller."""
     is_users: bool
 
 
