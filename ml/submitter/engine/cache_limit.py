@@ -12,12 +12,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+from solvent.errors import ClientError
 from solvent.machine.directories import data_path
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
 from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, Journal, locked
-from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
+from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NoResult, RunBusy
 from solvent.ml.submitter.plan import Single
+from solvent.runtime.errors import SolventError
 
 LIMIT_VARIABLE = "SOLVENT_CACHE_GIB"
 DEFAULT_GIB = 20
@@ -74,7 +76,7 @@ def prune_weights(limit: int) -> int:
 def holding_weights() -> Iterator[Path]:
     """Yield a temporary folder for a compiled task. During this block, the weights that it lists count as needed.
 
-    Creating a run prunes the cache. A call that is refused with `InvalidRequest` creates none, so this prunes instead.
+    Creating a run prunes the cache. A refused call may have created none, so a refusal prunes it too.
     """
     limit = read_limit()
     runs = data_path("runs")
@@ -87,7 +89,9 @@ def holding_weights() -> Iterator[Path]:
         ):
             Path(hold, "task").symlink_to(folder)  # a link, so that a kill leaves no samples among the runs
             yield Path(folder)
-    except InvalidRequest:  # not after a lost task, which needs its weights to be submitted again
+    except (NoResult, ClientError):
+        raise  # the run goes on later, and a lost task then needs its weights again
+    except SolventError:
         with suppress(OSError):
             prune_weights(limit)
         raise

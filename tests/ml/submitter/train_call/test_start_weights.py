@@ -116,11 +116,11 @@ def test_the_cache_keeps_the_weights_of_a_running_call_but_not_those_of_refused_
     def prune_and_refuse(*_: object) -> None:
         assert prune_weights(0) == 0  # as another process may
         assert len(list(cache_folder().iterdir())) == 1
-        raise InvalidRequest("refused")
+        raise DifferentTraining("refused")
 
     monkeypatch.setenv(LIMIT_VARIABLE, "0")
     monkeypatch.setattr(stages, "open_run", prune_and_refuse)
-    with pytest.raises(InvalidRequest, match="refused"):
+    with pytest.raises(DifferentTraining, match="refused"):
         train(notebook, build())
     assert not [*cache_folder().iterdir(), *data_path("runs").iterdir()]
 
