@@ -140,12 +140,10 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
 
 
 def _describe_shared_memory(training: Trainable) -> str | None:
-    """Describe a trained parameter or a buffer that shares its memory with another tensor, if any does."""
-    frozen = {name for name, parameter in training.model.named_parameters() if not parameter.requires_grad}
-    shared = find_shared_memory(training.tensors, training.tensors.keys() - frozen)
-    if shared is None:
-        return None
-    return f"{SHARES_MEMORY.format(*shared)}. If no step changes them, please report this with your task file"
+    """Describe a trained parameter that shares its memory, if any does. Buffers that do may be constant."""
+    trained = {name for name, parameter in training.model.named_parameters() if parameter.requires_grad}
+    shared = find_shared_memory(training.tensors, trained)
+    return SHARES_MEMORY.format(*shared) if shared else None
 
 
 class _Integers(TorchDispatchMode):
