@@ -38,6 +38,8 @@ from tests.p2p.conftest import connect, hosts
 
 BOTH = pytest.mark.parametrize("kind", ["socket", "memory"])
 MIB = 1024 * 1024
+IDLE_SECONDS = 10.0
+"""Longer than any pause of the process. Tests reach it by jumps of a clock that otherwise runs in real time."""
 
 
 @pytest.fixture
@@ -282,7 +284,7 @@ async def test_a_peer_that_lies_about_the_size_fills_no_disk(kind: str, claim: i
 async def test_several_peers_send_at_once_and_one_that_falls_silent_does_not_stop_the_others(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.node.blobs.fetch.UNIT_SECONDS", 0.5)
+    monkeypatch.setattr("solvent.node.blobs.fetch.PATIENCE_SECONDS", 0.5)
     async with sites(kind, tmp_path) as start:
         asker = await start(9)
         data = content(40)
@@ -324,17 +326,23 @@ async def test_a_fetch_survives_the_loss_of_its_only_peer_when_another_comes(kin
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")
 async def test_a_node_that_was_killed_half_way_goes_on_where_it_was_but_trusts_no_damaged_unit(
-    kind: str, tmp_path: Path
+    kind: str, tmp_path: Path, mock_clock: MockClock
 ) -> None:
+    mock_clock.rate = 1
     async with sites(kind, tmp_path) as start:
         holder = await start(1)
         data = content(30)
         root = tensor_root(data)
         half = Liar(holder.host, data, lambda index, unit: None if 12 <= index < 29 else unit)
-        killed = await start(2, idle_seconds=0.5)
+        killed = await start(2, idle_seconds=IDLE_SECONDS)
         await connect(killed.host, holder.host)
-        with pytest.raises(BlobUnavailable, match="try again"):
-            await killed.get(root)
+        blob = await killed.exchange.find(root)
+        async with aclosing(blob.read(0, blob.size)) as pieces:
+            for _ in range(12):
+                await anext(pieces)
+            mock_clock.jump(IDLE_SECONDS)
+            with pytest.raises(BlobUnavailable, match="try again"):
+                await anext(pieces)
         kept = set(half.asked) - set(range(12, 29))
         part = killed.store.fetching_path(root)
         with part.open("r+b") as file:  # a write that the crash tore
@@ -410,9 +418,12 @@ async def test_many_who_want_one_blob_share_one_fetch_and_too_many_blobs_are_ref
 @BOTH
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")
-async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_came(kind: str, tmp_path: Path) -> None:
+async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_came(
+    kind: str, tmp_path: Path, mock_clock: MockClock
+) -> None:
+    mock_clock.rate = 1
     async with sites(kind, tmp_path) as start:
-        holder, asker = await start(1), await start(2, idle_seconds=0.3)
+        holder, asker = await start(1), await start(2, idle_seconds=IDLE_SECONDS)
         data = content(200)
         liar = Liar(holder.host, data, lambda index, unit: unit)
         answer = liar._send
@@ -420,6 +431,7 @@ async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_came(kind: str, tm
         async def slowly(peer: PeerId, question: bytes) -> AsyncGenerator[bytes, None]:
             async with aclosing(answer(peer, question)) as units:
                 async for unit in units:
+                    mock_clock.jump(IDLE_SECONDS / 15)
                     await trio.sleep(0.02)
                     yield unit
 
@@ -436,7 +448,7 @@ async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_came(kind: str, tm
 @pytest.mark.trio
 async def test_a_damaged_blob_is_dropped_and_not_sent(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
-        holder, asker = await start(1), await start(2, idle_seconds=0.5)
+        holder, asker = await start(1), await start(2)
         await connect(asker.host, holder.host)
         data = content(3)
         root = put(holder.store, data)
