@@ -112,13 +112,15 @@ async def test_idle_sockets_make_room_for_newcomers() -> None:
 
 
 @pytest.mark.trio
-async def test_a_handshake_byte_by_byte_is_cut_off() -> None:
-    async with victim(Limits(handshake_seconds=1.0)) as host:
+async def test_a_handshake_byte_by_byte_is_cut_off(mock_clock: trio.testing.MockClock) -> None:
+    mock_clock.rate = 1  # with jumps: a short limit would cut off the honest peer too if the process pauses
+    async with victim(Limits(handshake_seconds=10.0)) as host:
         stream = await raw(host)
         async with stream:
             with trio.fail_after(PATIENCE), contextlib.suppress(trio.BrokenResourceError):
                 for byte in b"\x13/multistream/1.0.0\n\x07/noise\n" + bytes(1000):
                     await stream.send_all(bytes([byte]))
+                    mock_clock.jump(0.5)
                     with trio.move_on_after(0.05):
                         if not await stream.receive_some(1000):
                             break
@@ -286,12 +288,15 @@ async def test_names_of_protocols_that_are_not_text_are_contained() -> None:
 
 
 @pytest.mark.trio
-async def test_requests_that_never_end_are_cut_off_and_limited() -> None:
-    limits = Limits(request_seconds=1.0, requests_per_peer=4)
+async def test_requests_that_never_end_are_cut_off_and_limited(mock_clock: trio.testing.MockClock) -> None:
+    mock_clock.rate = 1  # with a jump: a short limit would expire before the writes if the process pauses
+    limits = Limits(request_seconds=10.0, requests_per_peer=4)
     async with victim(limits) as host, attacking(host) as attacker:
         streams = [await attacker.stream("/solvent/test/double/1") for _ in range(8)]
         for stream in streams:
             await stream.write((1000).to_bytes(4, "big") + b"slowly")
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        mock_clock.jump(limits.request_seconds)
         for stream in streams:
             await until_over(stream)
 
@@ -316,7 +321,7 @@ async def test_a_peer_that_sends_pings_and_reads_nothing_is_not_waited_for() -> 
 @pytest.mark.trio
 async def test_a_peer_without_signs_of_life_is_dropped() -> None:
     """Bug 12: the library's own pings never drop a dead peer."""
-    async with victim(Limits(ping_seconds=0.1, ping_timeout_seconds=0.3)) as host, attacking(host) as attacker:
+    async with victim(Limits(ping_seconds=0.1)) as host, attacking(host) as attacker:
         attacker.host.remove_stream_handler("/ipfs/ping/1.0.0")  # type: ignore[arg-type]
         await attacker.closed()
 
