@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 from collections.abc import Iterator
@@ -223,7 +224,9 @@ def test_the_estimate_warns_that_uploading_a_gated_base_publishes_it(bundle: Bun
 def test_a_rate_limit_of_the_hub_is_waited_out_instead_of_uploading_the_base(
     bundle: Bundle, hub: Hub, market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(base_models, "PROBE_SECONDS", 0.9)  # shorter than the wait that the hub asks for
+    sleep = asyncio.sleep
+    monkeypatch.setattr(asyncio, "sleep", lambda seconds: sleep(0))
+    hub.reset_seconds = int(base_models.PROBE_SECONDS) + 1
     hub.rate_limited = 2
     assert make_offer(market.chain, bundle, ask(hub)).options.base_url == hub.url(FILE)
 

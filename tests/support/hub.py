@@ -28,6 +28,8 @@ class Hub:
     status: int = 200
     rate_limited: int = 0
     """The number of further requests that are answered with the hub's 429."""
+    reset_seconds: int = 0
+    """The wait that a 429 asks for."""
 
     @property
     def reach(self) -> Reach:
@@ -59,7 +61,7 @@ def running_hub(cache: Path, patches: pytest.MonkeyPatch) -> Iterator[Hub]:
     def answer(request: BaseHTTPRequestHandler) -> None:
         if hub.rate_limited:
             hub.rate_limited -= 1
-            reply(request, b"", 429, RateLimit='"resolvers";r=0;t=0')
+            reply(request, b"", 429, RateLimit=f'"resolvers";r=0;t={hub.reset_seconds}')
         elif hub.status == 200:
             serve_files(hub.files)(request)
         else:
