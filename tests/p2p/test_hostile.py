@@ -118,7 +118,7 @@ async def test_a_handshake_byte_by_byte_is_cut_off(mock_clock: trio.testing.Mock
         stream = await raw(host)
         async with stream:
             with trio.fail_after(PATIENCE), contextlib.suppress(trio.BrokenResourceError):
-                for byte in b"\x13/multistream/1.0.0\n\x07/noise\n" + bytes(1000):
+                for byte in b"\x13/multistream/1.0.0\n\x07/noise\n\xff\xff" + bytes(1000):  # a packet of 65,535 bytes
                     await stream.send_all(bytes([byte]))
                     mock_clock.jump(0.5)
                     with trio.move_on_after(0.05):
