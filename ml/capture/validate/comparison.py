@@ -393,7 +393,13 @@ def _record(sides: ComparedRuns, frozen: Collection[str]) -> Reference:
 
     def observe(state: State) -> None:
         changed = {name: tensor for name, tensor in state.items() if name not in frozen or find_stored(tensor) is None}
-        reference.states.append(_copy(changed, spare_per_state))
+        is_last = len(reference.states) + 1 == sides.count
+        if is_last and sum(tensor.nbytes for tensor in changed.values()) <= spare_per_state:
+            # Only the model is restored in place. The optimizer gets other tensors, so nothing writes to these again.
+            weights = {name: tensor for name, tensor in changed.items() if name.startswith("model.")}
+            reference.states.append(changed | _copy(weights, spare_per_state))
+        else:
+            reference.states.append(_copy(changed, spare_per_state))
         advance(len(reference.states))
 
     with stage("running PyTorch for comparison", sides.count, "steps") as advance, _running(sides.training) as warned:

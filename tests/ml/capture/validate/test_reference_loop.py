@@ -17,6 +17,7 @@ from torch.utils.data import DataLoader
 from solvent.bench.weights.large_programs import of_activations
 from solvent.ml.capture import compiler
 from solvent.ml.capture.batches import arrangement
+from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.trace import objective
 from solvent.ml.capture.trace.eager import SuppliedRandomNumbers
@@ -261,6 +262,30 @@ def test_a_state_is_copied_to_disk_only_if_it_exceeds_the_spare_memory(
     weight.zero_()
     assert copy["model.w"].tolist() == list(range(16))
     assert allocate.call_count == files
+
+
+def test_the_last_states_moments_are_not_copied_and_outlast_a_perturbed_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copy = mock.Mock(wraps=comparison._copy)
+    monkeypatch.setattr(comparison, "_copy", copy)
+    record = comparison._record
+
+    def record_and_perturb(sides: Any, frozen: Any) -> Any:
+        reference = record(sides, frozen)
+        last = {name: tensor.clone() for name, tensor in reference.states[-1].items()}
+        assert any(name.startswith("mean.") for name in last)
+        with comparison._running(sides.training):
+            sides.pytorch(1024, lambda _: None)
+        torch.testing.assert_close(dict(reference.states[-1]), last, rtol=0, atol=0)
+        return reference
+
+    monkeypatch.setattr(comparison, "_record", record_and_perturb)
+    model = Reader()
+    compiler.compile_task(
+        from_objects(model, None, torch.optim.Adam(model.parameters()), in_order(), steps=6), tmp_path
+    )
+    assert {name.partition(".")[0] for name in copy.call_args.args[0]} == {"model"}
 
 
 def test_a_large_models_wrong_rate_is_refused(
