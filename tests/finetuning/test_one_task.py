@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import weakref
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -23,7 +24,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.outputs.results import kept_folder
-from solvent.ml.submitter.train_call import division, open_run, user_objects
+from solvent.ml.submitter.train_call import call, division, open_run, user_objects
 from solvent.ml.training.proof import fetch_manifest
 from solvent.ml.workers.registration import declare_rules
 from solvent.runtime.pallets import proofs, tasks
@@ -62,6 +63,23 @@ def test_a_plain_loop_is_one_task_that_resumes_from_its_checkpoints_and_is_paid_
     solvent.train(watched := make(tmp_path / "watched", Reporter(), **EVERY_TWO), name="net.1", **notebook.terms)
     assert_same_bits(watched, trainer)
     assert (len(notebook.tasks), len(list_runs())) == (1, 1)
+
+
+def test_the_moments_of_a_part_are_freed_while_the_next_ones_are_loaded(
+    notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    load_optimizer = call.load_optimizer
+    kept = []
+
+    def load_and_count(optimizer: Any, *others: Any) -> Any:
+        earlier = [weakref.ref(state["exp_avg"].untyped_storage()) for state in optimizer.state.values()]
+        roots = load_optimizer(optimizer, *others)
+        kept.extend(storage() is not None for storage in earlier)
+        return roots
+
+    monkeypatch.setattr(call, "load_optimizer", load_and_count)
+    solvent.train(make(tmp_path / "ours", **EVERY_TWO), **notebook.terms)
+    assert set(kept) == {False}
 
 
 def test_a_downloaded_checkpoint_is_hashed_once(

@@ -605,6 +605,7 @@ class LibraryLoop(ABC):
             with self._streams.of_script():
                 guard.on_loss(fields, self._compute_fields_in_loop, self._read_counters(), begins_part or ends_part)
                 if begins_part:
+                    weights.release_state()
                     # This pays for the part, so it comes after every check.
                     with guard.paused():
                         losses.extend(advance(find_stop()))

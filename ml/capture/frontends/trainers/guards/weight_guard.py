@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 import zlib
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from typing import Any
 
@@ -85,7 +85,7 @@ class WeightGuard(TorchFunctionMode, ABC):
         self._hook_tables: dict[Node, list[HookTable]] = {}
         """Those of each node that accumulates a parameter's gradient."""
         self._requires_grad = {name: tensor.requires_grad for name, tensor in self._tensors.items()}
-        self._names = {_identify(tensor): name for name, tensor in self._tensors.items()}
+        self._names = _name_by_storage(self._tensors)
         self._trained: dict[int, int] = {}
         """The number of each trained parameter's group, by the parameter's identity."""
         self._with_gradient: set[int] = set()
@@ -315,10 +315,14 @@ class ReplayWeightGuard(WeightGuard):
                     raise UnsupportedTrainer(CHANGED.format(name=name))
         self._used_constants.clear()
 
+    def release_state(self) -> None:
+        """Stop watching the optimizer's state, so that its memory is freed as the next part's is loaded."""
+        self._names = _name_by_storage(self._tensors)
+
     def begin_part(self) -> None:
         """Note that a part's result has been loaded."""
         with self.paused():
-            self._names = {_identify(tensor): name for name, tensor in self._list_with_state().items()}
+            self._names = _name_by_storage(self._list_with_state())
             self._checksums = self._compute_checksums()
         self.is_mid_part = True
 
@@ -381,6 +385,10 @@ def _find_tensors(values: Any) -> Iterator[Tensor]:
             yield value
         elif isinstance(value, tuple | list) and value and not isinstance(value[0], int | float):
             yield from _find_tensors(value)
+
+
+def _name_by_storage(tensors: Mapping[str, Tensor]) -> dict[Any, str]:
+    return {_identify(tensor): name for name, tensor in tensors.items()}
 
 
 def _identify(tensor: Tensor) -> Any:
