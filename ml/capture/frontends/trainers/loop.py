@@ -657,7 +657,9 @@ def _validate_whole_gradients(hooks: Sequence[tuple[str, Any]], steps: MicroStep
 
 
 def _identify_trainable(parameters: Iterable[Tensor]) -> set[int]:
-    return {id(parameter) for parameter in parameters if parameter.requires_grad}
+    listed = list(parameters)
+    with torch._C.DisableTorchFunction():  # the guard would take longer than the rest of the clipping
+        return {id(parameter) for parameter in listed if parameter.requires_grad}
 
 
 def _require_tensor(loss: Any) -> Tensor:
