@@ -6,6 +6,7 @@ back to that task's round.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -34,10 +35,13 @@ class InterimProofs(NamedTuple):
     refuted: RefutedProof | None
 
 
-def record_costs(context: RunContext) -> None:
-    """Journal what the tasks that have ended cost, which frees the rest of their escrows in the budget."""
+def record_costs(context: RunContext, running: Collection[bytes] = ()) -> None:
+    """Journal what the tasks that have ended cost, which frees the rest of their escrows in the budget.
+
+    :param running: the tasks that need not be read, because the caller polls them.
+    """
     for entry in context.journal.entries:
-        if entry.paid is not None:
+        if entry.paid is not None or entry.task in running:
             continue
         if entry.state is EntryState.SENDING and not entry.is_dropped:  # its submission is completed first
             continue

@@ -374,6 +374,21 @@ def test_a_cancelled_task_is_submitted_again_only_on_request(compiled: Compile, 
     assert sum(isinstance(event, TaskSubmitted) for event in run) == 1
 
 
+def test_the_cost_of_a_task_that_ends_between_two_polls_is_journaled_before_the_run_fails(
+    compiled: Compile, tmp_path: Path
+) -> None:
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    (task_id,) = run.submit_round()
+    events = iter(run)
+    assert isinstance(next(events), TaskProgress)
+    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+    with pytest.raises(PartFailed, match="ended as cancelled"):
+        list(events)
+    (entry,) = run.journal.entries
+    assert entry.paid is not None
+
+
 def pass_retention(client: Any) -> None:
     for _ in range(SHORT_RETENTION + 2):
         client.turn()
