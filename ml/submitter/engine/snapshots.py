@@ -298,19 +298,27 @@ class _Diagnosis(NamedTuple):
     shortage: str
 
 
+class _PollReader(CachingClient):
+    """The client of one `Watcher`."""
+
+    def expire(self) -> None:
+        """Make the next read ask the node. Unlike `refresh`, this takes no call of its own."""
+        self._latest = None
+
+
 class Watcher:
-    """Polls tasks, with two calls to the node per poll for all of them together. Mutable."""
+    """Polls tasks, with one call to the node per poll for all of them together. Mutable."""
 
     def __init__(self, client: Client) -> None:
-        self._reader = CachingClient(client) if type(client) is Client else client
+        self._reader = _PollReader(client) if type(client) in (Client, CachingClient) else client
         self._diagnoses: dict[bytes, _Diagnosis] = {}
         self._versions: dict[int, tuple[int, bool]] = {}
         """By runtime version: the block at which the workers were read, and whether all supported it."""
 
     def poll(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
         """Return what `poll_task` returns for each task, with the reason if it gets no solver."""
-        if isinstance(self._reader, CachingClient):
-            self._reader.refresh()
+        if isinstance(self._reader, _PollReader):
+            self._reader.expire()
             self._reader.prefetch(tasks.TASKS, task_ids)
         return {task_id: self._diagnose(task_id, poll_task(self._reader, task_id)) for task_id in task_ids}
 

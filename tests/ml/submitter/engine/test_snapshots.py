@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from solvent import caching
+from solvent.client import Client
 from solvent.formats.evaluation_format import KEEP
-from solvent.ml.submitter.engine.snapshots import Snapshot
+from solvent.ml.submitter.engine import snapshots
+from solvent.ml.submitter.engine.snapshots import Snapshot, Watcher
+from solvent.runtime.crypto import derive_seed
+from solvent.runtime.pallets import system
+from tests.support.front import in_front_of
+from tests.support.node import running_node
 
 
 def stage(status: str, step: int, phase: str = "", scalar_names: tuple[str, ...] = ()) -> str:
@@ -22,3 +32,21 @@ def test_waiting_has_a_reason() -> None:
     assert stage("training", 20) == "storing its checkpoints"
     assert stage("auditing", 20, "window") == "challenge window of 273 blocks (audit passed)"
     assert stage("auditing", 20, "hearing") == "challenge hearing (audit passed)"
+
+
+def test_a_poll_reads_the_best_block_with_one_call(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(caching, "FRESH_SECONDS", 3600.0)
+    numbers = []
+    monkeypatch.setattr(snapshots, "poll_task", lambda reader, _: numbers.append(reader.read(system.NUMBER)))
+    with (
+        running_node(tmp_path, seal_seconds=3600.0) as (_, direct),
+        in_front_of(direct.url) as front,
+        Client(front.url) as client,
+    ):
+        watcher = Watcher(client)
+        watcher.poll([bytes(32)])
+        front.methods.clear()
+        outcome = direct.submit_and_wait(derive_seed("//Alice"), "system", system.Remark(b""))
+        watcher.poll([bytes(32)])
+    assert numbers[0] < outcome.block_number <= numbers[1]
+    assert front.methods == ["state_queryStorageAt"]
