@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import lightning
 import pytest
@@ -43,6 +44,7 @@ from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import fetch_bundle, kept_bundle
+from solvent.ml.submitter.outputs import unsaved_changes
 from solvent.ml.training.saved_models.companions import read_companions
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.runtime.crypto import to_ss58
@@ -326,6 +328,25 @@ def test_a_call_says_that_the_folder_lacks_what_a_callback_changed_after_trainin
     verify_folder("model", notebook.site.genesis)
     loaded = AutoModelForSequenceClassification.from_pretrained("model")
     torch.testing.assert_close(predict(loaded, AutoTokenizer.from_pretrained("model")), trained[-1])
+
+
+def test_a_call_without_callbacks_repeats_the_trial_load_only_if_it_trains_what_is_not_saved(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    repeat = mock.Mock(wraps=unsaved_changes.check_reloading)
+    monkeypatch.setattr(unsaved_changes, "check_reloading", repeat)
+    train(notebook, build_classifier())
+    assert (read_unsaved_changes(capsys), repeat.call_count) == ("", 0)
+
+    torch.manual_seed(0)
+    model = transformers.ResNetForImageClassification(
+        transformers.ResNetConfig(embedding_size=2, hidden_sizes=[2], depths=[1], layer_type="basic")
+    )
+    norm = model.resnet.embedder.embedder.normalization
+    norm.register_buffer("running_mean", norm.running_mean, persistent=False)
+    rows = [{"pixel_values": torch.randn(3, 8, 8), "labels": row % 2} for row in range(8)]
+    train(notebook, Trainer(model, transformers.TrainingArguments(**ARGUMENTS), train_dataset=rows))
+    assert (read_unsaved_changes(capsys), repeat.call_count) == ("code or settings that are not saved", 1)
 
 
 def test_weights_that_a_callback_changed_are_not_certified(notebook: Notebook) -> None:

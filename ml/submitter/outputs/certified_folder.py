@@ -15,6 +15,7 @@ from torch import nn
 
 from solvent.certificates.records import verify_evidence
 from solvent.client import Client
+from solvent.formats.model_format import ModelFormat
 from solvent.machine.directories import expand_home
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.trace.wrappers import unwrap
@@ -49,6 +50,8 @@ class CertifiedFolder:
     loaded_tasks: list[bytes] = field(default_factory=list)
     """The tasks whose results the call has loaded, in order."""
     last_result: Trained | None = None
+    tried_format: ModelFormat | None = None
+    """The format that the call has compiled, unless a callback or the training may outdate its trial load."""
 
     @classmethod
     def of(cls, certify: str | os.PathLike[str] | None, trainer: Any) -> CertifiedFolder:
@@ -118,7 +121,9 @@ class CertifiedFolder:
             print_line(f"For a folder with the model and its certificate, pass certify=FOLDER, or run: {command}")
         else:
             self._certify(client, self.path, task_id, start, command)
-        warning = describe_unsaved_changes(client, task_id, unwrap(model), find_processor(self.trainer))
+        warning = describe_unsaved_changes(
+            client, task_id, unwrap(model), find_processor(self.trainer), self.tried_format
+        )
         if warning:
             print_line(warning)
 

@@ -33,10 +33,15 @@ OTHER_MODEL = (
 )
 
 
-def describe_unsaved_changes(client: Client, task_id: bytes, model: nn.Module, processor: Any) -> str:
-    """Return a warning if a model or its tokenizer is not what the folder of its task has; else nothing."""
+def describe_unsaved_changes(
+    client: Client, task_id: bytes, model: nn.Module, processor: Any, tried: ModelFormat | None = None
+) -> str:
+    """Return a warning if a model or its tokenizer is not what the folder of its task has; else nothing.
+
+    :param tried: a format whose trial load need not be repeated, since only saved tensors have changed since then.
+    """
     names = [name for name, _ in (*model.named_parameters(), *model.named_buffers())]
-    current = _describe_current_format(model, processor, names)
+    current = _describe_current_format(model, processor, names, tried)
     if current is None:
         return ""
     paths = compare_formats(_read_trained_format(client, task_id, names), current)
@@ -45,12 +50,15 @@ def describe_unsaved_changes(client: Client, task_id: bytes, model: nn.Module, p
 
 
 @collecting_only_new_objects()
-def _describe_current_format(model: nn.Module, processor: Any, names: list[str]) -> ModelFormat | None:
+def _describe_current_format(
+    model: nn.Module, processor: Any, names: list[str], tried: ModelFormat | None
+) -> ModelFormat | None:
     """Return the format that a task would fix now. The compiler has given its warnings already."""
     with TemporaryDirectory(prefix="solvent-") as scratch, warnings.catch_warnings(action="ignore"):
         folder = Path(scratch, "companions")
         model_format = fix_companions(model, processor, names, describe_format(model, names), folder)
-        model_format, _ = check_reloading(model, processor, model_format, folder)
+        if model_format != tried:
+            model_format, _ = check_reloading(model, processor, model_format, folder)
     return model_format
 
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from torch import nn
 
+from solvent.formats.model_format import ModelFormat
 from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
 from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.trace.wrappers import unwrap
@@ -42,14 +43,28 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
     return compiled
 
 
+def read_tried_format(bundle: Bundle) -> ModelFormat | None:
+    """Return the format of a bundle's trial load; None if the training writes to a tensor that the format leaves out.
+
+    A loader builds such a tensor anew, so the trial's result may not hold for the trained model.
+    """
+    model_format = bundle.model_format
+    saved = model_format.select_saved({tensor.name: tensor.name for tensor in bundle.record.model_tensors})
+    return model_format if _list_updated(bundle).issubset(saved.values()) else None
+
+
+def _list_updated(bundle: Bundle) -> set[str]:
+    """Return the names of the model's tensors that a step writes to."""
+    untouched = find_untouched(check_bytes(bundle.record.train))
+    return {tensor.name for tensor in bundle.record.model_tensors if tensor.state not in untouched}
+
+
 def _require_own_memory(model: nn.Module, bundle: Bundle) -> None:
     """Raise `InvalidRequest` if a tensor that the training changes shares memory with another one.
 
     The comparison refuses that too, but it can be turned off. Loading the result would overwrite one with the other.
     """
-    untouched = find_untouched(check_bytes(bundle.record.train))
-    updated = {tensor.name for tensor in bundle.record.model_tensors if tensor.state not in untouched}
-    shared = find_shared_memory(dict((*model.named_parameters(), *model.named_buffers())), updated)
+    shared = find_shared_memory(dict((*model.named_parameters(), *model.named_buffers())), _list_updated(bundle))
     if shared is not None:
         raise InvalidRequest(
             f"{SHARES_MEMORY.format(*shared)}. This call has paid nothing. If an earlier one did, "

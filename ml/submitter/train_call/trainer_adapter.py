@@ -25,7 +25,7 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
-from solvent.ml.submitter.train_call.compilation import compile_training
+from solvent.ml.submitter.train_call.compilation import compile_training, read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.deduplication import identify_training
 from solvent.ml.submitter.train_call.open_run import open_run
@@ -113,7 +113,10 @@ def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **ext
     """Compile, compare, identify and price the recorded loop."""
     compiled = compile_training(call, objects)
     requested = identify_training(call, objects, compiled, loop.label, loop.stops)
-    return open_run(call, replace(requested, may_intervene=loop.may_intervene()), **extras)
+    may_intervene = loop.may_intervene()
+    if not may_intervene:
+        call.certified.tried_format = read_tried_format(compiled.bundle)
+    return open_run(call, replace(requested, may_intervene=may_intervene), **extras)
 
 
 def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
