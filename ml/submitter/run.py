@@ -330,7 +330,7 @@ class Run:
 
     def _check_finished_rounds(self, context: RunContext) -> Generator[Event, None, InterimProofs]:
         """Journal the costs of the tasks that have ended, and roll the run back if an interim proof is refuted."""
-        record_costs(context, self._collector.running)
+        record_costs(context)
         interim = check_interim_proofs(context)
         if interim.refuted is not None:
             roll_back(context, interim.refuted.round_number)

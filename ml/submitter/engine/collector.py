@@ -65,8 +65,6 @@ class Collector:
         """Start timing a new round."""
         self._round_began = time.monotonic()
         self._straggler_deadline = math.inf
-        self.running: set[bytes] = set()
-        """The round's tasks that had not ended at the latest poll."""
 
     def collect(
         self, context: RunContext, jobs: Sequence[Job], patience: float, threads: int
@@ -120,10 +118,10 @@ class Collector:
         tally = _Tally()
         context.key_watch.rotate_exposed()
         snapshots = context.watcher.poll([entries[job.key].task for job in jobs])
-        was_running = self.running
-        self.running = {task_id for task_id, snapshot in snapshots.items() if snapshot is None or not snapshot.over}
-        if not was_running <= self.running:
-            record_costs(context, self.running)
+        ended = {task_id for task_id, snapshot in snapshots.items() if snapshot is not None and snapshot.over}
+        if any(entry.task in ended and entry.paid is None for entry in entries.values()):
+            record_costs(context)  # now, since the ending may fail the run
+        context.seen_running = snapshots.keys() - ended
         for job in jobs:
             entry = entries[job.key]
             snapshot = snapshots[entry.task]

@@ -33,6 +33,8 @@ class RunContext:
         self.key_watch = KeyWatch.of_readers(client, seed, builder.request.readers, self.budget)
         self.delivery = Delivery(client, seed, self.budget, builder.fetch)
         self.watcher = Watcher(client)
+        self.seen_running: set[bytes] = set()
+        """The tasks that a poll has found running since the costs were last recorded."""
 
     def save(self) -> None:
         """Replace the journal on disk. A crash leaves either the old file or the new one."""

@@ -6,7 +6,6 @@ back to that task's round.
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -35,11 +34,12 @@ class InterimProofs(NamedTuple):
     refuted: RefutedProof | None
 
 
-def record_costs(context: RunContext, running: Collection[bytes] = ()) -> None:
+def record_costs(context: RunContext) -> None:
     """Journal what the tasks that have ended cost, which frees the rest of their escrows in the budget.
 
-    :param running: the tasks that need not be read, because the caller polls them.
+    A task that a poll has just found running is not read this time.
     """
+    running, context.seen_running = context.seen_running, set()
     for entry in context.journal.entries:
         if entry.paid is not None or entry.task in running:
             continue

@@ -389,6 +389,38 @@ def test_the_cost_of_a_task_that_ends_between_two_polls_is_journaled_before_the_
     assert entry.paid is not None
 
 
+def test_the_cost_of_a_task_that_ends_while_nobody_follows_it_is_journaled(compiled: Compile, tmp_path: Path) -> None:
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    (task_id,) = run.submit_round()
+    events = run.follow()
+    next(events)
+    events.close()
+    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+    list(run.check_proofs())
+    (entry,) = run.journal.entries
+    assert entry.paid is not None
+
+
+def test_a_running_task_is_not_read_for_its_cost_after_each_poll(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    run.submit_round()
+    read = client.read
+    readers = []
+
+    def note_reader(*arguments: Any, **keywords: Any) -> Any:
+        readers.append(sys._getframe(1).f_code.co_name)
+        return read(*arguments, **keywords)
+
+    monkeypatch.setattr(client, "read", note_reader)
+    run.result()
+    assert readers.count("take_snapshot") > 10
+    assert readers.count("record_costs") == 2  # before the first poll, and once it has ended
+
+
 def pass_retention(client: Any) -> None:
     for _ in range(SHORT_RETENTION + 2):
         client.turn()
