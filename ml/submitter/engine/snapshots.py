@@ -299,26 +299,26 @@ class _Diagnosis(NamedTuple):
 
 
 class _PollReader(CachingClient):
-    """The client of one `Watcher`."""
+    """A `Watcher`'s own client. It only reads storage, so it need not know the best block's header."""
 
-    def expire(self) -> None:
-        """Make the next read ask the node. Unlike `refresh`, this takes no call of its own."""
+    def refresh(self) -> None:
+        """Make the next read ask the node, which saves the call for the header."""
         self._latest = None
 
 
 class Watcher:
-    """Polls tasks, with one call to the node per poll for all of them together. Mutable."""
+    """Polls tasks, with one or two calls to the node per poll for all of them together. Mutable."""
 
     def __init__(self, client: Client) -> None:
-        self._reader = _PollReader(client) if type(client) in (Client, CachingClient) else client
+        self._reader = _PollReader(client) if type(client) is Client else client
         self._diagnoses: dict[bytes, _Diagnosis] = {}
         self._versions: dict[int, tuple[int, bool]] = {}
         """By runtime version: the block at which the workers were read, and whether all supported it."""
 
     def poll(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
         """Return what `poll_task` returns for each task, with the reason if it gets no solver."""
-        if isinstance(self._reader, _PollReader):
-            self._reader.expire()
+        if isinstance(self._reader, CachingClient):
+            self._reader.refresh()
             self._reader.prefetch(tasks.TASKS, task_ids)
         return {task_id: self._diagnose(task_id, poll_task(self._reader, task_id)) for task_id in task_ids}
 
