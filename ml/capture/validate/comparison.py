@@ -141,7 +141,7 @@ class ComparedRuns:
 
 @dataclass
 class Reference:
-    """PyTorch's reference run: the loss and a copy of the state after every step. Mutable while it is recorded."""
+    """PyTorch's reference run: the loss and the state after every step. Mutable while it is recorded."""
 
     states: list[State] = field(default_factory=list)
 
@@ -395,7 +395,7 @@ def _record(sides: ComparedRuns, frozen: Collection[str]) -> Reference:
         changed = {name: tensor for name, tensor in state.items() if name not in frozen or find_stored(tensor) is None}
         is_last = len(reference.states) + 1 == sides.count
         if is_last and sum(tensor.nbytes for tensor in changed.values()) <= spare_per_state:
-            # Only the model is restored in place. The optimizer gets other tensors, so nothing writes to these again.
+            # `restoring_state` overwrites the model, but gives the optimizer other tensors. So these need no copy.
             weights = {name: tensor for name, tensor in changed.items() if name.startswith("model.")}
             reference.states.append(changed | _copy(weights, spare_per_state))
         else:
