@@ -330,6 +330,30 @@ def test_a_call_says_that_the_folder_lacks_what_a_callback_changed_after_trainin
     torch.testing.assert_close(predict(loaded, AutoTokenizer.from_pretrained("model")), trained[-1])
 
 
+@pytest.mark.parametrize("place", ["compute_metrics", "attribute", "subclass"])
+def test_a_call_says_that_the_folder_lacks_what_an_evaluation_changed(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str], place: str
+) -> None:
+    def compute_metrics(_: Any) -> dict[str, float]:
+        replace_activation(trainer)
+        return {}
+
+    class Changing(Trainer):
+        def prediction_step(self, *arguments: Any, **keywords: Any) -> Any:
+            replace_activation(self)
+            return Trainer.prediction_step(self, *arguments, **keywords)
+
+    trainer = build_classifier(eval_strategy="steps", eval_steps=2)
+    if place == "compute_metrics":
+        trainer.compute_metrics = compute_metrics
+    elif place == "attribute":
+        trainer.prediction_step = Changing.prediction_step.__get__(trainer)
+    else:
+        trainer.__class__ = Changing
+    train(notebook, trainer)
+    assert read_unsaved_changes(capsys) == "code or settings that are not saved"
+
+
 def test_a_call_without_callbacks_repeats_the_trial_load_only_if_it_trains_what_is_not_saved(
     notebook: Notebook, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

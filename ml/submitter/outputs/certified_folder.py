@@ -51,7 +51,7 @@ class CertifiedFolder:
     """The tasks whose results the call has loaded, in order."""
     last_result: Trained | None = None
     tried_format: ModelFormat | None = None
-    """The format that the call has compiled, unless a callback or the training may outdate its trial load."""
+    """The format of the compiler's trial load; None if more than the saved tensors may have changed since."""
 
     @classmethod
     def of(cls, certify: str | os.PathLike[str] | None, trainer: Any) -> CertifiedFolder:

@@ -113,10 +113,9 @@ def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **ext
     """Compile, compare, identify and price the recorded loop."""
     compiled = compile_training(call, objects)
     requested = identify_training(call, objects, compiled, loop.label, loop.stops)
-    may_intervene = loop.may_intervene()
-    if not may_intervene:
+    if not loop.may_alter_model():
         call.certified.tried_format = read_tried_format(compiled.bundle)
-    return open_run(call, replace(requested, may_intervene=may_intervene), **extras)
+    return open_run(call, replace(requested, may_intervene=loop.may_intervene()), **extras)
 
 
 def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:

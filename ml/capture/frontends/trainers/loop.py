@@ -149,6 +149,10 @@ class LibraryLoop(ABC):
     def may_intervene(self) -> bool:
         """Return whether a callback or hook may stop or change the training, or keep earlier weights than the last."""
 
+    def may_alter_model(self) -> bool:
+        """Return whether `replay` may run code of the user's that changes a layer or setting, such as at its end."""
+        return True
+
     @abstractmethod
     def find_checkpoint(self) -> Any:
         """Return the checkpoint that the library's own call would resume from, or None."""
@@ -657,7 +661,7 @@ def _validate_whole_gradients(hooks: Sequence[tuple[str, Any]], steps: MicroStep
 
 
 def _identify_trainable(parameters: Iterable[Tensor]) -> set[int]:
-    listed = list(parameters)
+    listed = list(parameters)  # under the guard, since a generator may be the user's
     with torch._C.DisableTorchFunction():  # the guard would take longer than the rest of the clipping
         return {id(parameter) for parameter in listed if parameter.requires_grad}
 

@@ -45,6 +45,7 @@ from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
     OF_THE_LOOP,
     has_intervening_code,
+    has_users_code,
     list_early_stopping,
     list_local_features,
     reads_each_epoch,
@@ -116,6 +117,9 @@ class TransformersLoop(LibraryLoop):
 
     def may_intervene(self) -> bool:
         return has_intervening_code(self.trainer)
+
+    def may_alter_model(self) -> bool:
+        return has_users_code(self.trainer)
 
     def find_checkpoint(self) -> Any:
         return self._keywords.get(RESUME) or None

@@ -7,7 +7,7 @@ from typing import Any
 from torch import nn
 from transformers import EarlyStoppingCallback, TrainerCallback
 
-from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users_hook
+from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries.training_arguments import validate_arguments
 from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import validate_kind
@@ -83,6 +83,14 @@ def has_intervening_code(trainer: Any) -> bool:
     if _list_unknown_callbacks(trainer) or any(list_local_features(trainer).values()):
         return True
     return any(is_users_hook(trainer, name) for name in BETWEEN_UPDATES if hasattr(trainer, name))
+
+
+def has_users_code(trainer: Any) -> bool:
+    """Return whether a trainer has a class, callback or function that is not a library's."""
+    if _list_unknown_callbacks(trainer) or trainer.compute_metrics or trainer.preprocess_logits_for_metrics:
+        return True
+    has_users_class = any(is_users(kind.__module__) for kind in type(trainer).__mro__)
+    return has_users_class or any(is_users_hook(trainer, name) for name in vars(trainer))
 
 
 def list_early_stopping(trainer: Any) -> list[Any]:
