@@ -301,6 +301,10 @@ class ReplayWeightGuard(WeightGuard):
         self._used_constants: set[str] = set()
         """The constants that a hook has used since the last batch. A write might be undone before the part ends."""
 
+    def _report_use(self, name: str) -> None:
+        if self.is_mid_part or self._is_constant(name):  # other uses are allowed, and finding the caller is slow
+            super()._report_use(name)
+
     def _on_use(self, name: str, refusal: str) -> None:
         if self._is_constant(name):
             self._used_constants.add(name)
