@@ -9,7 +9,7 @@ import os
 import tempfile
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -42,42 +42,79 @@ def write_pieces(
     Unless it ``is_cached``, it bypasses the page cache where possible. That suits a large file which is seldom read:
     filling the cache takes more CPU time than hashing.
     """
+    with writing_atomically(path, mode, is_cached) as file:
+        for piece in pieces:
+            file.write(piece)
+        file.finish(is_synced)
+
+
+@contextmanager
+def writing_atomically(path: Path, mode: int, is_cached: bool) -> Iterator[PartialFile]:
+    """Yield a file that replaces ``path`` if this block succeeds, and is deleted otherwise. The block finishes it."""
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
     try:
         with open(temporary, "wb", buffering=0, opener=partial(os.open, mode=mode)) as file:
-            size = 0
-            if not is_cached:
-                _set_direct(file.fileno(), is_direct=True)
-                pieces = _align(pieces)
-            for piece in pieces:
-                content = memoryview(piece).cast("B")
-                _write_sparsely(file.fileno(), content, size)
-                size += len(content)
-            file.truncate(size)  # the file may end in a hole
-            if is_synced:
-                os.fsync(file.fileno())
+            yield PartialFile(temporary, file.fileno(), is_cached)
         temporary.replace(path)
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
 
 
-def _align(pieces: Iterable[bytes | memoryview]) -> Iterator[memoryview]:
-    """Yield the same bytes in whole pages of memory, as direct I/O needs them. Each piece overwrites the one before."""
-    buffer = memoryview(mmap.mmap(-1, DIRECT_BYTES))
-    filled = 0
-    for piece in pieces:
+class PartialFile:
+    """A sparse file that is written from its start on. Mutable."""
+
+    def __init__(self, path: Path, descriptor: int, is_cached: bool) -> None:
+        self.path = path
+        self._descriptor = descriptor
+        self._written = 0
+        self._buffer: memoryview | None = None
+        """Collects whole pages of memory, as direct I/O needs them."""
+        self._buffered = 0
+        if not is_cached:
+            _set_direct(descriptor, is_direct=True)
+            self._buffer = memoryview(mmap.mmap(-1, DIRECT_BYTES))
+
+    def tell(self) -> int:
+        """Return the number of bytes so far."""
+        return self._written + self._buffered
+
+    def write(self, piece: bytes | memoryview) -> None:
+        """Append bytes."""
         rest = memoryview(piece).cast("B")
+        if self._buffer is None:
+            self._write_out(rest)
+            return
         while rest:
-            count = min(len(rest), DIRECT_BYTES - filled)
-            buffer[filled : filled + count] = rest[:count]
+            count = min(len(rest), DIRECT_BYTES - self._buffered)
+            self._buffer[self._buffered : self._buffered + count] = rest[:count]
             rest = rest[count:]
-            filled += count
-            if filled == DIRECT_BYTES:
-                yield buffer
-                filled = 0
-    yield buffer[:filled]
+            self._buffered += count
+            if self._buffered == DIRECT_BYTES:
+                self._flush()
+
+    def clear(self) -> None:
+        """Discard all bytes so far."""
+        self._written = 0
+        self._buffered = 0
+        os.ftruncate(self._descriptor, 0)
+
+    def finish(self, is_synced: bool = True) -> None:
+        """Write the last bytes, so that the file can be read."""
+        self._flush()
+        os.ftruncate(self._descriptor, self._written)  # the file may end in a hole
+        if is_synced:
+            os.fsync(self._descriptor)
+
+    def _flush(self) -> None:
+        if self._buffer is not None:
+            self._write_out(self._buffer[: self._buffered])
+            self._buffered = 0
+
+    def _write_out(self, content: memoryview) -> None:
+        _write_sparsely(self._descriptor, content, self._written)
+        self._written += len(content)
 
 
 def _set_direct(descriptor: int, is_direct: bool) -> bool:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from solvent.ml.training import atomic_files
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.atomic_files import PRIVATE, write_pieces, writing_atomically
 
 MIB = 1024 * 1024
 
@@ -74,3 +74,18 @@ def test_a_file_system_without_direct_io_gets_ordinary_writes(tmp_path: Path, mo
     monkeypatch.setattr(fcntl, "fcntl", refuse)
     write_pieces(tmp_path / "file", [b"header", b"x" * MIB], is_synced=False, is_cached=False)
     assert (tmp_path / "file").read_bytes() == b"header" + b"x" * MIB
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+def test_a_cleared_file_keeps_nothing_in_its_holes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_cached: bool
+) -> None:
+    monkeypatch.setattr(atomic_files, "DIRECT_BYTES", 64 * 1024)
+    with writing_atomically(tmp_path / "file", PRIVATE, is_cached) as file:
+        file.write(b"x" * (MIB + 5))
+        assert file.tell() == MIB + 5
+        file.clear()
+        file.write(bytes(MIB) + b"end")
+        file.finish()
+        assert not (tmp_path / "file").exists()
+    assert (tmp_path / "file").read_bytes() == bytes(MIB) + b"end"
