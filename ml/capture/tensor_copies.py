@@ -10,13 +10,16 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from solvent.ml.training.uncached_files import read_uncached
+
 HUGE_PAGES_FROM = 4 * 2**20
 """The bytes of an array from which NumPy asks for huge pages."""
 
 
 def copy_to_tensor(array: np.ndarray) -> Tensor:
     """Return a tensor with a copy of an array, which may be read-only."""
-    return torch.from_numpy(array.copy())
+    copy = read_uncached(array)
+    return torch.from_numpy(array.copy() if copy is None else copy)
 
 
 def copy_tensor(tensor: Tensor) -> Tensor:

@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 import numpy as np
 
 from solvent.ml.training.tensors import ArtifactError, Tensors, dtype_name
+from solvent.ml.training.uncached_files import read_uncached
 from solvent.runtime.commitments import state_tree, tensor_root
 
 _ROOTS: dict[int, bytes] = {}
@@ -43,7 +44,12 @@ def compute_state_root(state: Mapping[str, np.ndarray]) -> bytes:
 
 def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
     """Return the root of every tensor, computed unless it is known."""
-    return {name: get_root(array) or tensor_root(view_content(array)) for name, array in state.items()}
+    return {name: get_root(array) or _hash_tensor(array) for name, array in state.items()}
+
+
+def _hash_tensor(array: np.ndarray) -> bytes:
+    copy = read_uncached(array)
+    return tensor_root(view_content(array if copy is None else copy))
 
 
 def list_roots(state: Mapping[str, np.ndarray]) -> tuple[bytes, ...]:

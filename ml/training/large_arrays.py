@@ -35,11 +35,12 @@ def allocate_array(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.nda
 
 def page_out(array: np.ndarray | memoryview) -> None:
     """Drop the pages of a read-only, memory-mapped file from this process. They come back when they are read."""
-    if (mapping := _find_read_only_mapping(array)) is not None:
+    if (mapping := find_read_only_mapping(array)) is not None:
         mapping.madvise(mmap.MADV_DONTNEED)
 
 
-def _find_read_only_mapping(array: np.ndarray | memoryview) -> mmap.mmap | None:
+def find_read_only_mapping(array: np.ndarray | memoryview) -> mmap.mmap | None:
+    """Return the read-only mapping that an array is a view of, if any."""
     owner: Any = array
     while isinstance(owner, np.ndarray | memoryview):
         owner = owner.base if isinstance(owner, np.ndarray) else owner.obj
@@ -56,7 +57,7 @@ def read_in_pieces(content: memoryview, unit: int) -> Iterator[memoryview]:
 
 def take_rows(array: np.ndarray, indices: np.ndarray) -> np.ndarray:
     """Return a copy of some rows. If `MAPPED_PAGES_COUNT`, those of a mapped array are paged out as they are read."""
-    if not MAPPED_PAGES_COUNT.is_set() or _find_read_only_mapping(array) is None:
+    if not MAPPED_PAGES_COUNT.is_set() or find_read_only_mapping(array) is None:
         return array.take(indices, axis=0)
     rows = np.empty((len(indices), *array.shape[1:]), array.dtype)
     step = max(RESIDENT_BYTES // (array[:1].nbytes + FAULT_BYTES), 1)
