@@ -23,7 +23,7 @@ import httpx
 
 from solvent.connection.blob_batches import Outgoing, get_batches, put_batches
 from solvent.connection.blob_reupload import Uploads
-from solvent.connection.blobs import get_blob, put_blob, read_blob, save_blob
+from solvent.connection.blobs import FileSink, get_blob, put_blob, read_blob, read_blob_from_disk, save_blob
 from solvent.connection.heads import Heads
 from solvent.connection.inclusion import Blocks, is_unknown_block
 from solvent.connection.transport import RATE_PATIENCE, Transport
@@ -674,9 +674,9 @@ def download_unverified(client: Client, root: bytes, max_bytes: int, read: Calla
     return read_blob(client._transport, root, max_bytes, read)
 
 
-def save_unverified(client: Client, root: bytes, path: Path, max_bytes: int, verify: Callable[[Path], None]) -> None:
-    """Download a blob to a file without hashing it. The file is created only if ``verify`` accepts its content."""
-    save_blob(client._transport, root, path, max_bytes, verify)
+def save_unverified(client: Client, root: bytes, max_bytes: int, file: FileSink, read: Callable[[Path], _T]) -> _T:
+    """Do as `download_unverified`, but download into an empty ``file``, whose path ``read`` gets."""
+    return read_blob_from_disk(client._transport, root, max_bytes, file, read)
 
 
 def download_batches(client: Client, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:

@@ -49,6 +49,7 @@ ACTIVITIES = {
     "solvent.ml.capture.frontends.trainers.guards.guard:Guard.validate_traced": LOOP,
     "solvent.ml.capture.frontends.trainers.loop:LibraryLoop.replay": LOOP,
     "solvent.connection.blobs:_transfer": TRANSFERS,
+    "solvent.connection.blobs:read_blob_from_disk": TRANSFERS,
     "solvent.runtime.commitments:chunk_leaves": TRANSFERS,
     "solvent.ml.submitter.train_call.call:TrainingCall.load": LOADING,
     "solvent.ml.submitter.train_call.call:TrainingCall.load_checkpoint": LOADING,

@@ -5,8 +5,6 @@ These shortcuts need a `solvent.Client`. Any other store of blobs, such as an en
 
 from __future__ import annotations
 
-import mmap
-import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -16,9 +14,10 @@ import numpy as np
 
 from solvent.client import Client, download_batches, download_unverified, save_unverified, upload_batches
 from solvent.connection.blob_batches import Outgoing
-from solvent.ml.training.atomic_files import PRIVATE, write_pieces
+from solvent.ml.training.atomic_files import PRIVATE, write_pieces, writing_atomically
 from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.large_arrays import page_out
+from solvent.ml.training.uncached_files import map_uncached
 
 T = TypeVar("T")
 Place = tuple[bytes, int]
@@ -49,24 +48,22 @@ def read_blob(blobs: Blobs, root: bytes, max_bytes: int, read: Callable[[bytes |
 
 
 def save_state_file(
-    blobs: Blobs, root: bytes, path: Path, max_bytes: int, verify: Callable[[bytes | memoryview], object]
-) -> None:
-    """Download a state file to ``path``, if ``verify`` accepts it. That must check it against the state's root."""
+    blobs: Blobs, root: bytes, path: Path, max_bytes: int, read: Callable[[bytes | memoryview], T]
+) -> T:
+    """Do as `read_blob`, and keep the file at ``path`` if ``read`` accepts it. Its content may be read-only.
 
-    def verify_file(part: Path) -> None:
-        with part.open("rb") as file:
-            is_empty = not os.fstat(file.fileno()).st_size  # which cannot be mapped
-            verify(b"" if is_empty else memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)))
-            os.fsync(file.fileno())
+    The file bypasses the page cache, so open it with `map_uncached`.
+    """
 
-    def verify_and_write(content: bytes | memoryview) -> None:
-        verify(content)
-        write_pieces(path, [content], PRIVATE)  # it may be decrypted
+    def read_and_write(content: bytes | memoryview) -> T:
+        state = read(content)
+        write_pieces(path, [content], PRIVATE, is_cached=False)  # it may be decrypted
+        return state
 
-    if isinstance(blobs, Client):
-        save_unverified(blobs, root, path, max_bytes, verify_file)
-    else:
-        read_blob(blobs, root, max_bytes, verify_and_write)
+    if not isinstance(blobs, Client):
+        return read_blob(blobs, root, max_bytes, read_and_write)
+    with writing_atomically(path, PRIVATE, is_cached=False) as file:
+        return save_unverified(blobs, root, max_bytes, file, lambda partial_path: read(map_uncached(partial_path)))
 
 
 def put_tensors(

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO, Protocol, TypeVar, runtime_checkable
 
 import httpx
 
@@ -197,22 +197,41 @@ def read_blob(transport: Transport, root: bytes, max_bytes: int, read: Callable[
         raise
 
 
-def save_blob(
-    transport: Transport, root: bytes, path: Path, max_bytes: int, verify: Callable[[Path], None] | None = None
-) -> None:
-    """Download a blob of at most ``max_bytes`` to a file, which is created only once the blob is verified.
+@runtime_checkable
+class FileSink(Protocol):
+    """A file that a download appends to."""
 
-    :param verify: checks the temporary file in place of the blob's root, and raises to reject it.
-    """
+    path: Path
+
+    def tell(self) -> int: ...
+    def write(self, piece: bytes) -> None: ...
+    def clear(self) -> None: ...
+    def finish(self) -> None: ...
+
+
+def read_blob_from_disk(
+    transport: Transport, root: bytes, max_bytes: int, file: FileSink, read: Callable[[Path], T]
+) -> T:
+    """Do as `read_blob`, but download into an empty ``file``, whose path ``read`` gets."""
+    _receive(transport, root, file, max_bytes)
+    file.finish()
+    try:
+        return read(file.path)
+    except SolventError:
+        if root_of_file(file.path) != root:
+            raise BadAnswer(f"the node sent {file.tell()} bytes that are not blob {root.hex()}") from None
+        raise
+
+
+def save_blob(transport: Transport, root: bytes, path: Path, max_bytes: int) -> None:
+    """Download a blob of at most ``max_bytes`` to a file, which is created only once the blob is verified."""
     path.parent.mkdir(parents=True, exist_ok=True)
     part = path.with_name(f".{path.name}.{threading.get_native_id()}")
     try:
         with _SparseFile(io.FileIO(part, "w+")) as file:
             _receive(transport, root, file, max_bytes)
             file.truncate()  # it may end in a hole
-        if verify is not None:
-            verify(part)
-        elif root_of_file(part) != root:
+        if root_of_file(part) != root:
             raise BadAnswer(f"the node sent {part.stat().st_size} bytes that are not blob {root.hex()}")
         part.replace(path)
     finally:
@@ -233,7 +252,7 @@ class _SparseFile(io.BufferedRandom):
         return len(content)
 
 
-def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) -> None:
+def _receive(transport: Transport, root: bytes, sink: BinaryIO | FileSink, max_bytes: int) -> None:
     """Download a blob into ``sink``, resuming after interruptions."""
 
     def attempt(node: Endpoint) -> None:
@@ -244,8 +263,7 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
                 answer.read()
                 raise BlobFailed(answer.status_code, f"blob {root.hex()}: {_reason(answer)}")
             if answer.status_code == 200:
-                sink.seek(0)
-                sink.truncate()
+                _clear(sink)
             if sink.tell() + int(answer.headers.get("Content-Length", "0")) > max_bytes:
                 raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
             _enlarge_reads(answer)
@@ -258,6 +276,14 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
                     raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
 
     _transfer(transport, attempt)
+
+
+def _clear(sink: BinaryIO | FileSink) -> None:
+    if isinstance(sink, FileSink):
+        sink.clear()
+    else:
+        sink.seek(0)
+        sink.truncate()
 
 
 def _enlarge_reads(answer: httpx.Response) -> None:

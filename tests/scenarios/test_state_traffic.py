@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import threading
 from collections import Counter
 from collections.abc import Callable
@@ -28,6 +29,7 @@ from solvent.ml.training import atomic_files
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.store import Manifest, StoredState
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
+from solvent.ml.training.large_arrays import find_read_only_mapping
 from solvent.ml.training.proof import checkpoint_steps, fetch_state, state_layout, upload_manifest
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError, layout_of
@@ -119,6 +121,29 @@ def test_a_result_is_hashed_once_and_not_uploaded_again(
         other = encode_tensors(STATE | {"t0": STATE["t1"]})
         with pytest.raises(ArtifactError, match="holds state"):
             fetch_state(client, StoredState(6, ROOT, client.put_blob(other, ALICE), len(other)), layout_of(STATE))
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_result_that_may_be_mapped_is_so_unless_the_disk_is_full(
+    tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch, is_full: bool
+) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with running_node(tmp_path / "node") as (_, client):
+        file = encode_tensors(STATE)
+        stored = StoredState(6, ROOT, client.put_blob(file, ALICE), len(file))
+        end = End(upload_manifest(client, ALICE, Manifest(TASK, (stored,), "")), ROOT, is_settled=False)
+        counted.clear()
+        if is_full:
+            monkeypatch.setattr(atomic_files, "_write_sparsely", refuse)
+        state, roots = fetch_end(client, TASK, end, {}, layout_of(STATE), may_map=True)
+
+    assert take_states(counted) == {"received": 1 + is_full, "hashed": 1}
+    assert (encode_tensors(state), roots) == (file, hash_tensors(STATE))
+    assert {find_read_only_mapping(array) is None for array in state.values()} == {is_full}
+    kept = [path.read_bytes() for path in (kept_folder() / TASK.hex()).iterdir() if stored.blob.hex() in path.name]
+    assert kept == ([] if is_full else [file])
 
 
 @pytest.fixture(scope="module")

@@ -28,9 +28,10 @@ from solvent.ml.training.hashing import compute_state_root, note_root
 from solvent.ml.training.job import JobInputs, run_segment
 from solvent.ml.training.local import local_job
 from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, state_layout
-from solvent.ml.training.tensor_files import file_limit, map_file
+from solvent.ml.training.tensor_files import file_limit, view_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.transfers import save_state_file
+from solvent.ml.training.uncached_files import map_uncached
 from solvent.ml.training.weights.mapped_blobs import checked_in
 from solvent.runtime import codec
 from solvent.runtime.errors import SolventError
@@ -124,7 +125,7 @@ class TaskCheckpoints:
         if not checks:
             return self._store.load(step, root)
         tensor_roots = dict(checks[0].tensor_roots)
-        mapped, left_out = split_listing(map_file(path))
+        mapped, left_out = split_listing(view_tensors(map_uncached(path)))
         own = {name: note_root(array, tensor_roots[name]) for name, array in mapped.items()}
         frozen = self._find_frozen(left_out) if left_out else {}
         return dict(sorted((own | frozen).items()))

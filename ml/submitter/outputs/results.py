@@ -325,7 +325,13 @@ def find_end(client: Client, task_id: bytes) -> End | None:
 
 
 def fetch_end(
-    client: Client, task_id: bytes, end: End, have: Tensors | None = None, layout: Layout | None = None
+    client: Client,
+    task_id: bytes,
+    end: End,
+    have: Tensors | None = None,
+    layout: Layout | None = None,
+    *,
+    may_map: bool = False,
 ) -> tuple[Tensors, dict[str, bytes]]:
     """Return a proof's final state and its tensors' roots, from this machine or else by downloading it.
 
@@ -333,6 +339,7 @@ def fetch_end(
 
     :param have: frozen tensors that need no download; by default those that the task uploaded.
     :param layout: what an unsettled state is checked against; by default the layout of the task's program.
+    :param may_map: whether the arrays may be read-only views of the kept file, which take no memory.
     :raises SolventError: if the state cannot be fetched, or is not the one that the proof names.
     """
     from solvent.ml.privacy.packs import fetch_omitted
@@ -343,7 +350,7 @@ def fetch_end(
 
     readers: groups.Readers | None = client.read(groups.READERS, task_id)
     encrypted_start = readers.start if readers is not None else ()
-    blobs = _CachedBlobs(client, task_id, stores_downloads=not end.is_settled)
+    blobs = _CachedBlobs(client, task_id, stores_downloads=not end.is_settled, may_map=may_map)
     find_frozen = partial(fetch_omitted, blobs, encrypted_start, read_local_tensors)
     with suppress(OSError, training.tensors.ArtifactError):
         content = training.tensor_files.read_file(_state_file(task_id, end.root))
@@ -410,6 +417,7 @@ class _CachedBlobs:
     client: Client
     task_id: bytes
     stores_downloads: bool
+    may_map: bool = False
 
     def get_blob(self, root: bytes, max_bytes: int = 2**40) -> bytes:
         from solvent.ml.workers.common.start_state import fetch_cached
@@ -426,6 +434,9 @@ class _CachedBlobs:
         with suppress(OSError, training.tensors.ArtifactError):
             if path.stat().st_size <= max_bytes:
                 return read(training.tensor_files.read_file(path))
+        if self.stores_downloads and self.may_map:
+            with suppress(OSError):  # as in `get_blob`
+                return training.transfers.save_state_file(self.client, root, path, max_bytes, read)
 
         def read_and_keep(content: bytes | memoryview) -> T:
             state = read(content)

@@ -192,7 +192,9 @@ def test_too_many_blobs_are_refused_before_they_are_decoded(both: tuple[Node, Cl
     assert f"length <= {MAX_BLOBS}" in answer.json()["error"]
 
 
-def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_other_bytes_from_a_node_are_not_taken(
+    both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     node, client = both
     put_tensors(client, ALICE, TENSORS, ROOTS, {})
 
@@ -212,6 +214,9 @@ def test_other_bytes_from_a_node_are_not_taken(both: tuple[Node, Client], monkey
     assert not list(get_small_blobs(client, WANTED))
     with pytest.raises(BadAnswer):  # the node is at fault now, not the state's author
         read_blob(client, ROOTS["t000"], 4000, refuse)
+    with pytest.raises(BadAnswer):
+        save_state_file(client, ROOTS["t000"], tmp_path / "states" / "file", 4000, refuse)
+    assert not list((tmp_path / "states").iterdir())
 
 
 @pytest.mark.parametrize("content", [b"", b"a state" * 1000])
