@@ -6,6 +6,7 @@ import json
 import warnings
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -330,26 +331,30 @@ def test_a_call_says_that_the_folder_lacks_what_a_callback_changed_after_trainin
     torch.testing.assert_close(predict(loaded, AutoTokenizer.from_pretrained("model")), trained[-1])
 
 
-@pytest.mark.parametrize("place", ["compute_metrics", "attribute", "subclass"])
+@pytest.mark.parametrize("place", ["compute_metrics", "partial", "patched class", "subclass"])
 def test_a_call_says_that_the_folder_lacks_what_an_evaluation_changed(
-    notebook: Notebook, capsys: pytest.CaptureFixture[str], place: str
+    notebook: Notebook, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, place: str
 ) -> None:
     def compute_metrics(_: Any) -> dict[str, float]:
         replace_activation(trainer)
         return {}
 
-    class Changing(Trainer):
-        def prediction_step(self, *arguments: Any, **keywords: Any) -> Any:
-            replace_activation(self)
-            return Trainer.prediction_step(self, *arguments, **keywords)
+    original = Trainer.prediction_step
+
+    @wraps(original)
+    def prediction_step(self: Any, *arguments: Any, **keywords: Any) -> Any:
+        replace_activation(self)
+        return original(self, *arguments, **keywords)
 
     trainer = build_classifier(eval_strategy="steps", eval_steps=2)
     if place == "compute_metrics":
         trainer.compute_metrics = compute_metrics
-    elif place == "attribute":
-        trainer.prediction_step = Changing.prediction_step.__get__(trainer)
+    elif place == "partial":
+        trainer.prediction_step = partial(prediction_step, trainer)
+    elif place == "patched class":
+        monkeypatch.setattr(Trainer, "prediction_step", prediction_step)
     else:
-        trainer.__class__ = Changing
+        trainer.__class__ = type("Changing", (Trainer,), {"prediction_step": prediction_step})
     train(notebook, trainer)
     assert read_unsaved_changes(capsys) == "code or settings that are not saved"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from torch import nn
@@ -86,11 +87,21 @@ def has_intervening_code(trainer: Any) -> bool:
 
 
 def has_users_code(trainer: Any) -> bool:
-    """Return whether a trainer has a class, callback or function that is not a library's."""
+    """Return whether a trainer or one of its classes has a callback or function that may be the user's."""
     if _list_unknown_callbacks(trainer) or trainer.compute_metrics or trainer.preprocess_logits_for_metrics:
         return True
-    has_users_class = any(is_users(kind.__module__) for kind in type(trainer).__mro__)
-    return has_users_class or any(is_users_hook(trainer, name) for name in vars(trainer))
+    owners = (trainer, *type(trainer).__mro__)
+    return any(_is_users_function(member) for owner in owners for member in vars(owner).values())
+
+
+def _is_users_function(member: Any) -> bool:
+    if not callable(member):
+        return False
+    while isinstance(member, partial):
+        member = member.func
+    # `functools.wraps` gives a wrapper the ``__module__`` of what it wraps, but not its globals.
+    modules = (getattr(member, "__module__", None), getattr(member, "__globals__", {}).get("__name__"))
+    return any(is_users(module) for module in modules if module)
 
 
 def list_early_stopping(trainer: Any) -> list[Any]:
