@@ -50,3 +50,16 @@ def test_a_poll_reads_the_best_block_with_one_call(tmp_path: Path, monkeypatch: 
         watcher.poll([bytes(32)])
     assert numbers[0] < outcome.block_number <= numbers[1]
     assert front.methods == ["state_queryStorageAt"]
+
+
+def test_a_callers_caching_client_is_as_new_as_the_poll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(caching, "FRESH_SECONDS", 3600.0)
+    monkeypatch.setattr(snapshots, "poll_task", lambda *_: None)
+    with (
+        running_node(tmp_path, seal_seconds=3600.0) as (_, direct),
+        caching.CachingClient(Client(direct.url)) as client,
+    ):
+        client.read(system.NUMBER)
+        outcome = direct.submit_and_wait(derive_seed("//Alice"), "system", system.Remark(b""))
+        Watcher(client).poll([bytes(32)])
+        assert client.read(system.NUMBER) >= outcome.block_number
