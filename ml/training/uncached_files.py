@@ -6,23 +6,28 @@ such a file are ordinary mapped ones, so any other use of them works too, and go
 
 from __future__ import annotations
 
+import errno
 import mmap
 import os
 import weakref
-from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
 
 from solvent.ml.training.large_arrays import find_read_only_mapping
+from solvent.ml.training.tensors import ArtifactError
 
 BLOCK_BYTES = 4096
 """Direct I/O needs offsets, sizes and addresses that are multiples of the disk's block, which is seldom larger."""
 
 
 class _UncachedMapping(mmap.mmap):
+    """The mapping of a file that stays open, for direct I/O if the system has that."""
+
+    path: Path
     descriptor: int
-    """That of the mapped file, opened for direct I/O."""
+    version: tuple[int, int]
+    """The file's `_read_version` when it was mapped."""
 
 
 def map_uncached(path: Path) -> memoryview:
@@ -32,32 +37,57 @@ def map_uncached(path: Path) -> memoryview:
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECT)
     except (AttributeError, OSError):  # macOS and some file systems have no direct I/O
-        with path.open("rb") as file:
-            return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+        descriptor = os.open(path, os.O_RDONLY)
     try:
         mapping = _UncachedMapping(descriptor, 0, access=mmap.ACCESS_READ)
     except BaseException:
         os.close(descriptor)
         raise
-    mapping.descriptor = descriptor
     weakref.finalize(mapping, os.close, descriptor)
+    mapping.path = path
+    mapping.descriptor = descriptor
+    mapping.version = _read_version(descriptor)
     return memoryview(mapping)
 
 
 def read_uncached(array: np.ndarray) -> np.ndarray | None:
-    """Return a writable copy of an array, read from its file. None unless it is from `map_uncached`, and that works."""
+    """Return a writable copy of an array from `map_uncached`, read from its file. None if it cannot be read that way.
+
+    :raises ArtifactError: if the disk fails, or the file has changed since it was mapped. Its check may be hours old.
+    """
     mapping = find_read_only_mapping(array)
     if not isinstance(mapping, _UncachedMapping) or not array.size or not array.flags.c_contiguous:
         return None
     offset = array.ctypes.data - np.frombuffer(mapping, np.uint8).ctypes.data
+    try:
+        if _read_version(mapping.descriptor) != mapping.version:
+            raise OSError("it has changed since it was checked")
+        content = _read_range(mapping.descriptor, offset, array.nbytes)
+    except OSError as error:
+        if error.errno == errno.EINVAL:  # as on a disk with larger blocks
+            return None
+        raise ArtifactError(f"a state in {mapping.path.parent} cannot be read: {error}; try again") from None
+    return content.view(array.dtype).reshape(array.shape)
+
+
+def _read_version(descriptor: int) -> tuple[int, int]:
+    """Return what a write changes of a file, and renaming or deleting it does not."""
+    status = os.fstat(descriptor)
+    return status.st_size, status.st_mtime_ns
+
+
+def _read_range(descriptor: int, offset: int, size: int) -> np.ndarray:
+    """Return bytes of a file at an aligned address, as PyTorch expects of a tensor. Raises `OSError`."""
     lead = offset % BLOCK_BYTES
-    end = lead + array.nbytes
-    blocks = _allocate_blocks(end)
+    blocks = _allocate_blocks(lead + size)
     done = 0
-    with suppress(OSError):  # such as for a disk with larger blocks
-        while done < end and (count := os.preadv(mapping.descriptor, [blocks[done:].data], offset - lead + done)):
-            done += count
-    return blocks[lead:end].view(array.dtype).reshape(array.shape) if done >= end else None
+    while done < lead + size:
+        count = os.preadv(descriptor, [blocks[done:].data], offset - lead + done)
+        if not count:
+            raise OSError("it ends early")
+        done += count
+    blocks[:size] = blocks[lead : lead + size]
+    return blocks[:size]
 
 
 def _allocate_blocks(size: int) -> np.ndarray:
