@@ -154,12 +154,12 @@ def _fetch_last(
         raise ArtifactError(f"the manifest does not end in {final.hex()}, the final state of task {task.hex()}")
     most = last.size if layout is None else file_limit(layout)
 
-    def read_writable(content: bytes | memoryview) -> tuple[Tensors, dict[str, bytes]]:
-        # Users get these arrays, and may change them.
+    def read(content: bytes | memoryview) -> tuple[Tensors, dict[str, bytes]]:
+        # Users get these arrays and may change them, unless the store has mapped its file.
         buffer = content if isinstance(content, memoryview) else memoryview(bytearray(content))
         return read_hashed(buffer, final, find, layout)
 
-    return read_blob(blobs, last.blob, most, read_writable)
+    return read_blob(blobs, last.blob, most, read)
 
 
 # The names in releases up to 0.4.0.

@@ -25,7 +25,10 @@ from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.outputs.results import kept_folder
 from solvent.ml.submitter.train_call import call, division, open_run, user_objects
+from solvent.ml.training import transfers
+from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.proof import fetch_manifest
+from solvent.ml.training.uncached_files import map_uncached, read_uncached
 from solvent.ml.workers.registration import declare_rules
 from solvent.runtime.pallets import proofs, tasks
 from tests.finetuning.test_parts import EVERY_TWO, ROWS, Lit, Net, Reporter, assert_alike, list_logged, make
@@ -80,6 +83,26 @@ def test_the_moments_of_a_part_are_freed_while_the_next_ones_are_loaded(
     monkeypatch.setattr(call, "load_optimizer", load_and_count)
     solvent.train(make(tmp_path / "ours", **EVERY_TWO), **notebook.terms)
     assert set(kept) == {False}
+
+
+def test_the_states_of_one_task_are_loaded_from_the_disk(
+    notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    load_weights = call.load_weights
+    are_mapped = []
+
+    def note_and_load(trained: Any, model: Any) -> Any:
+        are_mapped.append(all(read_uncached(array) is not None for array in trained.state.values()))
+        return load_weights(trained, model)
+
+    def save_state_file(blobs: Any, root: bytes, path: Path, max_bytes: int, read: Any) -> Any:
+        write_pieces(path, [blobs.get_blob(root)])  # as with a real client, which this market does not have
+        return read(map_uncached(path))
+
+    monkeypatch.setattr(call, "load_weights", note_and_load)
+    monkeypatch.setattr(transfers, "save_state_file", save_state_file)
+    solvent.train(make(tmp_path / "ours", **EVERY_TWO), **notebook.terms)
+    assert are_mapped == [True] * 3
 
 
 def test_a_downloaded_checkpoint_is_hashed_once(

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import errno
+import shutil
 import threading
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import httpx
@@ -123,9 +125,9 @@ def test_a_result_is_hashed_once_and_not_uploaded_again(
             fetch_state(client, StoredState(6, ROOT, client.put_blob(other, ALICE), len(other)), layout_of(STATE))
 
 
-@pytest.mark.parametrize("is_full", [False, True])
+@pytest.mark.parametrize("disk", ["free", "full", "filled meanwhile"])
 def test_a_result_that_may_be_mapped_is_so_unless_the_disk_is_full(
-    tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch, is_full: bool
+    tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch, disk: str
 ) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -135,11 +137,15 @@ def test_a_result_that_may_be_mapped_is_so_unless_the_disk_is_full(
         stored = StoredState(6, ROOT, client.put_blob(file, ALICE), len(file))
         end = End(upload_manifest(client, ALICE, Manifest(TASK, (stored,), "")), ROOT, is_settled=False)
         counted.clear()
+        is_full = disk != "free"
+        if disk == "full":
+            monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=len(file) - 1))
         if is_full:
+            assert results._CachedBlobs(client, TASK, stores_downloads=True).get_blob(end.manifest)
             monkeypatch.setattr(atomic_files, "_write_sparsely", refuse)
         state, roots = fetch_end(client, TASK, end, {}, layout_of(STATE), may_map=True)
 
-    assert take_states(counted) == {"received": 1 + is_full, "hashed": 1}
+    assert take_states(counted) == {"received": 1 + (disk == "filled meanwhile"), "hashed": 1}
     assert (encode_tensors(state), roots) == (file, hash_tensors(STATE))
     assert {find_read_only_mapping(array) is None for array in state.values()} == {is_full}
     kept = [path.read_bytes() for path in (kept_folder() / TASK.hex()).iterdir() if stored.blob.hex() in path.name]

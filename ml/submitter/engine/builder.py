@@ -195,7 +195,7 @@ class Builder:
         return self._ends[end.root]._replace(task=task)  # two tasks may end in the same state
 
     def _download(self, task: bytes, end: End) -> Base:
-        # A trainer copies this state once, after the challenge window. Other callers may change its arrays.
+        # A trainer only copies this state, after the challenge window. Other plans promise writable arrays.
         state, tensor_roots = fetch_end(self.client, task, end, may_map=isinstance(self.plan, CheckpointStops))
         return Base(task, state, tensor_roots)
 

@@ -47,7 +47,10 @@ PROVEN = (PROVED, AUDITING, DISPUTED, SETTLED)
 
 @dataclass(frozen=True)
 class Trained:
-    """The final state of the task with id ``name``, with the optimizer. ``bundle`` scores it, if it is here."""
+    """The final state of the task with id ``name``, with the optimizer. ``bundle`` scores it, if it is here.
+
+    The arrays of a trainer's run may be read-only.
+    """
 
     name: bytes
     state: Tensors
@@ -430,13 +433,18 @@ class _CachedBlobs:
 
     def read_blob(self, root: bytes, max_bytes: int, read: Callable[[bytes | memoryview], T]) -> T:
         """Read a state file as `transfers.read_blob` does, from its local copy if that is intact."""
+        from solvent.ml.training.uncached_files import map_uncached
+
         path = kept_folder() / self.task_id.hex() / root.hex()
+        open_file = map_uncached if self.may_map else training.tensor_files.read_file
         with suppress(OSError, training.tensors.ArtifactError):
             if path.stat().st_size <= max_bytes:
-                return read(training.tensor_files.read_file(path))
+                return read(open_file(path))
         if self.stores_downloads and self.may_map:
             with suppress(OSError):  # as in `get_blob`
-                return training.transfers.save_state_file(self.client, root, path, max_bytes, read)
+                # A second download might miss its deadline, and so make the submitter demand the state on chain.
+                if shutil.disk_usage(path.parent).free >= max_bytes:
+                    return training.transfers.save_state_file(self.client, root, path, max_bytes, read)
 
         def read_and_keep(content: bytes | memoryview) -> T:
             state = read(content)
