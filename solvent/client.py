@@ -674,7 +674,7 @@ def download_unverified(client: Client, root: bytes, max_bytes: int, read: Calla
     return read_blob(client._transport, root, max_bytes, read)
 
 
-def save_unverified(client: Client, root: bytes, max_bytes: int, file: FileSink, read: Callable[[Path], _T]) -> _T:
+def download_to_file(client: Client, root: bytes, max_bytes: int, file: FileSink, read: Callable[[Path], _T]) -> _T:
     """Do as `download_unverified`, but download into an empty ``file``, whose path ``read`` gets."""
     return read_blob_from_disk(client._transport, root, max_bytes, file, read)
 

@@ -55,7 +55,9 @@ def writing_atomically(path: Path, mode: int, is_cached: bool) -> Iterator[Parti
     temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
     try:
         with open(temporary, "wb", buffering=0, opener=partial(os.open, mode=mode)) as file:
-            yield PartialFile(temporary, file.fileno(), is_cached)
+            partial_file = PartialFile(temporary, file.fileno(), is_cached)
+            yield partial_file
+        assert partial_file.is_finished
         temporary.replace(path)
     except BaseException:
         temporary.unlink(missing_ok=True)
@@ -67,6 +69,7 @@ class PartialFile:
 
     def __init__(self, path: Path, descriptor: int, is_cached: bool) -> None:
         self.path = path
+        self.is_finished = False
         self._descriptor = descriptor
         self._written = 0
         self._buffer: memoryview | None = None
@@ -106,6 +109,7 @@ class PartialFile:
         os.ftruncate(self._descriptor, self._written)  # the file may end in a hole
         if is_synced:
             os.fsync(self._descriptor)
+        self.is_finished = True
 
     def _flush(self) -> None:
         if self._buffer is not None:

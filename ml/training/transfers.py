@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar, runtime_checkable
 
 import numpy as np
 
-from solvent.client import Client, download_batches, download_unverified, save_unverified, upload_batches
+from solvent.client import Client, download_batches, download_to_file, download_unverified, upload_batches
 from solvent.connection.blob_batches import Outgoing
 from solvent.ml.training.atomic_files import PRIVATE, write_pieces, writing_atomically
 from solvent.ml.training.hashing import tensor_content
@@ -62,8 +62,10 @@ def save_state_file(
 
     if not isinstance(blobs, Client):
         return read_blob(blobs, root, max_bytes, read_and_write)
+    for leftover in path.parent.glob(f".{path.name}.*"):  # of a process that was killed
+        leftover.unlink(missing_ok=True)
     with writing_atomically(path, PRIVATE, is_cached=False) as file:
-        return save_unverified(blobs, root, max_bytes, file, lambda partial_path: read(map_uncached(partial_path)))
+        return download_to_file(blobs, root, max_bytes, file, lambda partial_path: read(map_uncached(partial_path)))
 
 
 def put_tensors(
