@@ -83,6 +83,10 @@ def has_intervening_code(trainer: Any) -> bool:
     """Return whether anything that runs between two updates may stop or change the training, or choose its result."""
     if _list_unknown_callbacks(trainer) or any(list_local_features(trainer).values()):
         return True
+    return _has_hook_between_updates(trainer)
+
+
+def _has_hook_between_updates(trainer: Any) -> bool:
     return any(is_users_hook(trainer, name) for name in BETWEEN_UPDATES if hasattr(trainer, name))
 
 
@@ -90,15 +94,17 @@ def has_users_code(trainer: Any) -> bool:
     """Return whether a trainer or one of its classes has a callback or function that may be the user's."""
     if _list_unknown_callbacks(trainer) or trainer.compute_metrics or trainer.preprocess_logits_for_metrics:
         return True
-    owners = (trainer, *type(trainer).__mro__)
-    return any(_is_users_function(member) for owner in owners for member in vars(owner).values())
+    classes = type(trainer).__mro__
+    if any(is_users(kind.__module__) for kind in classes) or _has_hook_between_updates(trainer):
+        return True
+    return any(_may_be_users_function(member) for owner in (trainer, *classes) for member in vars(owner).values())
 
 
-def _is_users_function(member: Any) -> bool:
+def _may_be_users_function(member: Any) -> bool:
     if not callable(member):
         return False
-    while isinstance(member, partial):
-        member = member.func
+    if isinstance(member, partial):  # also its arguments may be
+        return True
     # `functools.wraps` gives a wrapper the ``__module__`` of what it wraps, but not its globals.
     modules = (getattr(member, "__module__", None), getattr(member, "__globals__", {}).get("__name__"))
     return any(is_users(module) for module in modules if module)
