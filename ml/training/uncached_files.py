@@ -53,7 +53,7 @@ def map_uncached(path: Path) -> memoryview:
 def read_uncached(array: np.ndarray) -> np.ndarray | None:
     """Return a writable copy of an array from `map_uncached`, read from its file. None if it cannot be read that way.
 
-    :raises ArtifactError: if the disk fails, or the file has changed since it was mapped. Its check may be hours old.
+    :raises ArtifactError: if the disk fails, or the file has changed since it was mapped and hashed.
     """
     mapping = find_read_only_mapping(array)
     if not isinstance(mapping, _UncachedMapping) or not array.size or not array.flags.c_contiguous:
@@ -66,12 +66,12 @@ def read_uncached(array: np.ndarray) -> np.ndarray | None:
     except OSError as error:
         if error.errno == errno.EINVAL:  # as on a disk with larger blocks
             return None
-        raise ArtifactError(f"a state in {mapping.path.parent} cannot be read: {error}; try again") from None
+        raise ArtifactError(f"a state in {mapping.path.parent} cannot be read: {error}; run the script again") from None
     return content.view(array.dtype).reshape(array.shape)
 
 
 def _read_version(descriptor: int) -> tuple[int, int]:
-    """Return what a write changes of a file, and renaming or deleting it does not."""
+    """Return a file's size and modification time, which renaming or deleting it does not change."""
     status = os.fstat(descriptor)
     return status.st_size, status.st_mtime_ns
 
