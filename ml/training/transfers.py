@@ -62,8 +62,6 @@ def save_state_file(
 
     if not isinstance(blobs, Client):
         return read_blob(blobs, root, max_bytes, read_and_write)
-    for leftover in path.parent.glob(f".{path.name}.*"):  # of a process that was killed
-        leftover.unlink(missing_ok=True)
     with writing_atomically(path, PRIVATE, is_cached=False) as file:
         return download_to_file(blobs, root, max_bytes, file, lambda partial_path: read(map_uncached(partial_path)))
 

@@ -21,6 +21,7 @@ from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.inputs.private_tasks import readable_blobs
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.outputs.results import kept_folder
+from solvent.ml.training.atomic_files import delete_abandoned
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore, read_hashed, split_listing
 from solvent.ml.training.checkpoints.store import StoredState
@@ -98,6 +99,7 @@ class TaskCheckpoints:
             _, roots = read_hashed(content, stored.root, lambda _: {}, self._store.layout)
             tensor_roots.update(roots)
 
+        delete_abandoned(path)
         with _unless_unavailable(), transferring("downloading a checkpoint"):
             save_state_file(blobs, stored.blob, path, file_limit(self._store.layout), verify)
             checked_in(path).add(_Verified(stored.root, tuple(tensor_roots.items())))

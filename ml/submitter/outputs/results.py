@@ -49,7 +49,7 @@ PROVEN = (PROVED, AUDITING, DISPUTED, SETTLED)
 class Trained:
     """The final state of the task with id ``name``, with the optimizer. ``bundle`` scores it, if it is here.
 
-    The arrays of a trainer's run may be read-only.
+    If it is the result of a trainer's run, the arrays of ``state`` may be read-only.
     """
 
     name: bytes
@@ -440,9 +440,10 @@ class _CachedBlobs:
         with suppress(OSError, training.tensors.ArtifactError):
             if path.stat().st_size <= max_bytes:
                 return read(open_file(path))
+        training.atomic_files.delete_abandoned(path)
         if self.stores_downloads and self.may_map:
             with suppress(OSError):  # as in `get_blob`
-                # A second download might miss its deadline, and so make the submitter demand the state on chain.
+                # If the disk fills up, the state is downloaded again, which may miss the deadline.
                 if shutil.disk_usage(path.parent).free >= max_bytes:
                     return training.transfers.save_state_file(self.client, root, path, max_bytes, read)
 

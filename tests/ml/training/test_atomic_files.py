@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from solvent.ml.training import atomic_files
-from solvent.ml.training.atomic_files import PRIVATE, write_pieces, writing_atomically
+from solvent.ml.training.atomic_files import PRIVATE, delete_abandoned, write_pieces, writing_atomically
 
 MIB = 1024 * 1024
 
@@ -89,3 +89,13 @@ def test_a_cleared_file_keeps_nothing_in_its_holes(
         file.finish()
         assert not (tmp_path / "file").exists()
     assert (tmp_path / "file").read_bytes() == bytes(MIB) + b"end"
+
+
+def test_only_a_temporary_file_without_a_writer_is_deleted(tmp_path: Path) -> None:
+    path = tmp_path / "file"
+    (tmp_path / ".file.0").write_bytes(b"of a killed process")
+    with writing_atomically(path, PRIVATE, is_cached=True) as file:
+        file.write(b"content")
+        delete_abandoned(path)
+        file.finish()
+    assert {other: other.read_bytes() for other in tmp_path.iterdir()} == {path: b"content"}

@@ -235,9 +235,7 @@ def test_a_state_file_exists_only_once_it_is_verified(
     with pytest.raises(ArtifactError):
         save_state_file(client, root, path, len(content), refuse)
     assert (seen, list(path.parent.iterdir())) == ([(content, False)], [])
-    path.with_name(".file.1").write_bytes(b"of a killed process")
     save_state_file(client, root, path, len(content), lambda _: None)
-    assert list(path.parent.iterdir()) == [path]
     assert path.read_bytes() == content
 
 
