@@ -103,8 +103,8 @@ def has_users_code(trainer: Any) -> bool:
 def _may_be_users_function(member: Any) -> bool:
     if not callable(member):
         return False
-    if isinstance(member, partial):  # also its arguments may be
-        return True
+    if isinstance(member, partial):
+        return any(map(_may_be_users_function, (member.func, *member.args, *member.keywords.values())))
     # `functools.wraps` gives a wrapper the ``__module__`` of what it wraps, but not its globals.
     modules = (getattr(member, "__module__", None), getattr(member, "__globals__", {}).get("__name__"))
     return any(is_users(module) for module in modules if module)
