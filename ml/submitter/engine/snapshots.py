@@ -27,6 +27,7 @@ from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     AUDITING,
+    CANCELLED,
     DISPUTED,
     EXPIRED,
     FAILED,
@@ -93,7 +94,7 @@ class Snapshot:
     @property
     def steps_done(self) -> int:
         """Steps trained so far, according to the heartbeats."""
-        if self.task.status in (PROFILING, POOLED, ASSIGNED, TRAINING):
+        if self.task.status in (PROFILING, POOLED, ASSIGNED, TRAINING, CANCELLED, EXPIRED):
             return self.step
         return self.task.spec.steps
 
