@@ -56,18 +56,18 @@ def writing_atomically(path: Path, mode: int, is_cached: bool) -> Iterator[Parti
     try:
         with open(temporary, "wb", buffering=0, opener=partial(os.open, mode=mode)) as file:
             with suppress(OSError):  # for `delete_abandoned`, if the file system has locks
-                fcntl.flock(file, fcntl.LOCK_EX)
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             partial_file = PartialFile(temporary, file.fileno(), is_cached)
             yield partial_file
-            assert partial_file.is_finished
-            temporary.replace(path)
+        assert partial_file.is_finished
+        temporary.replace(path)
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
 
 
 def delete_abandoned(path: Path) -> None:
-    """Delete the temporary files that processes have left when they were killed while writing ``path``."""
+    """Delete the temporary files of ``path`` that killed processes left behind, if the file system has locks."""
     for temporary in path.parent.glob(f".{path.name}.*"):
         with suppress(OSError), temporary.open("r+b") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -28,6 +28,7 @@ from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs import results
 from solvent.ml.submitter.outputs.results import Base, End, fetch_end, kept_folder, locate_end
 from solvent.ml.training import atomic_files
+from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.store import Manifest, StoredState
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
@@ -137,6 +138,7 @@ def test_a_result_that_may_be_mapped_is_so_unless_the_disk_is_full(
         stored = StoredState(6, ROOT, client.put_blob(file, ALICE), len(file))
         end = End(upload_manifest(client, ALICE, Manifest(TASK, (stored,), "")), ROOT, is_settled=False)
         counted.clear()
+        write_pieces(kept_folder() / TASK.hex() / f".{stored.blob.hex()}.0", [b"of a killed download"])
         is_full = disk != "free"
         if disk == "full":
             monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=len(file) - 1))
