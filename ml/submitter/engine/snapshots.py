@@ -94,7 +94,7 @@ class Snapshot:
     @property
     def steps_done(self) -> int:
         """Steps trained so far, according to the heartbeats."""
-        if self.task.status in (PROFILING, POOLED, ASSIGNED, TRAINING, CANCELLED, EXPIRED):
+        if self.task.status in (PROFILING, POOLED, ASSIGNED, TRAINING, CANCELLED, EXPIRED, FAILED):
             return self.step
         return self.task.spec.steps
 

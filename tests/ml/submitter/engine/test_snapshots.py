@@ -34,7 +34,7 @@ def test_waiting_has_a_reason() -> None:
     assert stage("auditing", 20, "hearing") == "challenge hearing (audit passed)"
 
 
-@pytest.mark.parametrize(("status", "steps"), [("cancelled", 0), ("expired", 0), ("settled", 20)])
+@pytest.mark.parametrize(("status", "steps"), [("cancelled", 0), ("expired", 0), ("failed", 0), ("settled", 20)])
 def test_a_task_that_ended_without_training_has_no_steps_done(status: str, steps: int) -> None:
     task: Any = SimpleNamespace(status=status, spec=SimpleNamespace(steps=20))
     assert Snapshot(task, 0, None, None).steps_done == steps
