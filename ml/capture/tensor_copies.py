@@ -17,7 +17,7 @@ HUGE_PAGES_FROM = 4 * 2**20
 
 
 def copy_to_tensor(array: np.ndarray) -> Tensor:
-    """Return a tensor with a copy of an array, which may be read-only. Raises as `read_uncached`."""
+    """Return a tensor with a copy of an array, which may be read-only. Raises `ArtifactError` for a changed file."""
     copy = read_uncached(array)
     return torch.from_numpy(array.copy() if copy is None else copy)
 

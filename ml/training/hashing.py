@@ -43,7 +43,7 @@ def compute_state_root(state: Mapping[str, np.ndarray]) -> bytes:
 
 
 def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
-    """Return the root of every tensor, computed unless it is known. Raises as `read_uncached`."""
+    """Return the root of every tensor, computed unless it is known. Raises `ArtifactError` for a changed file."""
     return {name: get_root(array) or _hash_tensor(array) for name, array in state.items()}
 
 

@@ -443,7 +443,7 @@ class _CachedBlobs:
         training.atomic_files.delete_abandoned(path)
         if self.stores_downloads and self.may_map:
             with suppress(OSError):  # as in `get_blob`
-                # If the disk fills up, the state is downloaded again, which may miss the deadline.
+                # A full disk forces a second download, which may take too long and cause a demand on chain.
                 if shutil.disk_usage(path.parent).free >= max_bytes:
                     return training.transfers.save_state_file(self.client, root, path, max_bytes, read)
 

@@ -39,7 +39,7 @@ from tests.p2p.conftest import connect, hosts
 BOTH = pytest.mark.parametrize("kind", ["socket", "memory"])
 MIB = 1024 * 1024
 IDLE_SECONDS = 10.0
-"""Longer than any pause of the process. Tests reach it by jumps of a clock that otherwise runs in real time."""
+"""Longer than a likely pause of the process. Tests reach it by jumps of a clock that otherwise runs in real time."""
 
 
 @pytest.fixture

@@ -91,7 +91,7 @@ def _has_hook_between_updates(trainer: Any) -> bool:
 
 
 def has_users_code(trainer: Any) -> bool:
-    """Return whether a trainer or one of its classes has a callback or function that may be the user's."""
+    """Return whether a trainer has a class, a callback or a function that may be the user's."""
     if _list_unknown_callbacks(trainer) or trainer.compute_metrics or trainer.preprocess_logits_for_metrics:
         return True
     classes = type(trainer).__mro__
