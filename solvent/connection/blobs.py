@@ -223,15 +223,22 @@ def read_blob_from_disk(
         raise
 
 
-def save_blob(transport: Transport, root: bytes, path: Path, max_bytes: int) -> None:
-    """Download a blob of at most ``max_bytes`` to a file, which is created only once the blob is verified."""
+def save_blob(
+    transport: Transport, root: bytes, path: Path, max_bytes: int, verify: Callable[[Path], None] | None = None
+) -> None:
+    """Download a blob of at most ``max_bytes`` to a file, which is created only once the blob is verified.
+
+    :param verify: checks the temporary file in place of the blob's root, and raises to reject it.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     part = path.with_name(f".{path.name}.{threading.get_native_id()}")
     try:
         with _SparseFile(io.FileIO(part, "w+")) as file:
             _receive(transport, root, file, max_bytes)
             file.truncate()  # it may end in a hole
-        if root_of_file(part) != root:
+        if verify is not None:
+            verify(part)
+        elif root_of_file(part) != root:
             raise BadAnswer(f"the node sent {part.stat().st_size} bytes that are not blob {root.hex()}")
         part.replace(path)
     finally:
