@@ -16,6 +16,7 @@ from typing import Any, BinaryIO, Protocol, TypeVar, runtime_checkable
 import httpx
 
 from solvent.connection.endpoint import Endpoint, require_node
+from solvent.connection.response_body import iter_body
 from solvent.connection.transport import Transport
 from solvent.errors import BadAnswer, BlobFailed, RateLimited
 from solvent.runtime.blob_access import upload_message
@@ -204,7 +205,7 @@ class FileSink(Protocol):
     path: Path
 
     def tell(self) -> int: ...
-    def write(self, piece: bytes) -> None: ...
+    def write(self, piece: bytes | memoryview) -> None: ...
     def clear(self) -> None: ...
     def finish(self) -> None: ...
 
@@ -273,8 +274,7 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO | FileSink, max_b
                 _clear(sink)
             if sink.tell() + int(answer.headers.get("Content-Length", "0")) > max_bytes:
                 raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
-            _enlarge_reads(answer)
-            for piece in answer.iter_bytes():
+            for piece in iter_body(answer, READ_BYTES):
                 if not seconds_left():
                     raise BlobFailed(408, f"blob {root.hex()} did not arrive in time; {sink.tell()} bytes did")
                 sink.write(piece)
@@ -291,17 +291,6 @@ def _clear(sink: BinaryIO | FileSink) -> None:
     else:
         sink.seek(0)
         sink.truncate()
-
-
-def _enlarge_reads(answer: httpx.Response) -> None:
-    """Have a response's connection read `READ_BYTES` at a time.
-
-    httpx has no setting for that, and with its 64 KiB most of a download's CPU time is overhead. It is not undone
-    afterwards: by then another thread may have the connection. TLS gains nothing, since a read returns one record.
-    """
-    stream = answer.extensions.get("network_stream")
-    if stream is not None and stream.get_extra_info("ssl_object") is None:
-        stream.read = lambda _, timeout=None: type(stream).read(stream, READ_BYTES, timeout)
 
 
 def _reason(answer: httpx.Response) -> str:
