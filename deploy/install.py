@@ -74,7 +74,10 @@ def run_logged(command: list[str], log_start: int) -> bool:
 
 def compile_bytecode() -> None:
     """Compile the installed modules that have no bytecode, on all cores. pip would use only one."""
-    sources = Path(sysconfig.get_path("purelib")).rglob("*.py")
+    sources = list(Path(sysconfig.get_path("purelib")).rglob("*.py"))
+    # Solvent itself stays in the clone. With PYTHONDONTWRITEBYTECODE, every process would compile it again.
+    for folder, _, names in os.walk(ROOT / "solvent", followlinks=True):
+        sources += [Path(folder, name) for name in names if name.endswith(".py")]
     missing = [source for source in sources if not Path(cache_from_source(str(source))).exists()]
     # Like pip, ignore errors and warnings: some packages ship invalid examples.
     with ProcessPoolExecutor(initializer=warnings.simplefilter, initargs=("ignore",)) as pool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import runpy
+import shutil
 import subprocess
 import venv
 import zipfile
@@ -30,15 +31,23 @@ def test_pips_output_goes_to_a_log_and_is_shown_only_after_a_failure(tmp_path: P
     environment = tmp_path / "venv"
     venv.create(environment, symlinks=True)
     (tmp_path / "pip").symlink_to(Path(pip.__file__).parent)  # installing pip would take seconds
+    clone = tmp_path / "clone"
+    for folder in ("deploy", "solvent", "ml"):
+        (clone / folder).mkdir(parents=True)
+    (clone / "constraints.txt").touch()
+    (clone / "ml" / "own.py").touch()
+    (clone / "solvent" / "ml").symlink_to("../ml")
+    script = shutil.copy(SCRIPT, clone / "deploy")
 
     def install(*arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [environment / "bin/python", SCRIPT, "a sample", "--no-index", *arguments]
+        command = [environment / "bin/python", script, "a sample", "--no-index", *arguments]
         variables = {**os.environ, "PYTHONPATH": str(tmp_path)}
         return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
 
     done = install(str(write_wheel(tmp_path)))
     assert (done.returncode, len(done.stdout.splitlines()), done.stderr) == (0, 2, "")
     assert list(environment.rglob("sample.*.pyc"))
+    assert list(clone.rglob("own.*.pyc"))
     assert "Successfully installed sample-1" in (environment / "install.log").read_text()
 
     failed = install("no-such-package")
