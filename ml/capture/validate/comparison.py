@@ -503,7 +503,7 @@ def run_program(
             stored = find_stored(tensors[name])
             start[name] = as_state_array((tensors[name] if stored is None else stored).to(TORCH_DTYPES[kind.dtype]))
         elif name not in start:
-            start[name] = np.zeros(kind.shape, "<f4")
+            start[name] = np.broadcast_to(np.float32(0), kind.shape)  # which takes no memory
     executor.load(start)
     plain = {name.partition(":")[0] for name in wanted}
     read = [source.name for source in captured.train.inputs if source.kind == "batch"]
