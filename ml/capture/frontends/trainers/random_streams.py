@@ -170,5 +170,9 @@ def _is_same_state(first: Any, second: Any) -> bool:
 
 def _set_state(state: tuple[Any, ...]) -> None:
     torch.set_rng_state(state[0])
-    np.random.set_state(state[1])
+    numpy_state = state[1]
+    if isinstance(numpy_state, tuple):  # NumPy reads the words one by one, and several times as fast from a list
+        algorithm, words, *rest = numpy_state
+        numpy_state = (algorithm, words.tolist(), *rest)
+    np.random.set_state(numpy_state)
     random.setstate(state[2])
