@@ -1,4 +1,4 @@
-"""Cheaper garbage collection while a training is recorded and compiled."""
+"""Cheaper garbage collection while a training is recorded, compiled and replayed."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ _IN_BLOCK = threading.Lock()
 """Held within `collecting_only_new_objects`."""
 _PROCESS_HAS_FROZEN = threading.Event()
 """Set for good once the process is seen to freeze objects itself. They must stay frozen, and counting them is slow."""
+_HAS_TRAINED = threading.Event()
+"""Set for good by the first `collect_earlier_trainings`."""
 
 
 @contextmanager
@@ -29,6 +31,16 @@ def collecting_only_new_objects() -> Iterator[None]:
                 gc.freeze()
                 stack.callback(gc.unfreeze)
         yield
+
+
+def collect_earlier_trainings() -> None:
+    """Free what this process's earlier trainings have left, before `collecting_only_new_objects` hides it.
+
+    A trainer is in reference cycles with its model, so the models of a sweep would pile up otherwise.
+    """
+    if _HAS_TRAINED.is_set():
+        gc.collect()
+    _HAS_TRAINED.set()
 
 
 def _has_process_frozen() -> bool:

@@ -19,7 +19,7 @@ from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
 from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
-from solvent.ml.capture.garbage import collecting_only_new_objects
+from solvent.ml.capture.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.plan import CheckpointStops, Stops
@@ -63,15 +63,15 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
                 f"`{name}` is for a plain model; a trainer or a LightningModule has its own: remove it"
             )
 
-    checkpoint = loop.find_checkpoint()
-    if checkpoint is None:
-        with collecting_only_new_objects():
+    collect_earlier_trainings()
+    with collecting_only_new_objects():
+        checkpoint = loop.find_checkpoint()
+        if checkpoint is None:
             objects = UserObjects(loop.record(call.seed.value, call.seed.first, **settings))
-            run = _open_run(call, loop, objects)
-        result = _run_and_load(call, loop, Position(run))
-    else:
-        result = _train_from_checkpoint(call, loop, checkpoint, settings)
-    call.certify()
+            result = _run_and_load(call, loop, Position(_open_run(call, loop, objects)))
+        else:
+            result = _train_from_checkpoint(call, loop, checkpoint, settings)
+        call.certify()
     return result
 
 
@@ -86,13 +86,12 @@ def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: An
         call = replace(call, has_checkpoint=True)  # this finds the origin of the loaded weights
 
         with resetting_optimizer_on_error(loop.optimizer):
-            with collecting_only_new_objects():
-                interrupted = InterruptedRuns(call, loop, settings)
-                loop.optimizer.load_state_dict(dict(optimizer_state))
-                objects = UserObjects(loop.record(call.seed.first, call.seed.first, **settings))
-                position = interrupted.resume()
-                if position is None:
-                    position = Position(_open_run(call, loop, objects, **interrupted.extras))
+            interrupted = InterruptedRuns(call, loop, settings)
+            loop.optimizer.load_state_dict(dict(optimizer_state))
+            objects = UserObjects(loop.record(call.seed.first, call.seed.first, **settings))
+            position = interrupted.resume()
+            if position is None:
+                position = Position(_open_run(call, loop, objects, **interrupted.extras))
             return _run_and_load(call, loop, position)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import weakref
 from unittest import mock
 
 import pytest
@@ -30,3 +31,16 @@ def test_a_nested_block_joins_the_outer_one_and_a_later_block_freezes_again(monk
         with garbage.collecting_only_new_objects(), garbage.collecting_only_new_objects():
             pass
     assert [name for name, _, _ in collector.method_calls] == ["freeze", "unfreeze"] * 2
+
+
+def test_a_later_training_frees_the_cycles_of_an_earlier_one(monkeypatch):
+    monkeypatch.setattr(garbage, "_HAS_TRAINED", threading.Event())
+    with garbage.pausing_collection():
+        trainer = mock.Mock()
+        trainer.model.trainer = trainer
+        model = weakref.ref(trainer.model)
+        del trainer
+        garbage.collect_earlier_trainings()
+        assert model() is not None
+        garbage.collect_earlier_trainings()
+        assert model() is None
