@@ -7,6 +7,7 @@ the loss. It ignores objects of libraries, such as loggers.
 from __future__ import annotations
 
 import functools
+import operator
 import random
 import sys
 from argparse import Namespace
@@ -75,6 +76,8 @@ class Place:
 
     def restore(self, before: dict[Any, Any]) -> None:
         """Restore the variables that `read` returned."""
+        if self.is_list and len(self.holder) == len(before) and all(map(operator.is_, self.holder, before.values())):
+            return  # as for a dataset's lists of tokens, which are most of the variables
         now = self.read()
         if not now and not before:
             return
@@ -145,6 +148,9 @@ class PythonState:
             if id(value) in seen:
                 continue
             seen[id(value)] = value
+            if type(value) is list and len(value) <= LONGEST and LEAVES.issuperset(map(type, value)):
+                self.places.append(_place_of_container(name, value))
+                continue  # a shortcut for lists of tokens, which lead to nothing
             if isinstance(value, Chance) and not isinstance(value, random.SystemRandom):
                 self.chances.append(value)
             waiting.extend((name, part) for part in _parts_of(value) if part is not None)

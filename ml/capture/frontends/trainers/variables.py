@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import has_unknown
-from solvent.ml.capture.trace.python_state import PythonState
+from solvent.ml.capture.trace.python_state import LEAVES, PythonState
 
 PLAIN = (bool, int, float, str, type(None))
 MAX_COPIED_BYTES = 64 * 2**20
@@ -30,7 +30,7 @@ class Snapshot:
 
     def __init__(self, roots: Iterable[Any]) -> None:
         self.variables = PythonState(roots).read()
-        arrays = {id(value): value for value in _list_values(self.variables.values()) if is_writable(value)}
+        arrays = {id(value): value for value in _list_objects(self.variables.values()) if is_writable(value)}
         for place in self.variables:  # a module's buffers belong to the task, and a checkpoint may be loading them
             if isinstance(place.holder, dict):
                 for buffer in place.holder.get("_buffers", {}).values():
@@ -96,6 +96,11 @@ def _list_values(variables: Iterable[Mapping[Any, Any]]) -> Iterator[Any]:
                 yield value
 
 
+def _list_objects(variables: Iterable[Mapping[Any, Any]]) -> list[Any]:
+    """Return the values without numbers, strings and None. Most are a dataset's tokens."""
+    return [value for value in _list_values(variables) if type(value) not in LEAVES]
+
+
 def is_writable(value: Any) -> bool:
     """Return whether a value is a plain tensor or array of numbers, which code may write to."""
     if type(value) is np.ndarray:
@@ -114,7 +119,7 @@ def _is_equal(array: Any, earlier: Any) -> bool:
 
 @contextmanager
 def _keeping_generators(variables: Iterable[Mapping[Any, Any]]) -> Iterator[list[torch.Generator]]:
-    values = list(_list_values(variables))
+    values = _list_objects(variables)
     with ExitStack() as stack:
         for value in values:
             if type(value) in (torch.Generator, np.random.RandomState):

@@ -40,3 +40,13 @@ def test_a_snapshot_goes_back_to_empty_dictionaries_and_returns() -> None:
 
     assert model.cache["table"] is table
     assert model.unused == {}
+
+
+def test_lists_of_numbers_are_restored_even_where_the_new_value_is_equal() -> None:
+    rows = [[1, 2], [3, 4], [5], []]
+    with PythonState([rows]).restoring():
+        rows[0][0] = 1.0
+        rows[1].pop()
+        rows[2].append(6)
+        rows[3].append([7])
+    assert repr(rows) == "[[1, 2], [3, 4], [5], []]"
