@@ -1,7 +1,7 @@
 """Download a task's data from untrusted URLs, under the policy of `solvent.downloads.url_policy`.
 
-Files and S3 objects are read through fsspec. HTTP is not, because fsspec follows redirects and reads bodies of any
-length, and both must be checked here.
+S3 objects are read through fsspec. HTTP is not, because fsspec follows redirects and reads bodies of any length, and
+both must be checked here.
 
 An untrusted server may stall, send endless or wrong bytes, or redirect into the local network. So every redirect is
 checked twice: by its URL, and by the address that the socket is about to connect to (against DNS rebinding). Size and
@@ -25,18 +25,17 @@ from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar
 from urllib.parse import urljoin
-
-import aiohttp
-import fsspec
-import yarl
 
 from solvent.connection.blobs import root_of_file, seconds_left
 from solvent.downloads.url_policy import Reach, Target, admit_url, is_public
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
+
+if TYPE_CHECKING:
+    import aiohttp  # slow to import, like fsspec: each is loaded by the first URL that needs it
 
 T = TypeVar("T")
 
@@ -333,11 +332,11 @@ def _is_in_event_loop() -> bool:
 
 
 async def _fetch_file(target: Target, transfer: _Transfer, _: Reach) -> None:
-    url, files = f"file://{target.url}", fsspec.filesystem("file")
+    url = f"file://{target.url}"
     try:
-        if not files.isfile(target.url):
+        if not Path(target.url).is_file():
             raise FetchFailed(f"{url} is not a file")
-        with files.open(target.url, "rb") as file:
+        with Path(target.url).open("rb") as file:
             while piece := file.read(S3_PIECE_BYTES):
                 transfer.take(url, piece)
     except OSError as error:
@@ -349,6 +348,8 @@ async def _fetch_file(target: Target, transfer: _Transfer, _: Reach) -> None:
 
 async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
     """Download an object from the operator's S3 endpoint, anonymously unless the bucket is allowed."""
+    import fsspec
+
     try:
         from botocore.exceptions import BotoCoreError
     except ImportError:
@@ -420,6 +421,8 @@ class _Waits:
 
 
 async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach, waits: _Waits) -> None:
+    import aiohttp
+
     failures = 0
     while failures < MAX_RESUMES:
         before = transfer.size
@@ -454,6 +457,8 @@ async def _follow(target: Target, transfer: _Transfer, reach: Reach) -> bool:
 
 async def _receive(target: Target, transfer: _Transfer) -> bool | str:
     """Request the rest of a transfer. Returns whether it is now complete, or the URL of a redirect."""
+    import yarl
+
     headers = {"Accept-Encoding": "identity"}
     if transfer.size:
         headers |= {"Range": f"bytes={transfer.size}-"} | ({"If-Range": transfer.version} if transfer.version else {})
@@ -509,6 +514,7 @@ def _read_delay(headers: Mapping[str, str]) -> float | None:
 
 def _open_session(target: Target) -> aiohttp.ClientSession:
     """The session of one request. Unless the target is trusted, it connects to public addresses only."""
+    import aiohttp
 
     def connect(address: aiohttp.AddrInfoType) -> socket.socket:
         family, kind, protocol, _, place = address

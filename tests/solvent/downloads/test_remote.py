@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler
@@ -329,3 +331,15 @@ def test_a_rate_limit_cannot_stall_a_download_for_more_than_one_window(pauses: l
         with limit_downloads(50), pytest.raises(FetchFailed, match="rate limit is reached"):
             fetch_url(site.url, LIMIT, trusting(site))
         assert len(pauses) == 3, "the caller's deadline left no time for a pause"
+
+
+def test_a_file_url_imports_no_network_library(tmp_path: Path) -> None:
+    path = tmp_path / "data"
+    path.write_bytes(b"data")
+    script = """
+import sys
+from solvent.downloads.remote import Reach, fetch_url
+assert fetch_url(sys.argv[1], 4, Reach(allowed=(sys.argv[1],))) == b"data"
+assert not {"aiohttp", "fsspec", "yarl"} & set(sys.modules)
+"""
+    subprocess.run([sys.executable, "-c", script, path.as_uri()], check=True)
