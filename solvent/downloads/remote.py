@@ -14,13 +14,15 @@ from __future__ import annotations
 import asyncio
 import errno
 import io
+import mmap
+import os
 import re
 import socket
 import threading
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
@@ -52,6 +54,7 @@ BUSY = (429, 502, 503, 504)
 """HTTP statuses after which a request is retried."""
 RATE_WINDOW_SECONDS = 310.0
 """The longest that one download waits for a rate limit, in all. The Hugging Face Hub counts in five-minute windows."""
+_DIRECT = getattr(os, "O_DIRECT", 0)  # macOS has none
 
 
 class HttpError(FetchFailed):
@@ -100,6 +103,31 @@ def fetch_checked(urls: Sequence[str], max_bytes: int, reach: Reach, check: Call
             raise FetchFailed(f"{url} gave {len(data)} bytes: {error}") from error
 
     return _first_of(urls, fetch)
+
+
+def read_checked(url: str, max_bytes: int, reach: Reach, check: Callable[[memoryview], T]) -> T:
+    """Download and check a URL as `fetch_checked` does, but copy a local file only once, bypassing the page cache.
+
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param check: Verifies and converts a private, read-only copy of the content, or raises `SolventError`.
+    :returns: The result of ``check``.
+    :raises FetchFailed: The URL is not allowed, the download failed, or the content did not pass ``check``.
+    """
+
+    def fetch(url: str) -> T:
+        target = admit_url(url, reach)
+        if target.scheme == "file":
+            content = _read_file(Path(target.url), max_bytes)
+        else:
+            content = memoryview(fetch_url(url, max_bytes, reach))
+        try:
+            return check(content)
+        except SolventError as error:
+            raise FetchFailed(f"{url} gave {len(content)} bytes: {error}") from error
+
+    return _first_of([url], fetch)
 
 
 def save_blob(urls: Sequence[str], root: bytes, path: Path, max_bytes: int, reach: Reach) -> None:
@@ -256,12 +284,16 @@ class _Transfer:
         self.sink.write(piece)
 
     def require_fit(self, url: str, size: int) -> None:
-        if size > self.max_bytes:
-            raise FetchFailed(f"{url} is larger than the limit of {self.max_bytes} bytes")
+        _require_fit(url, size, self.max_bytes)
 
     def start_over(self) -> None:
         self.sink.seek(0)
         self.sink.truncate()
+
+
+def _require_fit(url: str, size: int, max_bytes: int) -> None:
+    if size > max_bytes:
+        raise FetchFailed(f"{url} is larger than the limit of {max_bytes} bytes")
 
 
 class _Started(Exception):
@@ -331,16 +363,51 @@ def _is_in_event_loop() -> bool:
 # --- files
 
 
-async def _fetch_file(target: Target, transfer: _Transfer, _: Reach) -> None:
-    url = f"file://{target.url}"
+@contextmanager
+def _reading_file(path: Path) -> Iterator[str]:
+    """Yield the URL of a regular file. Raises `FetchFailed` for any other path, and in place of an ``OSError``."""
+    url = f"file://{path}"
     try:
-        if not Path(target.url).is_file():
+        if not path.is_file():
             raise FetchFailed(f"{url} is not a file")
-        with Path(target.url).open("rb") as file:
-            while piece := file.read(S3_PIECE_BYTES):
-                transfer.take(url, piece)
+        yield url
     except OSError as error:
         raise FetchFailed(f"{url}: {error.strerror}") from None
+
+
+async def _fetch_file(target: Target, transfer: _Transfer, _: Reach) -> None:
+    path = Path(target.url)
+    with _reading_file(path) as url, path.open("rb") as file:
+        while piece := file.read(S3_PIECE_BYTES):
+            transfer.take(url, piece)
+
+
+def _read_file(path: Path, max_bytes: int) -> memoryview:
+    """Copy a file into memory. It is not mapped, because its owner could then change bytes that were verified."""
+    with _reading_file(path) as url:
+        size = path.stat().st_size
+        _require_fit(url, size, max_bytes)
+        # Direct I/O needs whole, aligned pages. These take memory only once bytes are read into them.
+        pages = size // mmap.PAGESIZE + 1
+        buffer = memoryview(mmap.mmap(-1, pages * mmap.PAGESIZE, flags=mmap.MAP_PRIVATE))
+        try:
+            count = _read_into(buffer, path, size, _DIRECT)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            count = _read_into(buffer, path, size, 0)  # the file system refuses direct I/O
+        if count != size:
+            raise FetchFailed(f"{url} changed its size while it was read")
+        return buffer[:size].toreadonly()
+
+
+def _read_into(buffer: memoryview, path: Path, size: int, flags: int) -> int:
+    """Read a file until it ends or at least ``size`` bytes are in ``buffer``, and return their number."""
+    total = 0
+    with io.FileIO(path, opener=lambda name, defaults: os.open(name, defaults | flags)) as file:
+        while total < size and (count := file.readinto(buffer[total : total + S3_PIECE_BYTES])):
+            total += count
+    return total
 
 
 # --- S3

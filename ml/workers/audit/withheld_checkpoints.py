@@ -150,17 +150,17 @@ def ask_for_all(session: Session, task_id: bytes, spec: TaskSpec, proof: Proof, 
 def _fetch_served(session: Session, url: str, stored: StoredState, task_inputs: TaskInputs) -> Tensors | None:
     """Fetch a state from the solver's URL; None if it serves none, or this worker may not follow it. The node is then
     asked, and the solver uploads the state."""
-    from solvent.downloads.remote import fetch_checked
+    from solvent.downloads.remote import read_checked
 
     if not url or session.reach is None:
         return None
     file_url = f"{url}/{checkpoint_name(stored.step, stored.root)}"
 
-    def check(data: bytes) -> Tensors:
+    def check(data: memoryview) -> Tensors:
         return read_state(data, stored.root, task_inputs.find, task_inputs.layout)
 
     try:
-        return fetch_checked([file_url], file_limit(task_inputs.layout), session.reach, check)
+        return read_checked(file_url, file_limit(task_inputs.layout), session.reach, check)
     except FetchFailed as error:
         session.journal.event("not_served", url=file_url, reason=str(error))
         return None
