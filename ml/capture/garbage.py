@@ -7,6 +7,8 @@ import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+import torch
+
 IMMORTALS = 10_000
 """More objects than Python 3.12 freezes by itself."""
 _IN_BLOCK = threading.Lock()
@@ -22,7 +24,7 @@ def collecting_only_new_objects() -> Iterator[None]:
     """Hide the objects that exist now from the garbage collector in this block.
 
     A full collection walks all that PyTorch and Transformers have imported, and compiling causes many of them. A nested
-    block joins the outer one.
+    block joins the outer one. What the block itself freezes is unfrozen at its end too.
     """
     with ExitStack() as stack:
         if _IN_BLOCK.acquire(blocking=False):
@@ -34,11 +36,12 @@ def collecting_only_new_objects() -> Iterator[None]:
 
 
 def collect_earlier_trainings() -> None:
-    """Free what this process's earlier trainings have left, before `collecting_only_new_objects` hides it.
+    """Free discarded trainers before `collecting_only_new_objects` hides them for a whole call.
 
-    A trainer is in reference cycles with its model, so the models of a sweep would pile up otherwise.
+    A trainer is in reference cycles with its model, so the models of a sweep would pile up otherwise. A process's first
+    call seldom has any to free, so it saves that time, unless they could hold a GPU's memory.
     """
-    if _HAS_TRAINED.is_set():
+    if _HAS_TRAINED.is_set() or torch.cuda.is_initialized():  # type: ignore[no-untyped-call]
         gc.collect()
     _HAS_TRAINED.set()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import threading
 import weakref
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +19,7 @@ from transformers import EarlyStoppingCallback, Trainer
 
 import solvent
 from solvent.bench.market.harness.accounts import account
+from solvent.ml.capture import garbage
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.submitter.engine import collector, pay_once
 from solvent.ml.submitter.engine.journal import list_runs
@@ -66,6 +68,19 @@ def test_a_plain_loop_is_one_task_that_resumes_from_its_checkpoints_and_is_paid_
     solvent.train(watched := make(tmp_path / "watched", Reporter(), **EVERY_TWO), name="net.1", **notebook.terms)
     assert_same_bits(watched, trainer)
     assert (len(notebook.tasks), len(list_runs())) == (1, 1)
+
+
+def test_a_later_call_collects_garbage_before_it_freezes_old_objects(
+    notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gc = mock.Mock(get_freeze_count=lambda: 0)  # the suite itself freezes the real one
+    monkeypatch.setattr(garbage, "gc", gc)
+    monkeypatch.setattr(garbage, "_PROCESS_HAS_FROZEN", threading.Event())
+    garbage.collect_earlier_trainings()
+    gc.reset_mock()
+    solvent.train(make(tmp_path, **EVERY_TWO), **notebook.terms)
+    expected = ["collect", "freeze", "unfreeze"]
+    assert [name for name, _, _ in gc.method_calls if name in expected] == expected
 
 
 def test_the_moments_of_a_part_are_freed_while_the_next_ones_are_loaded(

@@ -35,6 +35,7 @@ def test_a_nested_block_joins_the_outer_one_and_a_later_block_freezes_again(monk
 
 def test_a_later_training_frees_the_cycles_of_an_earlier_one(monkeypatch):
     monkeypatch.setattr(garbage, "_HAS_TRAINED", threading.Event())
+    monkeypatch.setattr("torch.cuda.is_initialized", lambda: False)
     with garbage.pausing_collection():
         trainer = mock.Mock()
         trainer.model.trainer = trainer
