@@ -18,6 +18,8 @@ _DIRECT_FROM = 32 * 1024 * 1024
 def iter_body(answer: httpx.Response, read_bytes: int) -> Iterator[bytes | memoryview]:
     """Yield a streamed response's body, reading up to ``read_bytes`` at a time. The next piece may overwrite a piece.
 
+    The response must have a body: it is not that of a HEAD request, or of status 204 or 304.
+
     :raises httpx.TransportError: if the connection fails, times out or ends early.
     """
     pieces = answer.iter_bytes()
@@ -35,7 +37,7 @@ def iter_body(answer: httpx.Response, read_bytes: int) -> Iterator[bytes | memor
         return
 
     # The first piece empties httpx's buffer. httpx then never sees the body end, and so does not reuse the connection.
-    first = next(pieces)
+    first = next(pieces)  # `pieces` must stay referenced: closing it closes the socket
     yield first
     yield from _read_socket(stream.get_extra_info("socket"), size - len(first), read_bytes)
 

@@ -10,7 +10,9 @@ import pytest
 from httpcore._backends.sync import SyncStream
 
 from solvent.client import BlobFailed, Client
+from solvent.connection import response_body
 from solvent.connection.blobs import READ_BYTES
+from solvent.ml.training.transfers import save_state_file
 from solvent.node.blobs.errors import BlobBusy, BlobError, BlobMissing, BlobQuotaExceeded, BlobUnavailable
 from solvent.node.service import Node
 from solvent.runtime.blob_access import upload_message
@@ -56,6 +58,24 @@ def test_a_download_that_breaks_off_is_resumed_by_the_client(
         connection.getresponse().read()
     connection.close()
     assert caught.value.partial == DATA[:300_000]
+
+
+def test_a_download_from_the_socket_is_resumed_into_memory_and_into_files(
+    both: tuple[Node, Client], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, client = both
+
+    async def find(root: bytes) -> Breaking:
+        return Breaking()
+
+    monkeypatch.setattr(node, "find_blob", find)
+    monkeypatch.setattr(response_body, "_DIRECT_FROM", 1)
+    monkeypatch.setattr("solvent.connection.blobs.READ_BYTES", 1001)  # so that the buffer is overwritten often
+    root = tensor_root(DATA)
+    assert client.get_blob(root) == DATA
+    client.save_blob(root, tmp_path / "blob")
+    assert (tmp_path / "blob").read_bytes() == DATA
+    assert save_state_file(client, root, tmp_path / "state", len(DATA), bytes) == DATA
 
 
 @pytest.mark.parametrize(

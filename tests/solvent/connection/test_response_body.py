@@ -5,7 +5,7 @@ import random
 import socket
 import socketserver
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import httpx
 import pytest
@@ -34,9 +34,10 @@ def serving(response):
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
             connections.append(self.connection)
-            for line in self.rfile:
-                if line == b"\r\n":
-                    self.wfile.write(response)
+            with suppress(ConnectionError):  # the client may leave bytes unread
+                for line in self.rfile:
+                    if line == b"\r\n":
+                        self.wfile.write(response)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
