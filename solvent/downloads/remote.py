@@ -396,7 +396,7 @@ def _read_file(path: Path, max_bytes: int) -> memoryview:
             if error.errno != errno.EINVAL:
                 raise
             count = _read_into(buffer, path, size, 0)  # the file system refuses direct I/O
-        if count != size:
+        if count != size or path.stat().st_size != size:
             raise FetchFailed(f"{url} changed its size while it was read")
         return buffer[:size].toreadonly()
 

@@ -64,7 +64,7 @@ def test_only_regular_files_in_allowed_folders_are_read(path: Path) -> None:
             read(folder / name)
 
 
-@pytest.mark.parametrize("earlier_size", [mmap.PAGESIZE, len(DATA) + 1])
+@pytest.mark.parametrize("earlier_size", [0, mmap.PAGESIZE, len(DATA) + 1])
 def test_a_file_that_changes_its_size_is_refused(
     path: Path, earlier_size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
