@@ -94,7 +94,7 @@ def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, 
     """Return the locations of hosted files, after checking the data's URLs as workers will. Raises `FetchFailed`."""
     files = training.bundle
     for url in hosting.data_urls:
-        from solvent.downloads.remote import save_blob  # importing aiohttp is slow
+        from solvent.downloads.remote import save_blob  # slow to import
 
         size = bundle.data_file.stat().st_size
         with TemporaryDirectory() as folder:

@@ -46,7 +46,7 @@ def compile_training(call: TrainingCall, objects: UserObjects) -> CompiledTraini
 def read_tried_format(bundle: Bundle) -> ModelFormat | None:
     """Return the format of a bundle's trial load; None if the training writes to a tensor that the format leaves out.
 
-    A loader builds such a tensor anew, so the trial's result may not hold for the trained model.
+    A loader initializes such a tensor itself, so the trial's result may not hold for the trained model.
     """
     model_format = bundle.model_format
     saved = model_format.select_saved({tensor.name: tensor.name for tensor in bundle.record.model_tensors})
