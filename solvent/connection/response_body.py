@@ -1,7 +1,7 @@
 """Reading the body of a large HTTP response with little CPU time.
 
-httpx reads 64 KiB at a time and copies each byte four times, which costs more than hashing it. It has no setting for
-either. TLS connections are left to httpx, since a read returns one record whatever its size.
+httpx reads 64 KiB at a time and passes each piece through its HTTP parser, and has no setting for either. Reading the
+socket takes less CPU time. TLS connections are left to httpx, since a read returns one record whatever its size.
 """
 
 from __future__ import annotations
