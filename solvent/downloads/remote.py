@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     import aiohttp  # slow to import, like fsspec: each is loaded by the first URL that needs it
 
 T = TypeVar("T")
+Content = TypeVar("Content", bytes, memoryview)
 
 S3_PIECE_BYTES = 8 * 1024 * 1024
 """Bytes read from a file or an S3 object at a time."""
@@ -94,15 +95,7 @@ def fetch_checked(urls: Sequence[str], max_bytes: int, reach: Reach, check: Call
     :returns: The result of ``check``.
     :raises FetchFailed: No URL passed. The message gives the reason for each.
     """
-
-    def fetch(url: str) -> T:
-        data = fetch_url(url, max_bytes, reach)
-        try:
-            return check(data)
-        except SolventError as error:
-            raise FetchFailed(f"{url} gave {len(data)} bytes: {error}") from error
-
-    return _first_of(urls, fetch)
+    return _first_checked(urls, lambda url: fetch_url(url, max_bytes, reach), check)
 
 
 def read_checked(url: str, max_bytes: int, reach: Reach, check: Callable[[memoryview], T]) -> T:
@@ -116,18 +109,15 @@ def read_checked(url: str, max_bytes: int, reach: Reach, check: Callable[[memory
     :raises FetchFailed: The URL is not allowed, the download failed, or the content did not pass ``check``.
     """
 
-    def fetch(url: str) -> T:
+    def read(url: str) -> memoryview:
         target = admit_url(url, reach)
         if target.scheme == "file":
-            content = _read_file(Path(target.url), max_bytes)
-        else:
-            content = memoryview(fetch_url(url, max_bytes, reach))
-        try:
-            return check(content)
-        except SolventError as error:
-            raise FetchFailed(f"{url} gave {len(content)} bytes: {error}") from error
+            return _read_file(Path(target.url), max_bytes)
+        received = io.BytesIO()
+        _fetch_admitted(url, target, _Transfer(received, max_bytes), reach)
+        return memoryview(received.getvalue())
 
-    return _first_of([url], fetch)
+    return _first_checked([url], read, check)
 
 
 def save_blob(urls: Sequence[str], root: bytes, path: Path, max_bytes: int, reach: Reach) -> None:
@@ -166,6 +156,17 @@ def save_checked(urls: Sequence[str], path: Path, max_bytes: int, reach: Reach, 
             raise FetchFailed(f"{part.stat().st_size} bytes: {error}") from error
 
     _first_of(urls, lambda url: save_url(url, path, max_bytes, reach, check_part))
+
+
+def _first_checked(urls: Sequence[str], read: Callable[[str], Content], check: Callable[[Content], T]) -> T:
+    def fetch(url: str) -> T:
+        content = read(url)
+        try:
+            return check(content)
+        except SolventError as error:
+            raise FetchFailed(f"{url} gave {len(content)} bytes: {error}") from error
+
+    return _first_of(urls, fetch)
 
 
 def _first_of(urls: Sequence[str], fetch: Callable[[str], T]) -> T:
@@ -312,11 +313,14 @@ class _Probe(_Transfer):
 
 
 def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:
+    _fetch_admitted(url, admit_url(url, reach), transfer, reach)
+
+
+def _fetch_admitted(url: str, target: Target, transfer: _Transfer, reach: Reach) -> None:
     allowed = seconds_left()
     patience = min(transfer.patience, allowed)
 
     async def fetch() -> None:
-        target = admit_url(url, reach)
         async with asyncio.timeout(patience) as timeout:
             if target.scheme == "http":
                 await _fetch_http(target, transfer, reach, _Waits(timeout, allowed))
