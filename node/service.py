@@ -3,7 +3,8 @@
 One task, `_seal`, owns the chain: it alone executes blocks, a few milliseconds at a time, so that requests are answered
 in between and always see the last committed block. A block is made as soon as an extrinsic is ready, and every
 ``seal_seconds`` regardless, because deadlines count blocks; it is final at once. Challenge windows span many blocks, so
-their last blocks are produced faster, and the others without a pause once nobody needs the time.
+their last blocks are produced faster, and the others without a pause once nobody needs the time. A block that
+all tasks wait for comes as soon as one with an extrinsic would.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from solvent.chain.storage.views import Layer
 from solvent.node.base import BaseNode, log_defect, run_node, slice_is_over
 from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.config import NodeConfig
-from solvent.node.fast_forward import can_fast_forward
+from solvent.node.fast_forward import awaits_only_blocks, can_fast_forward
 from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles.storage import REPORTED
@@ -111,6 +112,8 @@ class Node(BaseNode):
         longest = self.config.seal_seconds
         if longest > WINDOW_SECONDS and self._is_window_closing():
             longest = WINDOW_SECONDS
+        if self._is_finished and awaits_only_blocks(self.ledger.state(), self._is_finished):
+            longest = min(longest, max(HURRIED_SECONDS, self._earliest - trio.current_time()))
         with trio.move_on_after(longest):
             while fruitless or not self.pool.has_ready:
                 self._wake = trio.Event()

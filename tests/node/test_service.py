@@ -18,7 +18,7 @@ from solvent.chain.storage.db import Database, DatabaseLocked
 from solvent.client import Client
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, NodeConfig, development_genesis
-from solvent.node.fast_forward import can_fast_forward
+from solvent.node.fast_forward import awaits_only_blocks, can_fast_forward
 from solvent.node.network_service import NetworkNode
 from solvent.node.networks import NetworkConfig
 from solvent.node.service import Node
@@ -199,6 +199,44 @@ def test_a_window_is_hurried_only_while_nobody_needs_the_time() -> None:
     market = Market(challenge_blocks=100).to_window()
     market.submit(SUBMITTER, submission(with_salt(1)))
     assert not hurries(), "another task has deadlines"
+
+
+@pytest.mark.parametrize("stage", ["to_pooled", "to_proved"])
+def test_only_the_first_draw_of_a_worker_is_hurried(stage: str) -> None:
+    market = Market()
+    assert not awaits_only_blocks(market.state, lambda task_id, task: False)
+    getattr(market, stage)()
+    assert awaits_only_blocks(market.state, lambda task_id, task: False)
+    market.skip(1)
+    assert not awaits_only_blocks(market.state, lambda task_id, task: False)
+
+
+def test_the_draw_of_witnesses_is_hurried_but_no_deadline_of_a_verifier() -> None:
+    market = Market().to_opened()
+    assert not awaits_only_blocks(market.state, lambda task_id, task: True)
+    market.author(*[(verifier, market.verdict(verifier)) for verifier in market.auditors("opened")])
+    assert awaits_only_blocks(market.state, lambda task_id, task: True)
+    market.skip(1)
+    assert not awaits_only_blocks(market.state, lambda task_id, task: True)
+
+
+def test_a_busy_whistleblower_keeps_the_time_of_the_last_blocks() -> None:
+    market = Market(challenge_blocks=WINDOW_BLOCKS).to_window()
+    assert awaits_only_blocks(market.state, lambda task_id, task: True)
+    assert not awaits_only_blocks(market.state, lambda task_id, task: False)
+    market.submit(SUBMITTER, submission(with_salt(1)))
+    market.skip(1)
+    assert not awaits_only_blocks(market.state, lambda task_id, task: True), "another task has deadlines"
+
+
+def test_awaited_blocks_come_at_the_pace_of_extrinsics(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.node.service.awaits_only_blocks", lambda state, is_finished: True)
+    with running_node(tmp_path, seal_seconds=3600.0, pace_seconds=0.2) as (node, client):
+        node._is_finished = lambda task_id, task: True
+        began = time.monotonic()
+        client.submit_and_wait(ALICE, "system", system.Remark(b""))
+        poll_head(client, 5)
+        assert time.monotonic() - began >= 3 * 0.2
 
 
 def test_nothing_is_pinned_without_an_open_task(tmp_path: Path) -> None:
