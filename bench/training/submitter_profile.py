@@ -41,7 +41,7 @@ ACTIVITIES = {
     "solvent.ml.capture.validate.comparison:_copy": STATES,
     "solvent.ml.capture.validate.comparison:Reference.measure": STATES,
     "solvent.ml.capture.validate.samples:check_samples": TRIALS,
-    "solvent.ml.capture.validate.samples:take_trial": TRIALS,
+    "solvent.ml.capture.validate.comparison:validate_static_on_trial": TRIALS,
     "solvent.ml.capture.validate.comparison:validate_static": TRIALS,
     "solvent.ml.capture.batches.probe:Probe.measure": TRIALS,
     "solvent.ml.capture.reloading:check_reloading": TRIALS,

@@ -47,7 +47,7 @@ from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.capture.validate.offloading import measure_spare_memory, release_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
-from solvent.ml.capture.validate.samples import take_trial
+from solvent.ml.capture.validate.samples import list_trials, take_trial
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
@@ -234,7 +234,7 @@ def compare_training(
     @cache
     def validate() -> None:
         if is_long:
-            return validate_static(training, take_trial(training, Dataset(dict(course.batches[0]), data.types)), ())
+            return validate_static_on_trial(training, Dataset(dict(course.batches[0]), data.types))
         return validate_static(training, course.batches[0], course.draws[0])
 
     misread = None
@@ -265,6 +265,15 @@ def validate_static(training: Trainable, batch: Batch, draws: Draws) -> None:
     """Raise `DifferentTraining` if a step depends on Python state, which a few steps may not show."""
     if (frozen := find_frozen(training, batch, draws)) is not None:
         raise DifferentTraining(f"{OTHERWISE}: {frozen}")
+
+
+def validate_static_on_trial(training: Trainable, batch: Dataset) -> None:
+    """Run `validate_static` on the least of a batch that model and loss accept."""
+    # Most models accept the smallest trial. `take_trial` would spend a forward pass to learn that.
+    with suppress(Exception):
+        if find_frozen(training, list_trials(batch)[0].fields, (), requires_finite=True) is None:
+            return
+    validate_static(training, take_trial(training, batch), ())
 
 
 def find_difference(sides: ComparedRuns, validate: Callable[[], None]) -> str | None:

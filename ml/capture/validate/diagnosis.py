@@ -34,8 +34,11 @@ CLOSE = 1e-3
 """The relative change of a loss that another summation order may cause."""
 
 
-def find_frozen(training: Trainable, batch: Batch, draws: Draws) -> str | None:
-    """Find Python state that the forward pass depends on, and that a program would freeze at capture time."""
+def find_frozen(training: Trainable, batch: Batch, draws: Draws, requires_finite: bool = False) -> str | None:
+    """Find Python state that the forward pass depends on, and that a program would freeze at capture time.
+
+    :param requires_finite: raise `FloatingPointError` for a loss or gradient that is not finite, and so hides changes.
+    """
     asked: list[Tensor] = []
 
     def note(mask: Tensor) -> bool:
@@ -47,7 +50,8 @@ def find_frozen(training: Trainable, batch: Batch, draws: Draws) -> str | None:
         with MaskBranchMode(note), MistakeDetector(batch):
             yield
 
-    return find_python_state(training, batch, draws, watching()) or _find_condition(training, batch, draws, len(asked))
+    cause = find_python_state(training, batch, draws, watching(), requires_finite)
+    return cause or _find_condition(training, batch, draws, len(asked))
 
 
 def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int) -> str | None:
@@ -257,7 +261,11 @@ def trying(training: Trainable) -> Iterator[None]:
 
 
 def find_python_state(
-    training: Trainable, batch: Batch, draws: Draws, watching: AbstractContextManager[Any]
+    training: Trainable,
+    batch: Batch,
+    draws: Draws,
+    watching: AbstractContextManager[Any],
+    requires_finite: bool = False,
 ) -> str | None:
     """Find Python state that a step depends on, with a workaround. The first trial runs within ``watching``."""
     state = PythonState(training.objects)
@@ -265,6 +273,8 @@ def find_python_state(
         before, chances = state.read(), state.read_chances()
         with watching:
             baseline = training.fingerprint(batch, draws)
+        if requires_finite and not math.isfinite(baseline):
+            raise FloatingPointError(f"the loss and its gradients add up to {baseline}")
         if draws and torch.initial_seed() != UNUSUAL_SEED:
             return SEEDED
         once = twice = state.read()

@@ -38,6 +38,7 @@ from solvent.ml.capture.validate.comparison import (
     find_difference,
     run_program,
     validate_static,
+    validate_static_on_trial,
 )
 from solvent.ml.capture.validate.constant_rng import ConstantRandomNumbers, with_constant_draws
 from solvent.ml.capture.validate.diagnosis import find_cause
@@ -166,14 +167,18 @@ def _compare(
         partial(run_program, with_constant_rng, training, steps, halves),
         is_long,
     )
+    first = Dataset(dict(inputs.batch(0)), data.types)
+
+    def validate() -> None:
+        if is_long:
+            return validate_static_on_trial(training, first)
+        return validate_static(training, first.fields, ())
+
     with stage("comparing with PyTorch"):
-        _, trial, _ = steps[0]
-        if sides.is_long:
-            trial = take_trial(training, Dataset(dict(trial), data.types))
-        difference = find_difference(sides, partial(validate_static, training, trial, ()))
+        difference = find_difference(sides, validate)
         if difference is None:
             return updates
-        cause = find_cause(training, trial, ())
+        cause = find_cause(training, take_trial(training, first) if is_long else first.fields, ())
     if cause.startswith(UNKNOWN):
         cause = (
             "your loop does something that its recording lacks, or yields other batches each time, as with a random "

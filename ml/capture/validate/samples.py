@@ -67,11 +67,15 @@ def _check_in_batches(training: Trainable, data: Dataset, batch_size: int) -> bo
     return True
 
 
-def take_trial(training: Trainable, batch: Dataset) -> dict[str, np.ndarray]:
-    """Return the least of a batch that model and loss take: two rows, of a few tokens if they are texts."""
+def list_trials(batch: Dataset) -> list[Dataset]:
+    """Return the parts of a batch that may do for a trial, smallest first: two rows, of a few tokens if of texts."""
     few = batch.take(slice(2))
-    shorter = [cut_rows(few, FEWEST_TOKENS)] if find_length(few) > FEWEST_TOKENS else []
-    return next((candidate for candidate in (*shorter, few) if accepts_batch(training, candidate)), batch).fields
+    return [cut_rows(few, FEWEST_TOKENS), few] if find_length(few) > FEWEST_TOKENS else [few]
+
+
+def take_trial(training: Trainable, batch: Dataset) -> dict[str, np.ndarray]:
+    """Return the first of `list_trials` that model and loss accept, or else the whole batch."""
+    return next((trial for trial in list_trials(batch) if accepts_batch(training, trial)), batch).fields
 
 
 def accepts_batch(training: Trainable, batch: Dataset) -> bool:
