@@ -45,7 +45,8 @@ from solvent.runtime.vm.program import Input, Program
 torch.library.define("solvent::update", "(int place, Tensor[] tensors, Tensor[] numbers) -> Tensor[]")
 
 
-@torch.library.register_fake("solvent::update")  # type: ignore[untyped-decorator]
+# Not `register_fake`, which resolves the path of every imported module to find its caller.
+@torch.library.impl("solvent::update", "Meta")
 def _fake_update(place: int, tensors: list[Tensor], numbers: list[Tensor]) -> list[Tensor]:
     parameter, _, *kept = tensors
     return [torch.empty_like(tensor) for tensor in (*kept, parameter)]
