@@ -313,7 +313,8 @@ class Walk:
 
     def run(self, arguments: Sequence[Ref]) -> list[Ref]:
         remaining = iter(arguments)
-        with stage("lowering", len(self.graph.graph.nodes), "operators") as advance:
+        # The capture's modes are for the user's code. They would be asked for every shape and dtype that is read here.
+        with stage("lowering", len(self.graph.graph.nodes), "operators") as advance, torch._C.DisableTorchFunction():
             for done, node in enumerate(self.graph.graph.nodes, 1):
                 advance(done)
                 if node.op == "placeholder":
