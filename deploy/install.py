@@ -73,15 +73,15 @@ def run_logged(command: list[str], log_start: int) -> bool:
 
 
 def compile_bytecode() -> None:
-    """Compile the installed modules that have no bytecode, on all cores. pip would use only one."""
-    sources = list(Path(sysconfig.get_path("purelib")).rglob("*.py"))
-    # Solvent itself stays in the clone. With PYTHONDONTWRITEBYTECODE, every process would compile it again.
+    """Compile Solvent, and the installed modules that have no bytecode, on all cores. pip would use only one."""
+    installed = Path(sysconfig.get_path("purelib")).rglob("*.py")
+    sources = [source for source in installed if not Path(cache_from_source(str(source))).exists()]
+    # Solvent stays in the clone, where a pull outdates its bytecode. With PYTHONDONTWRITEBYTECODE, no import renews it.
     for folder, _, names in os.walk(ROOT / "solvent", followlinks=True):
         sources += [Path(folder, name) for name in names if name.endswith(".py")]
-    missing = [source for source in sources if not Path(cache_from_source(str(source))).exists()]
     # Like pip, ignore errors and warnings: some packages ship invalid examples.
     with ProcessPoolExecutor(initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
-        list(pool.map(partial(compileall.compile_file, quiet=2), missing, chunksize=50))
+        list(pool.map(partial(compileall.compile_file, quiet=2), sources, chunksize=50))
 
 
 def install(title: str, pip_arguments: list[str]) -> bool:
