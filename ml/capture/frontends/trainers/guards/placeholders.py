@@ -18,6 +18,7 @@ import sys
 import weakref
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
@@ -29,6 +30,7 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
 from solvent.ml.capture.trace.float32_models import MAP_NORESERVE
 from solvent.ml.capture.trace.operation_digest import bytes_of
+from solvent.ml.capture.trace.python_state import LEAVES
 from solvent.ml.capture.trace.side_effects import UNREAD_NAN
 
 UNINITIALIZED = ("empty", "empty_strided", "empty_like", "new_empty", "new_empty_strided")
@@ -39,6 +41,12 @@ RUNNING_STATISTICS = ((3, "running_mean"), (4, "running_var"))
 MAX_CACHED_LAYOUTS = 20_000
 ENTRY = "StepDigester._run"
 """The function above which the stack is not the step's."""
+
+_hasher: Callable[[Any], Any] = functools.partial(hashlib.blake2b, digest_size=16)
+with suppress(ImportError):  # many times as fast, and every layer may read a constant mask of megabytes
+    import xxhash
+
+    _hasher = xxhash.xxh3_128
 
 
 class Layout(NamedTuple):
@@ -69,7 +77,7 @@ class Placeholders:
 
     def make(self, layout: Layout) -> Tensor:
         """Return a tensor with a storage of its own. All storages are the same unwritten pages, and take no memory."""
-        count = 1 + sum(max(size - 1, 0) * step for size, step in zip(layout.shape, layout.stride, strict=True))
+        count = _count_stored(layout)
         if count * layout.dtype.itemsize > len(self._zeros):
             self._zeros = _map_zeros(2 * count * layout.dtype.itemsize)
         return torch.frombuffer(self._zeros, dtype=layout.dtype, count=count).as_strided_(layout.shape, layout.stride)
@@ -101,6 +109,12 @@ class _Argument(NamedTuple):
     """The result of an operator that works in place."""
 
     position: int
+
+
+@functools.lru_cache(MAX_CACHED_LAYOUTS)
+def _count_stored(layout: Layout) -> int:
+    """Return the number of elements in the storage of a tensor."""
+    return 1 + sum(max(size - 1, 0) * step for size, step in zip(layout.shape, layout.stride, strict=True))
 
 
 def _map_zeros(size: int) -> mmap.mmap:
@@ -245,7 +259,8 @@ class Dataflow(TorchDispatchMode):
         if func is torch.ops.aten._local_scalar_dense.default:
             return self._read_scalar(args[0])
 
-        layouts = repr((operator.name, options, [_describe_view(tensor) for tensor in tensors]))
+        call = (operator.name, repr(options))
+        layouts = _describe_call(call, *map(_describe_view, tensors))
         if operator.reads_values and _needs_values(func, args):
             result = func(*args, **kwargs)
         else:
@@ -258,12 +273,13 @@ class Dataflow(TorchDispatchMode):
             digest += f"/{self._draws[digest]}"
             self.has_drawn_scalar |= isinstance(result, Tensor) and result.numel() == 1
         self.has_users_saving_hooks = self.has_users_saving_hooks or _has_users_saving_hooks()
-        signature = (operator.name, repr(options), *constants)
+        signature = (*call, *constants)
         operation = Operation(tuple(filter(None, digests)), signature, *self._find_caller())
         written = [args[index] if index < len(args) else kwargs.get(name) for index, name in operator.written]
         for position, tensor in enumerate(_list_tensors((result, written) if written else result)):
-            self._digests[tensor.untyped_storage()] = f"{digest}.{position}"
-            self.operations.setdefault(f"{digest}.{position}", operation)
+            result_digest = f"{digest}.{position}"
+            self._digests[tensor.untyped_storage()] = result_digest
+            self.operations.setdefault(result_digest, operation)
             self.note_result(tensor)
         return result
 
@@ -326,7 +342,7 @@ def _without_tensors(value: Any, collect: Callable[[Tensor], None]) -> Any:
         collect(value)
         return ...
     if isinstance(value, tuple | list):
-        return [_without_tensors(part, collect) for part in value]
+        return [part if type(part) in LEAVES else _without_tensors(part, collect) for part in value]
     return type(value) if isinstance(value, torch.Generator | torch.device) else value
 
 
@@ -343,9 +359,16 @@ def _describe_view(tensor: Tensor) -> tuple[Any, ...]:
     return tensor.dtype, tuple(tensor.shape), tensor.stride(), tensor.storage_offset(), is_tracked, tensor.is_conj()
 
 
+@functools.lru_cache(MAX_CACHED_LAYOUTS)
+def _describe_call(call: tuple[str, str], *views: tuple[Any, ...]) -> str:
+    """Return an operator, its options and the views of its tensors as text. A model's layers repeat the same calls."""
+    return repr((call, views))
+
+
 def _digest_constant(tensor: Tensor) -> str:
+    """It reads a copy, since a storage that NumPy has seen can no longer be resized."""
     return _hash(bytes_of(tensor.detach().to_dense().resolve_conj().clone(memory_format=torch.contiguous_format)))
 
 
 def _hash(data: bytes | memoryview) -> str:
-    return hashlib.blake2b(data, digest_size=16).hexdigest()
+    return str(_hasher(data).hexdigest())

@@ -43,6 +43,7 @@ from solvent.ml.capture.frontends.trainers.guards.hook_source import may_change_
 from solvent.ml.capture.frontends.trainers.guards.placeholders import ENTRY, Dataflow, Operation, Placeholders
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
 from solvent.ml.capture.frontends.trainers.patching import assigning, silencing
+from solvent.ml.capture.garbage import pausing_collection
 from solvent.ml.capture.trace.branches import without_branches
 from solvent.ml.capture.trace.coin_flips import flipping_coins
 from solvent.ml.capture.trace.composites import by_definition
@@ -143,6 +144,7 @@ class StepDigester:
         """Whether the running step has made Python values of placeholders, so that its numbers may be made up."""
         return self._tracing is not None and self._tracing.has_read
 
+    @pausing_collection()
     def digest(self, compute_loss: ComputeLoss, shapes: Shapes, constants: Mapping[str, Any]) -> StepDigest:
         """Run a step on a batch of placeholders. The model's tensors are not touched.
 
@@ -208,9 +210,10 @@ class StepDigester:
         for name, field in fields.items():
             flow.name(field, f"field {name}")
             flow.note_result(field)
-        parameter_hooks = list_parameter_hooks(_list_tensors(self._model))
+        tensors = _list_tensors(self._model)
+        parameter_hooks = list_parameter_hooks(tensors)
         with ExitStack() as stack:
-            stand_ins = stack.enter_context(self._standing_in(flow))
+            stand_ins = stack.enter_context(self._standing_in(tensors, flow))
             inputs = _list_tensors(self._model)
             states = _read_states(inputs, flow)
             hooks = stack.enter_context(_noting_hooks())
@@ -312,10 +315,10 @@ class StepDigester:
         return self._placeholders.make_contiguous(torch.float32 if dtype in NARROW else dtype, shape)
 
     @contextmanager
-    def _standing_in(self, flow: Dataflow) -> Iterator[dict[int, Tensor]]:
+    def _standing_in(self, tensors: Mapping[str, Tensor], flow: Dataflow) -> Iterator[dict[int, Tensor]]:
         """Give the model stand-ins for its tensors in this block. Yield them by the identity of the real ones."""
         stand_ins: dict[int, Tensor] = {}
-        for name, tensor in _list_tensors(self._model).items():
+        for name, tensor in tensors.items():
             is_constant = not (isinstance(tensor, nn.Parameter) or tensor.is_meta or name in self.written)
             if name not in self._stand_ins:
                 self._stand_ins[name] = self._make_stand_in(tensor, is_constant)
@@ -438,7 +441,8 @@ def _compute_gradients(
 
     It does unless the backward pass runs a custom function, a hook that changes a gradient, or ``saved_tensors_hooks``.
     """
-    trained = [tensor for tensor in tensors.values() if tensor.requires_grad]
+    with torch._C.DisableTorchFunction():  # or each of the tracer's modes would see each tensor
+        trained = [tensor for tensor in tensors.values() if tensor.requires_grad]
     if not trained or not loss.requires_grad:
         return []
 
