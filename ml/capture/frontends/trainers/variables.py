@@ -18,7 +18,6 @@ from torch import Tensor, nn
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import has_unknown
 from solvent.ml.capture.trace.python_state import LEAVES, PythonState
 
-PLAIN = (bool, int, float, str, type(None))
 MAX_COPIED_BYTES = 64 * 2**20
 """The most that a `Snapshot` copies of tensors and arrays, the smallest first."""
 MAX_NAMED_ELEMENTS = 100
@@ -137,12 +136,12 @@ def keeping_generators(roots: Iterable[Any]) -> AbstractContextManager[list[torc
 
 
 @contextmanager
-def keeping_variables(roots: Iterable[Any]) -> Iterator[None]:
+def keeping_variables(roots: Iterable[Any]) -> Iterator[Snapshot]:
     """Restore the variables, tensors and generators that some objects lead to after this block."""
     snapshot = Snapshot(roots)
     try:
         with _keeping_generators(snapshot.variables.values()):
-            yield
+            yield snapshot
     finally:
         snapshot.restore()
 
@@ -191,7 +190,7 @@ def read_variables(model: nn.Module, roots: Iterable[Any], counters: Mapping[str
     for place, by_name in PythonState([model, *roots]).read().items():
         for key, value in by_name.items():
             is_small = is_writable(value) and np.prod(value.shape) <= MAX_NAMED_ELEMENTS
-            if is_small or type(value) in PLAIN:
+            if is_small or type(value) in LEAVES:
                 name = place.name(key)
                 name = str(key) if name.startswith("[") else name
                 word = name.partition("[")[0] if place.is_list else str(key or name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import FunctionType
 from typing import Any
 
 import numpy as np
@@ -10,6 +11,7 @@ import pytest
 import torch
 from torch import Tensor, nn
 
+from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
 from solvent.ml.capture.frontends.trainers.guards.step_digest import StepDigester
 
 pytestmark = pytest.mark.extended
@@ -123,3 +125,26 @@ def test_a_value_that_the_training_reads_changes_the_digest(loss: Loss) -> None:
 @pytest.mark.parametrize("loss", [only_logged, with_a_cache])
 def test_logging_and_caching_do_not_change_the_digest(loss: Loss) -> None:
     assert compare_digests(loss)
+
+
+@pytest.mark.parametrize(
+    ("module", "has_users_loss", "changes_state", "expected_runs"),
+    [("peft", False, False, 1), ("peft", False, True, 2), ("peft", True, False, 2), ("script", False, False, 2)],
+)
+def test_the_first_step_is_repeated_only_if_it_may_have_effects(
+    module: str, has_users_loss: bool, changes_state: bool, expected_runs: int
+) -> None:
+    layer = nn.Linear(3, 3)
+    state = {"steps": 0}
+    runs = []
+
+    def step(fields: dict[str, Any]) -> Tensor:
+        runs.append(None)
+        if changes_state:
+            state["steps"] += 1
+        return layer(fields["x"]).sum()
+
+    step_of_module = FunctionType(step.__code__, {"__name__": module}, closure=step.__closure__)
+    LossGuard(layer, lambda: [state]).validate(step_of_module, SHAPES, {}, {}, 1, has_users_loss)
+    assert len(runs) == expected_runs
+    assert state["steps"] == int(changes_state)

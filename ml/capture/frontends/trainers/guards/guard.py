@@ -202,7 +202,7 @@ class Guard:
                 arrays, constants = split_fields(fields)
                 with self.paused():
                     digest = self._loss.validate(
-                        compute_loss, describe_shapes(arrays), constants, counters, self._update
+                        compute_loss, describe_shapes(arrays), constants, counters, self._update, self.has_users_loss
                     )
                 self.has_users_loss |= digest.has_users_code  # such as a function in an attribute of the model
             return

@@ -15,9 +15,9 @@ import torch
 from torch import Tensor
 from torch.utils.data import Dataset
 
-from solvent.ml.capture.frontends.trainers.variables import MAX_COPIED_BYTES, PLAIN, copy_array, is_writable
+from solvent.ml.capture.frontends.trainers.variables import MAX_COPIED_BYTES, copy_array, is_writable
 from solvent.ml.capture.trace.operation_digest import bytes_of
-from solvent.ml.capture.trace.python_state import is_users_module
+from solvent.ml.capture.trace.python_state import LEAVES, is_users_module
 
 
 class LargeData:
@@ -38,7 +38,7 @@ class LargeData:
         waiting = list(values)
         while waiting:
             value = waiting.pop()
-            if type(value) in PLAIN or id(value) in seen:
+            if type(value) in LEAVES or id(value) in seen:
                 continue
             seen.add(id(value))
             if isinstance(value, list | dict):

@@ -52,14 +52,15 @@ class LossGuard:
         constants: Mapping[str, Any],
         counters: Mapping[str, Any],
         update: int,
+        has_users_loss: bool = True,
     ) -> StepDigest:
         """Return a loss's digest. Raises `UnsupportedTrainer` unless all earlier batches of these shapes had it."""
-        if not self._digests:
+        run_step = partial(self.digester.digest, compute_loss, shapes, constants)
+        if self._digests:
+            digest = run_step()
+        else:
             self._variables = read_variables(self._model, self._list_roots(), counters)
-            with keeping_variables(self._list_roots()):  # the digester may repeat its first step
-                self.digester.digest(compute_loss, shapes, constants)
-                self.digester.release()
-        digest = self.digester.digest(compute_loss, shapes, constants)
+            digest = self._run_first_step(run_step, has_users_loss)
         if shapes not in self._digests:
             self._digests[shapes] = digest.value
             self._signatures.update(operation.signature for operation in digest.operations)
@@ -67,7 +68,6 @@ class LossGuard:
             raise UnsupportedTrainer(self._explain(digest, counters, update))
         if update <= TRACED_UPDATE and not self._is_traced:
             self._branches |= digest.branches - digest.hook_branches
-        run_step = partial(self.digester.digest, compute_loss, shapes, constants)
         for line in sorted(digest.branches - self._branches):
             may_be_idle = self._is_traced or line in digest.hook_branches
             if not may_be_idle or not self._is_idle_branch(line, run_step):
@@ -76,6 +76,14 @@ class LossGuard:
                     "steps do not: all steps run one program, so use torch.where, or remove the condition"
                 )
         return digest
+
+    def _run_first_step(self, run_step: Callable[[], StepDigest], has_users_loss: bool) -> StepDigest:
+        """The digester may repeat its first step. So that is undone, and a step that may have effects runs again."""
+        with keeping_variables(self._list_roots()) as before:
+            digest = run_step()
+            self.digester.release()
+            may_have_effects = has_users_loss or digest.has_users_code or before.has_changed()
+        return run_step() if may_have_effects else digest
 
     def _is_idle_branch(self, line: str, run_step: Callable[[], StepDigest]) -> bool:
         """Return whether a branch only prints or raises: its sides give the same digest, and the same variables."""
