@@ -32,9 +32,12 @@ IN_PLACE = frozenset({"add_", "clamp_", "clip_", "copy_", "div_", "fill_", "mask
 COMPREHENSIONS = ("<genexpr>", "<listcomp>", "<dictcomp>", "<setcomp>")
 
 
-def list_frames(entry: str = ENTRY) -> Iterator[FrameType]:
-    """Yield the frames below the function ``entry`` that are not Solvent's, the innermost first."""
-    frame: FrameType | None = sys._getframe(1)
+def list_frames(entry: str = ENTRY, skipped: int = 0) -> Iterator[FrameType]:
+    """Yield the frames below the function ``entry`` that are not Solvent's, the innermost first.
+
+    :param skipped: how many of the innermost frames are known to be Solvent's.
+    """
+    frame: FrameType | None = sys._getframe(1 + skipped)
     while frame is not None and frame.f_code.co_qualname != entry:
         if not get_module(frame).startswith("solvent."):
             yield frame

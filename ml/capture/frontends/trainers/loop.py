@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -636,11 +637,13 @@ def _has_users_code(model: nn.Module) -> bool:
     parts: list[Any] = []
     for table in HOOK_TABLES:
         parts += getattr(nn.modules.module, f"_global{table}").values()
+    read_tables = attrgetter(*HOOK_TABLES)
     for layer in model.modules():
         parts += [type(layer), layer.forward]
-        for table in HOOK_TABLES:
-            parts += getattr(layer, table).values()
-    return any(is_users(getattr(part, "__module__", None) or "builtins") for part in parts)
+        for hooks in filter(None, read_tables(layer)):
+            parts += hooks.values()
+    modules = {getattr(part, "__module__", None) or "builtins" for part in parts}
+    return any(map(is_users, modules))
 
 
 def _drop_logging_hooks(model: nn.Module, kept: Sequence[Any]) -> None:

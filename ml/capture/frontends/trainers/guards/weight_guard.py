@@ -84,6 +84,8 @@ class WeightGuard(TorchFunctionMode, ABC):
         self._members = _identify_members(self._layers)
         self._hook_tables: dict[Node, list[HookTable]] = {}
         """Those of each node that accumulates a parameter's gradient."""
+        self._nodes: dict[str, Node] = {}
+        """Those nodes by the parameter's name. A cast replaces one, so any use of a tensor or pause empties this."""
         self._requires_grad = {name: tensor.requires_grad for name, tensor in self._tensors.items()}
         self._names = _name_by_storage(self._tensors)
         self._trained: dict[int, int] = {}
@@ -111,7 +113,7 @@ class WeightGuard(TorchFunctionMode, ABC):
             self._optimizer = optimizer
             self._trained = self._trained or _find_groups(optimizer)
         self._batches += 1
-        with self.paused():
+        with self._inspecting():
             self._validate_structure(optimizer)
 
     def note_checked_hooks(self) -> None:
@@ -128,7 +130,7 @@ class WeightGuard(TorchFunctionMode, ABC):
         if self._batches > 1:
             self._validate_gradients_kept()
         self._with_gradient = set(self._trained)
-        with self.paused():
+        with self._inspecting():
             self._validate_gradient_hooks()
             for name, hook in list_parameter_hooks(self._tensors):
                 if (name, hook) not in self.checked_hooks:
@@ -138,14 +140,19 @@ class WeightGuard(TorchFunctionMode, ABC):
         """Note that the optimizer has stepped. Raises `UnsupportedTrainer` as the other events do."""
         assert self._optimizer is not None
         self._validate_gradients_kept()
-        with self.paused():
+        with self._inspecting():
             self._validate_structure(self._optimizer)
         self._updates += 1
         self._batches = 0
 
-    @contextmanager
-    def paused(self) -> Iterator[None]:
+    def paused(self) -> AbstractContextManager[None]:
         """Do not watch this block, which is Solvent's own code or may read the weights."""
+        self._nodes.clear()
+        return self._inspecting()
+
+    @contextmanager
+    def _inspecting(self) -> Iterator[None]:
+        """Do not watch this block, in which the guard itself looks at the tensors."""
         with ExitStack() as stack:
             stack.callback(setattr, self, "_is_paused", self._is_paused)
             self._is_paused = True
@@ -175,12 +182,14 @@ class WeightGuard(TorchFunctionMode, ABC):
 
     def _validate_gradient_hooks(self) -> None:
         for name, tensor in self._tensors.items():
-            has_node_hook = tensor.requires_grad and self._has_node_hook(tensor)
+            has_node_hook = tensor.requires_grad and self._has_node_hook(name)
             if has_node_hook or tensor._post_accumulate_grad_hooks:
                 raise UnsupportedTrainer(GRADIENT_HOOK.format(name=name))
 
-    def _has_node_hook(self, parameter: Tensor) -> bool:
-        node = get_gradient_edge(parameter).node
+    def _has_node_hook(self, name: str) -> bool:
+        if name not in self._nodes:
+            self._nodes[name] = get_gradient_edge(self._tensors[name]).node
+        node = self._nodes[name]
         if node not in self._hook_tables:
             self._hook_tables[node] = list_hook_tables(node)
         return any(self._hook_tables[node])
@@ -203,23 +212,25 @@ class WeightGuard(TorchFunctionMode, ABC):
             arguments = args[:1] if function_name in CONVERSIONS else (*args, *(kwargs or {}).values())
             for tensor in _find_tensors(arguments):
                 if name := self._names.get(_identify(tensor)):
+                    self._nodes.clear()
                     self._report_use(name)
         return func(*args, **(kwargs or {}))
 
     def _on_gradient(self, parameter: Tensor, is_cleared: bool) -> None:
         if id(parameter) not in self._with_gradient:
             return
-        for frame in list_frames():
+        for frame in list_frames(skipped=2):  # this method and `__torch_function__`
             if is_cleared or frame.f_code.co_name == "zero_grad":
                 self._with_gradient.discard(id(parameter))
                 return
-            if not get_module(frame).startswith("torch."):
+            module = get_module(frame)
+            if module.startswith("torch.optim."):
+                return
+            if not module.startswith("torch."):
                 name = GRADIENT + self._names.get(_identify(parameter), "a parameter")
                 self.validate_gradient_use(name)
-                if is_users(get_module(frame)):
+                if is_users(module):
                     self._report_use(name)
-                return
-            if get_module(frame).startswith("torch.optim."):
                 return
 
     def validate_gradient_use(self, name: str) -> None:
@@ -267,7 +278,7 @@ class DryRunWeightGuard(WeightGuard):
 
     def on_batch(self, optimizer: Optimizer) -> None:
         super().on_batch(optimizer)
-        with self.paused():
+        with self._inspecting():
             for name, (_, copy) in self._backups.items():
                 if _compute_checksum(self._tensors[name]) != _compute_checksum(copy):
                     raise UnsupportedTrainer(CHANGED.format(name=name))
@@ -313,7 +324,7 @@ class ReplayWeightGuard(WeightGuard):
 
     def on_batch(self, optimizer: Optimizer) -> None:
         super().on_batch(optimizer)
-        with self.paused():
+        with self._inspecting():
             for name in self._used_constants:
                 if _compute_checksum(self._tensors[name]) != self._checksums[name]:
                     raise UnsupportedTrainer(CHANGED.format(name=name))
