@@ -340,3 +340,16 @@ def test_a_script_that_has_turned_gradients_off_trains_as_it_does_in_lightning()
         return float(module.value.item())
 
     assert train_value(tiny.train_locally) == pytest.approx(train_value(train_in_library))
+
+
+def test_the_replay_counts_the_librarys_floating_point_operations() -> None:
+    rows = [{"input_ids": [5] * length, "labels": 1} for length in (3, 4, 6)]
+    arguments = TrainingArguments("out", use_cpu=True, per_device_train_batch_size=1, save_strategy="no")
+    local, replayed = (
+        Trainer(tiny.build_bert(), arguments, train_dataset=rows, processing_class=tiny.build_tokenizer())
+        for _ in range(2)
+    )
+    local.train()
+    replay_without_network(replayed, paid=[])
+    assert replayed.state.total_flos == local.state.total_flos > 0
+    assert "num_parameters" not in vars(replayed.model)

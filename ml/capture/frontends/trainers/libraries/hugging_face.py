@@ -7,7 +7,7 @@ import functools
 import inspect
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -213,6 +213,7 @@ class TransformersLoop(LibraryLoop):
             as_recorded = functools.partial(assigning, trainer.args, dataloader_persistent_workers=False)
             stack.enter_context(surrounding(trainer, "get_train_dataloader", as_recorded))
             stack.enter_context(assigning(trainer.model, activation_checkpointing_enable=lambda *_, **__: None))
+            stack.enter_context(_counting_parameters_once(trainer))
             handler = trainer.callback_handler
             stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
             stack.enter_context(surrounding(handler, "on_train_end", self._ending))
@@ -489,6 +490,15 @@ class TransformersLoop(LibraryLoop):
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss
+
+
+def _counting_parameters_once(trainer: Any) -> AbstractContextManager[None]:
+    """The library counts the parameters for the operations of every batch, but the guard lets none of them change."""
+    model = trainer.model
+    if not hasattr(model, "num_parameters") or is_users_hook(model, "num_parameters"):
+        return nullcontext()
+    with_cache = functools.partial(assigning, model, num_parameters=functools.cache(model.num_parameters))
+    return surrounding(trainer, "floating_point_ops", with_cache)
 
 
 def _hiding_new_bars() -> AbstractContextManager[Any]:
