@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 import numpy as np
 
 from solvent.ml.training.tensors import ArtifactError, Tensors, dtype_name
-from solvent.ml.training.uncached_files import read_uncached
+from solvent.ml.training.uncached_files import find_written_root, read_uncached
 from solvent.runtime.commitments import state_tree, tensor_root
 
 _ROOTS: dict[int, bytes] = {}
@@ -44,7 +44,7 @@ def compute_state_root(state: Mapping[str, np.ndarray]) -> bytes:
 
 def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
     """Return the root of every tensor, computed unless it is known. Raises `ArtifactError` for a changed file."""
-    return {name: get_root(array) or _hash_tensor(array) for name, array in state.items()}
+    return {name: get_root(array) or find_written_root(array) or _hash_tensor(array) for name, array in state.items()}
 
 
 def _hash_tensor(array: np.ndarray) -> bytes:

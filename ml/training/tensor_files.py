@@ -168,10 +168,11 @@ def view_tensors(data: bytes | memoryview) -> Tensors:
     return tensors
 
 
-def locate_tensors(start: bytes | memoryview, file_size: int) -> dict[str, tuple[str, tuple[int, ...], int]]:
+def locate_tensors(start: bytes | memoryview, file_size: int | None) -> dict[str, tuple[str, tuple[int, ...], int]]:
     """Return each tensor's dtype, shape and offset in a state file, from a ``start`` that includes its header.
 
-    Raises `ArtifactError` unless the tensors fill the rest of the file exactly, as safetensors requires.
+    Raises `ArtifactError` unless the tensors fill the rest of the file exactly, as safetensors requires. The
+    ``file_size`` is None for a file that is still arriving.
     """
     end = LENGTH_BYTES + int.from_bytes(start[:LENGTH_BYTES], "little")
     if end > min(len(start), MAX_HEADER_BYTES):
@@ -190,7 +191,7 @@ def locate_tensors(start: bytes | memoryview, file_size: int) -> dict[str, tuple
             raise ArtifactError(f"not a safetensors file: tensor {name} is not where the one before it ends")
         located[name] = (dtype, shape, end)
         end += size
-    if end != file_size:
+    if file_size is not None and end != file_size:
         raise ArtifactError(f"not a safetensors file: its header describes {end} bytes, but it has {file_size}")
     return located
 

@@ -17,6 +17,7 @@ from solvent.connection.blob_batches import Outgoing
 from solvent.ml.training.atomic_files import PRIVATE, write_pieces, writing_atomically
 from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.large_arrays import page_out
+from solvent.ml.training.streamed_roots import HashingSink
 from solvent.ml.training.uncached_files import map_uncached
 
 T = TypeVar("T")
@@ -63,7 +64,8 @@ def save_state_file(
     if not isinstance(blobs, Client):
         return read_blob(blobs, root, max_bytes, read_and_write)
     with writing_atomically(path, PRIVATE, is_cached=False) as file:
-        return download_to_file(blobs, root, max_bytes, file, lambda partial_path: read(map_uncached(partial_path)))
+        sink = HashingSink(file)
+        return download_to_file(blobs, root, max_bytes, sink, lambda written: read(map_uncached(written, sink.roots)))
 
 
 def put_tensors(

@@ -10,6 +10,7 @@ import errno
 import mmap
 import os
 import weakref
+from collections.abc import Mapping
 from pathlib import Path
 
 import numpy as np
@@ -28,10 +29,23 @@ class _UncachedMapping(mmap.mmap):
     descriptor: int
     version: tuple[int, int]
     """The file's `_read_version` when it was mapped."""
+    roots: Mapping[range, bytes]
+
+    def locate(self, array: np.ndarray) -> range:
+        """Return the range of the file's bytes that a contiguous view has."""
+        offset = array.ctypes.data - np.frombuffer(self, np.uint8).ctypes.data
+        return range(offset, offset + array.nbytes)
+
+    def has_changed(self) -> bool:
+        """Return whether the file was written after it was mapped."""
+        return _read_version(self.descriptor) != self.version
 
 
-def map_uncached(path: Path) -> memoryview:
-    """Memory-map a file read-only, for `read_uncached`. Raises `OSError`."""
+def map_uncached(path: Path, roots: Mapping[range, bytes] | None = None) -> memoryview:
+    """Memory-map a file read-only, for `read_uncached`. Raises `OSError`.
+
+    :param roots: those of the ranges of bytes that the caller has just hashed and written, for `find_written_root`.
+    """
     if not path.stat().st_size:  # which cannot be mapped
         return memoryview(b"")
     try:
@@ -47,7 +61,16 @@ def map_uncached(path: Path) -> memoryview:
     mapping.path = path
     mapping.descriptor = descriptor
     mapping.version = _read_version(descriptor)
+    mapping.roots = roots or {}
     return memoryview(mapping)
+
+
+def find_written_root(array: np.ndarray) -> bytes | None:
+    """Return the root of an array from `map_uncached`, if exactly its bytes were hashed when they were written."""
+    mapping = _find_mapping(array)
+    if mapping is None or mapping.has_changed() or array.dtype != array.dtype.newbyteorder("<"):
+        return None
+    return mapping.roots.get(mapping.locate(array))
 
 
 def read_uncached(array: np.ndarray) -> np.ndarray | None:
@@ -55,19 +78,26 @@ def read_uncached(array: np.ndarray) -> np.ndarray | None:
 
     :raises ArtifactError: if the disk fails, or the file has changed since it was mapped and hashed.
     """
-    mapping = find_read_only_mapping(array)
-    if not isinstance(mapping, _UncachedMapping) or not array.size or not array.flags.c_contiguous:
+    mapping = _find_mapping(array)
+    if mapping is None:
         return None
-    offset = array.ctypes.data - np.frombuffer(mapping, np.uint8).ctypes.data
     try:
-        if _read_version(mapping.descriptor) != mapping.version:
+        if mapping.has_changed():
             raise OSError("it has changed since it was checked")
-        content = _read_range(mapping.descriptor, offset, array.nbytes)
+        content = _read_range(mapping.descriptor, mapping.locate(array).start, array.nbytes)
     except OSError as error:
         if error.errno == errno.EINVAL:  # as on a disk with larger blocks
             return None
         raise ArtifactError(f"a state in {mapping.path.parent} cannot be read: {error}; run the script again") from None
     return content.view(array.dtype).reshape(array.shape)
+
+
+def _find_mapping(array: np.ndarray) -> _UncachedMapping | None:
+    """Return the mapping from `map_uncached` of which an array is one range of bytes, if any."""
+    mapping = find_read_only_mapping(array)
+    if isinstance(mapping, _UncachedMapping) and array.size and array.flags.c_contiguous:
+        return mapping
+    return None
 
 
 def _read_version(descriptor: int) -> tuple[int, int]:
