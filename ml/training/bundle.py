@@ -48,7 +48,7 @@ from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
+from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource, Field
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
@@ -339,8 +339,8 @@ class Bundle:
             data_blob = root_of_file(self.data_file)
         return TaskSpec(
             salt=terms.salt,
-            program=check_program(decode_program(record.train)).root,
-            init_program=check_program(decode_program(record.init)).root if record.init else b"",
+            program=check_bytes(record.train).root,
+            init_program=check_bytes(record.init).root if record.init else b"",
             base=terms.base,
             start=terms.start,
             first_step=terms.first_step,
@@ -413,7 +413,7 @@ class Bundle:
         if self.record.test_samples == 0:
             return None
         record = self.matching(state).record
-        test, evaluation = self._test_fields(), check_program(decode_program(record.evaluation))
+        test, evaluation = self._test_fields(), check_bytes(record.evaluation)
         batch = {spec.name: test[spec.name] for spec in evaluation.program.inputs if spec.kind == "batch"}
         others = [test[field.name] for field in record.fields if field.name not in batch]
         if not others or not any(metric.name == "logits" for metric in evaluation.program.metrics):
@@ -446,7 +446,7 @@ class Bundle:
         if count == 0:
             return None
         record = self.matching(state).record
-        test, train = self._test_fields(), check_program(decode_program(record.train))
+        test, train = self._test_fields(), check_bytes(record.train)
         executor, job = Executor(train, threads), standalone_job(train, record.scalar_names)
         scalars = np.frombuffer(self.scalars, "<f4", len(record.scalar_names))  # of the update, which is thrown away
         losses = []
@@ -457,7 +457,7 @@ class Bundle:
 
     def blank_state(self) -> Tensors:
         """Return a state of zeros, to test whether the model can be scored, which does not depend on its weights."""
-        layout = check_program(decode_program(self.record.train)).state
+        layout = check_bytes(self.record.train).state
         return {name: np.zeros(kind.shape, DTYPES[kind.dtype]) for name, _, kind in layout}
 
     def _test_fields(self) -> Tensors:
