@@ -12,6 +12,7 @@ from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
 from solvent.ml.submitter.pricing.block_space import require_block_space
+from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
 from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
 from solvent.ml.submitter.pricing.market import Needs, find_int8_saving, find_needs, wants_recomputation
@@ -60,6 +61,7 @@ def make_offer(
 
     :raises SolventError: The bundle does not match the task that it starts from, or does not fit in a block.
     """
+    client = with_cached_reads(client)
     bundle = widen_if_needed(client, compiled, request)
     bundle = choose_start(client, bundle, request.start)
     spec = spec_of(client, bundle, request)
@@ -80,6 +82,7 @@ def offer_for(
     client: Client, bundle: Bundle, spec: TaskSpec, request: Request, worker_snapshot: WorkerSnapshot | None = None
 ) -> Offer:
     """Price a spec with the options that a request asks for."""
+    client = with_cached_reads(client)
     warn_of_outdated_runtime(client)
     options = options_for(client, bundle, spec, request)
     return offer_with_options(client, bundle, spec, options, request, worker_snapshot or take_worker_snapshot(client))

@@ -1,0 +1,31 @@
+"""An offer reads each storage item once, and the next offer reads it again."""
+
+from unittest import mock
+
+from solvent.client import Client
+from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
+from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, build_state
+from solvent.runtime.codec import encode
+from solvent.runtime.pallets import system, workers
+
+
+def test_each_item_is_read_once_per_offer() -> None:
+    client = Client.__new__(Client)  # without a connection
+    with (
+        mock.patch.object(Client, "read", side_effect=lambda _, key, at: key) as read,
+        mock.patch.object(Client, "items", side_effect=lambda *_: iter([("key", "value")])) as items,
+    ):
+        for offers in (1, 2):
+            cached = with_cached_reads(client)
+            assert with_cached_reads(cached) is cached
+            for role in 2 * [workers.SOLVER, workers.VERIFIER]:
+                assert cached.read(workers.ROSTER, role) == role
+                assert dict(cached.items(workers.WORKERS)) == {"key": "value"}
+            assert (read.call_count, items.call_count) == (2 * offers, offers)
+
+
+def test_an_item_is_read_both_decoded_and_as_bytes() -> None:
+    cached = with_cached_reads(Client.__new__(Client))
+    with mock.patch.object(Client, "call", return_value="0x" + encode(7).hex()):
+        assert cached.read(system.NUMBER) == 7
+        assert system.NUMBER.get(build_state(cached, WorkerSnapshot((), b"", may_split=True))) == 7
