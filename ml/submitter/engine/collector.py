@@ -57,6 +57,8 @@ class Collector:
         """By task id and final state root: the polls at which that state was missing."""
         self._checkpoint_polls = Counter[tuple[bytes, int]]()
         """By task id and attempt: the polls since its final state has arrived."""
+        self._with_checkpoints: set[tuple[bytes, int]] = set()
+        """The task ids and attempts of which all wanted checkpoints have arrived."""
         self._replaced: set[tuple[int, str]] = set()
         """The round and key of each job whose lost task this process has replaced."""
         self.restart_clock()
@@ -174,13 +176,16 @@ class Collector:
 
     def _download_checkpoints(self, context: RunContext, job: Job, entry: Entry, attempt: int) -> None:
         """Download a job's checkpoints while its solver still serves them. The first try asks it to upload them."""
+        if (entry.task, attempt) in self._with_checkpoints:
+            return
         self._checkpoint_polls[entry.task, attempt] += 1
         if not _is_power_of_two(self._checkpoint_polls[entry.task, attempt]):
             return
         end = find_end(context.client, entry.task)
         if end is not None:
             final = context.builder.fetch(entry.task, end)
-            context.builder.open_checkpoints(final).download(job.checkpoints)
+            if context.builder.open_checkpoints(final).download(job.checkpoints):
+                self._with_checkpoints.add((entry.task, attempt))
 
     def _replace_lost_tasks(
         self, context: RunContext, tally: _Tally, entries: Mapping[str, Entry]

@@ -32,3 +32,15 @@ def test_only_a_training_task_without_a_missing_model_is_not_secured(status, is_
     events = list(Collector().collect(context, [job], patience=1, threads=1))
 
     assert (NOTICE in events) == is_secured
+
+
+def test_checkpoints_are_asked_for_until_those_of_an_attempt_have_arrived(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.ml.submitter.engine.collector.find_end", MagicMock())
+    context = MagicMock()
+    download = context.builder.open_checkpoints.return_value.download
+    download.side_effect = [False, True, True]
+    collector = Collector()
+    for attempt, downloads in ((1, 2), (2, 3)):
+        for _ in range(16):
+            collector._download_checkpoints(context, Job(until=10), MagicMock(task=TASK), attempt)
+        assert download.call_count == downloads
