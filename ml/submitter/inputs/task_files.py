@@ -214,7 +214,7 @@ def compile_into(
             raise InvalidRequest(
                 f"{overrides[0]} overrides a setting of a task file: give a file, not a TrainingConfig"
             )
-        return compile_task(source, folder, shards=shards)
+        return compile_task(source, folder, shards=shards, caches_weights=True)
     if shards > 1 or overrides:
         if isinstance(source, training.bundle.Bundle) or is_url(source) or Path(source).is_dir():
             raise AlreadyCompiled("a compiled program has fixed batches and settings: give its task file instead")

@@ -14,15 +14,18 @@ import torch
 from torch import nn, optim
 
 import solvent
+from solvent.downloads.url_policy import PUBLIC_ONLY
 from solvent.machine.directories import data_path
+from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, NothingTrained
-from solvent.ml.submitter.inputs.task_files import tasks_folder
+from solvent.ml.submitter.inputs.task_files import compile_into, tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call import fingerprint, identity, stages, user_objects
 from solvent.ml.training import atomic_files, hashing
-from solvent.ml.training.weights.weight_cache import cache_folder
+from solvent.ml.training.bundle import START_FILE
+from solvent.ml.training.weights.weight_cache import cache_folder, list_shared
 from tests.support.notebook import Notebook
 
 X = torch.arange(16 * 200).reshape(16, 200) ** 2 % 89 / 64
@@ -152,3 +155,14 @@ def test_a_frozen_weight_is_loaded_only_if_its_bits_differ() -> None:
 
     assert model.weight._version == writes
     assert model.bias.signbit().all()
+
+
+def test_a_run_compiles_a_configuration_straight_into_the_cache(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    model = build()
+    config = from_objects(model, nn.CrossEntropyLoss(), optim.SGD(model.parameters(), lr=0.1), (X, Y), steps=2)
+    bundle = compile_into(config, PUBLIC_ONLY, None, None, tmp_path / "task", 1, ())
+    assert [entry.name for entry in list_shared(bundle.folder / START_FILE)] == ["model.0.weight"]
+    np.testing.assert_array_equal(bundle.start["model.0.weight"], model[0].weight.detach())
