@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import hashlib
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
@@ -107,7 +106,9 @@ def load_optimizer(
             if name is None:
                 continue
             total_updates = optimizer_state.get(name, ParameterState()).updates + updates
-            state = copy.deepcopy(probe(parameter.dim(), total_updates))
+            state = dict(probe(parameter.dim(), total_updates))
+            for key in state.keys() - KEPT.keys():  # each parameter needs counters of its own
+                state[key] = state[key].clone()
             for key in state.keys() & KEPT.keys():
                 array = trained.state[f"{KEPT[key]}.{name}"]
                 moment = copy_to_tensor(array)
