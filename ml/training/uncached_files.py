@@ -20,6 +20,8 @@ from solvent.ml.training.tensors import ArtifactError
 
 BLOCK_BYTES = 4096
 """Direct I/O needs offsets, sizes and addresses that are multiples of the disk's block, which is seldom larger."""
+_TENSOR_ALIGNMENT = 64
+"""The addresses of the tensors that PyTorch allocates are multiples of this."""
 
 
 class _UncachedMapping(mmap.mmap):
@@ -116,6 +118,8 @@ def _read_range(descriptor: int, offset: int, size: int) -> np.ndarray:
         if not count:
             raise OSError("it ends early")
         done += count
+    if lead % _TENSOR_ALIGNMENT == 0:
+        return blocks[lead : lead + size]
     blocks[:size] = blocks[lead : lead + size]
     return blocks[:size]
 

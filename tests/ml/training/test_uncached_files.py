@@ -30,7 +30,7 @@ def mapped(path: Path) -> np.ndarray:
 
 
 def test_every_range_reads_as_it_is_mapped(mapped: np.ndarray) -> None:
-    edges = [0, 1, BLOCK_BYTES - 1, BLOCK_BYTES, BLOCK_BYTES + 1, 5 * BLOCK_BYTES, len(CONTENT)]
+    edges = [0, 1, 32, 64, BLOCK_BYTES - 1, BLOCK_BYTES, BLOCK_BYTES + 1, 5 * BLOCK_BYTES, len(CONTENT)]
     for number, start in enumerate(edges):
         for end in edges[number + 1 :]:
             copy = read_uncached(mapped[start:end])
