@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
@@ -69,7 +70,10 @@ class Replayer:
             job = claim_of(spec, proof.checkpoints, segment).job
             start = self.state_before(task_id, spec, proof, segment)
             runner = self.runner(task_id, spec, segment)
-            end, inner = self.run(task_id, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
+            with ThreadPoolExecutor(1, "keeping") as pool:
+                # Writing mostly waits for the disk. If it fails, the call below repeats it and reports the error.
+                pool.submit(self.keep_state, task_id, spec, proof, segment, start)
+                end, inner = self.run(task_id, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
             packed_roots = self.note_roots(task_id, proof, segment, (*inner, end))
             same = end == proof.checkpoints[segment]
             self.keep_state(task_id, spec, proof, segment, start, is_disputed=not same and spec.mode == tasks.EXACT)
