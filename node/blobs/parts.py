@@ -13,7 +13,8 @@ _ROOT_BYTES = 32
 _NO_ROOT = bytes(_ROOT_BYTES)
 UNITS_SUFFIX = ".units"
 """The suffix of the file with a blob's unit roots."""
-_ZEROS = bytes(UNIT_BYTES)
+_ZEROS = bytes(2 * UNIT_BYTES)
+"""As long as the longest piece that the RPC server reads. A longer piece does not become a hole."""
 _MIN_HOLE_BYTES = 32 * 1024
 """Shorter holes would fragment a file."""
 _MISSING, _TAKEN, _HERE = 0, 1, 2

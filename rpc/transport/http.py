@@ -13,7 +13,7 @@ from solvent.rpc.transport.connections import GuardedStream, take
 INFORMATIONAL = b"HTTP/1.1 1"
 HEAD = b"HTTP/1.1 "
 READ_BYTES = 64 * 1024
-BODY_READ_BYTES = 256 * 1024
+BODY_READ_BYTES = 512 * 1024
 
 
 class Connection(TCPServer):
