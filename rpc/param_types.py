@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
@@ -81,7 +82,7 @@ def _parse_hex(value: Any) -> bytes:
     if not value.startswith("0x"):
         raise WrongParamType(f"expected hex that starts with 0x, got {describe(value)}")
     digits = value[2:]
-    if len(digits) % 2 or not digits.isascii() or not all(digit in "0123456789abcdefABCDEF" for digit in digits):
+    if len(digits) % 2 or not re.fullmatch("[0-9a-fA-F]*", digits):
         raise WrongParamType(f"expected an even number of hex digits, got {describe(value)}")
     return bytes.fromhex(digits)
 
