@@ -352,3 +352,11 @@ def test_the_largest_pretrained_submodule_is_the_base_and_a_folder_is_not_named(
     assert find_repository([model]) == "large/one"
     model[1].name_or_path = str(tmp_path)
     assert find_repository([model]) == ""
+
+
+def test_the_hubs_files_are_not_hashed_offline(
+    bundle: Bundle, hub: Hub, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
+    monkeypatch.setattr("solvent.ml.submitter.inputs.base_models.find_best", lambda *_: pytest.fail("they are hashed"))
+    assert "HF_HUB_OFFLINE" in make_offer(market.chain, bundle, ask(hub)).needs.base_model

@@ -79,6 +79,10 @@ def choose_reference(
     snapshots = list_snapshots(repository)
     if not snapshots:
         return uploaded("the hub's local cache (HF_HUB_CACHE) has no safetensors files of it")
+    from huggingface_hub import constants  # it is installed, since there are snapshots
+
+    if constants.HF_HUB_OFFLINE:  # tested before the hub's files are hashed
+        return uploaded("HF_HUB_OFFLINE is set")
 
     if spec.base:  # the start state may not exist yet, so it cannot be compared with the hub's files
         snapshot = snapshots[0]
@@ -120,10 +124,6 @@ def _find_obstacle(client: Client, spec: TaskSpec, needs: Needs) -> str:
 @lru_cache(maxsize=16)
 def _probe(url: str, reach: Reach, _period: int) -> str:
     """Explain why a worker could not fetch a URL; empty if it could. A new ``_period`` bypasses the cache."""
-    from huggingface_hub import constants
-
-    if constants.HF_HUB_OFFLINE:
-        return "HF_HUB_OFFLINE is set"
     from solvent.downloads.remote import HttpError  # slow to import
 
     try:
