@@ -28,6 +28,7 @@ from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import Hosting, keep_bundle
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.pricing import costs
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
@@ -360,3 +361,9 @@ def test_the_hubs_files_are_not_hashed_offline(
     monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
     monkeypatch.setattr("solvent.ml.submitter.inputs.base_models.find_best", lambda *_: pytest.fail("they are hashed"))
     assert "HF_HUB_OFFLINE" in make_offer(market.chain, bundle, ask(hub)).needs.base_model
+
+
+def test_an_offer_prices_an_unchanged_task_once(bundle: Bundle, hub: Hub, market: Market) -> None:
+    costs._price_once.cache_clear()
+    make_offer(market.chain, bundle, ask(hub, price_limit=100))
+    assert costs._price_once.cache_info().hits > 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, cast
 
 from solvent.amounts import format_amount, show_amount
@@ -24,6 +25,9 @@ from solvent.runtime.vm.operators_int8 import INT8_SINCE
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
+_price_once = lru_cache(maxsize=4)(price_as_of)
+"""An offer prices its task before and after sizing its audits, which seldom changes it."""
+
 
 def market_of(client: Client) -> MarketParameters:
     """Return the market parameters of the client's network."""
@@ -38,7 +42,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
     tasks.require_keepable(spec, check_bytes(bundle.record.train), network.blobs)
     submission = encode(spec), bundle.record.train, bundle.record.init
     try:
-        _, estimate = price_as_of(version, submission, network, options)
+        _, estimate = _price_once(version, submission, network, options)
     except NoOptions as error:
         raise InvalidRequest(str(error)) from None
     return estimate
