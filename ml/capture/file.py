@@ -23,6 +23,7 @@ from solvent.ml.capture.task_file import from_settings, from_task_file
 from solvent.ml.capture.trace.wrappers import disabling_wrappers
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.training.weights.weight_cache import cache_folder
 from solvent.moved import forward
 from solvent.runtime.errors import SolventError
 
@@ -41,6 +42,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     is_released: bool = False,
     as_script: bool = False,
     for_verification: bool = False,
+    caches_weights: bool = False,
 ) -> None:
     """Run a task file, capture its model, and write the bundle to ``folder``.
 
@@ -48,9 +50,10 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
     go to ``on_warning``, or are logged. If it ``is_released``, a loader is read as release 0.2.0 did. With
     ``as_script``, random initial weights are kept where `solvent.train` keeps them, and casts round them. With
-    ``for_verification``, a trainer may stop early or pick its best checkpoint. Raises `TaskFileError` or the errors
-    of the capture.
+    ``for_verification``, a trainer may stop early or pick its best checkpoint. ``caches_weights`` is that of
+    `compile_task`. Raises `TaskFileError` or the errors of the capture.
     """
+    callers_cache = cache_folder().absolute() if caches_weights else None
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
     on_warning = on_warning or partial(warn, str(path))
@@ -68,7 +71,9 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
         if as_script:
             forget_origins()
             wrappers.close()  # a script's model is saved and loaded again in its own dtypes
-        compile_task(config, folder, shards)
+        # The file may have changed the environment or the working directory, and with that the cache's place.
+        uses_cache = caches_weights and cache_folder().absolute() == callers_cache
+        compile_task(config, folder, shards, caches_weights=uses_cache)
 
 
 def capture_names(
@@ -103,6 +108,7 @@ def main() -> None:
     parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
     parser.add_argument("--as-script", action="store_true", help="keep the initial weights that a script would have")
     parser.add_argument("--for-verification", action="store_true", help="accept a trainer that picks its result")
+    parser.add_argument("--cache-weights", action="store_true", help="write large weights into the cache of weights")
     arguments = parser.parse_args()
     sys.path.append(str(arguments.file.resolve().parent))  # for the user's modules beside it
     try:
@@ -121,6 +127,7 @@ def main() -> None:
                 arguments.released,
                 arguments.as_script,
                 arguments.for_verification,
+                arguments.cache_weights,
             )
     except SolventError as error:
         fail(str(error))

@@ -127,6 +127,7 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     is_released: bool = False,
     as_script: bool = False,
     for_verification: bool = False,
+    caches_weights: bool = False,
 ) -> Bundle:
     """Compile a task file or an archive into ``folder``, in a subprocess.
 
@@ -136,6 +137,7 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     :param is_released: read a loader as release 0.2.0 did (`solvent.ml.submitter.compat.shuffled_loaders`).
     :param as_script: keep random initial weights where `solvent.train` keeps them, and let casts round.
     :param for_verification: accept a trainer that may stop early or pick its best checkpoint.
+    :param caches_weights: write large weights into this machine's cache of weights, and only list them in the folder.
     :raises CaptureFailed: with the compiler's reason.
     """
     for library in ("torch", "numpy"):
@@ -158,6 +160,8 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
         arguments.append("--as-script")
     if for_verification:
         arguments.append("--for-verification")
+    if caches_weights:
+        arguments.append("--cache-weights")
     archive_settings = _drop_unset(archive)
     if archive_settings:
         arguments += ["--archive", json.dumps(archive_settings)]
@@ -177,6 +181,13 @@ def is_url(source: Source) -> bool:
     return isinstance(source, str) and "://" in source
 
 
+def _find_uncompiled(source: Source) -> Path | None:
+    """Return the path of a task file or an archive; None for a compiled task."""
+    if isinstance(source, str | Path) and not is_url(source) and not Path(source).is_dir():
+        return Path(source)
+    return None
+
+
 def open_task(
     source: Source,
     folder: Path,
@@ -186,8 +197,8 @@ def open_task(
     reach: Reach = PUBLIC_ONLY,
 ) -> Bundle:
     """Open a compiled task, or compile or download it into ``folder``. Raises `SolventError`."""
-    if isinstance(source, str | Path) and not is_url(source) and not Path(source).is_dir():
-        return capture(Path(source), folder, steps, batch_size, archive)
+    if file := _find_uncompiled(source):
+        return capture(file, folder, steps, batch_size, archive)
     if steps or batch_size or _drop_unset(archive):
         raise AlreadyCompiled("a compiled program is fixed; give its task file to change anything but `seed`")
     if not isinstance(source, str | Path):
@@ -215,10 +226,10 @@ def compile_into(
                 f"{overrides[0]} overrides a setting of a task file: give a file, not a TrainingConfig"
             )
         return compile_task(source, folder, shards=shards, caches_weights=True)
+    if file := _find_uncompiled(source):
+        return capture(file, folder, steps, batch_size, shards=shards, figures=overrides, caches_weights=True)
     if shards > 1 or overrides:
-        if isinstance(source, training.bundle.Bundle) or is_url(source) or Path(source).is_dir():
-            raise AlreadyCompiled("a compiled program has fixed batches and settings: give its task file instead")
-        return capture(Path(source), folder, steps, batch_size, shards=shards, figures=overrides)
+        raise AlreadyCompiled("a compiled program has fixed batches and settings: give its task file instead")
     bundle = open_task(source, folder, steps, batch_size, reach=reach)
     if bundle.folder != folder:
         # The source may be an earlier task's folder, whose note and fingerprint do not describe this run.
