@@ -147,7 +147,8 @@ def test_a_result_that_may_be_mapped_is_so_unless_the_disk_is_full(
             monkeypatch.setattr(atomic_files, "_write_sparsely", refuse)
         state, roots = fetch_end(client, TASK, end, {}, layout_of(STATE), may_map=True)
 
-    assert take_states(counted) == {"received": 1 + (disk == "filled meanwhile"), "hashed": 1}
+    downloads = 2 if disk == "filled meanwhile" else 1
+    assert take_states(counted) == {"received": downloads, "hashed": downloads}
     assert (encode_tensors(state), roots) == (file, hash_tensors(STATE))
     assert {find_read_only_mapping(array) is None for array in state.values()} == {is_full}
     kept = [path.read_bytes() for path in (kept_folder() / TASK.hex()).iterdir() if stored.blob.hex() in path.name]
