@@ -30,7 +30,6 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
 from solvent.ml.capture.trace.float32_models import MAP_NORESERVE
 from solvent.ml.capture.trace.operation_digest import bytes_of
-from solvent.ml.capture.trace.python_state import LEAVES
 from solvent.ml.capture.trace.side_effects import UNREAD_NAN
 
 UNINITIALIZED = ("empty", "empty_strided", "empty_like", "new_empty", "new_empty_strided")
@@ -77,7 +76,7 @@ class Placeholders:
 
     def make(self, layout: Layout) -> Tensor:
         """Return a tensor with a storage of its own. All storages are the same unwritten pages, and take no memory."""
-        count = _count_stored(layout)
+        count = 1 + sum(max(size - 1, 0) * step for size, step in zip(layout.shape, layout.stride, strict=True))
         if count * layout.dtype.itemsize > len(self._zeros):
             self._zeros = _map_zeros(2 * count * layout.dtype.itemsize)
         return torch.frombuffer(self._zeros, dtype=layout.dtype, count=count).as_strided_(layout.shape, layout.stride)
@@ -109,12 +108,6 @@ class _Argument(NamedTuple):
     """The result of an operator that works in place."""
 
     position: int
-
-
-@functools.lru_cache(MAX_CACHED_LAYOUTS)
-def _count_stored(layout: Layout) -> int:
-    """Return the number of elements in the storage of a tensor."""
-    return 1 + sum(max(size - 1, 0) * step for size, step in zip(layout.shape, layout.stride, strict=True))
 
 
 def _map_zeros(size: int) -> mmap.mmap:
@@ -259,8 +252,7 @@ class Dataflow(TorchDispatchMode):
         if func is torch.ops.aten._local_scalar_dense.default:
             return self._read_scalar(args[0])
 
-        call = (operator.name, repr(options))
-        layouts = _describe_call(call, *map(_describe_view, tensors))
+        layouts = repr((operator.name, options, [_describe_view(tensor) for tensor in tensors]))
         if operator.reads_values and _needs_values(func, args):
             result = func(*args, **kwargs)
         else:
@@ -273,13 +265,12 @@ class Dataflow(TorchDispatchMode):
             digest += f"/{self._draws[digest]}"
             self.has_drawn_scalar |= isinstance(result, Tensor) and result.numel() == 1
         self.has_users_saving_hooks = self.has_users_saving_hooks or _has_users_saving_hooks()
-        signature = (*call, *constants)
+        signature = (operator.name, repr(options), *constants)
         operation = Operation(tuple(filter(None, digests)), signature, *self._find_caller())
         written = [args[index] if index < len(args) else kwargs.get(name) for index, name in operator.written]
         for position, tensor in enumerate(_list_tensors((result, written) if written else result)):
-            result_digest = f"{digest}.{position}"
-            self._digests[tensor.untyped_storage()] = result_digest
-            self.operations.setdefault(result_digest, operation)
+            self._digests[tensor.untyped_storage()] = f"{digest}.{position}"
+            self.operations.setdefault(f"{digest}.{position}", operation)
             self.note_result(tensor)
         return result
 
@@ -342,7 +333,7 @@ def _without_tensors(value: Any, collect: Callable[[Tensor], None]) -> Any:
         collect(value)
         return ...
     if isinstance(value, tuple | list):
-        return [part if type(part) in LEAVES else _without_tensors(part, collect) for part in value]
+        return [_without_tensors(part, collect) for part in value]
     return type(value) if isinstance(value, torch.Generator | torch.device) else value
 
 
@@ -359,14 +350,7 @@ def _describe_view(tensor: Tensor) -> tuple[Any, ...]:
     return tensor.dtype, tuple(tensor.shape), tensor.stride(), tensor.storage_offset(), is_tracked, tensor.is_conj()
 
 
-@functools.lru_cache(MAX_CACHED_LAYOUTS)
-def _describe_call(call: tuple[str, str], *views: tuple[Any, ...]) -> str:
-    """Return an operator, its options and the views of its tensors as text. A model's layers repeat the same calls."""
-    return repr((call, views))
-
-
 def _digest_constant(tensor: Tensor) -> str:
-    """It reads a copy, since a storage that NumPy has seen can no longer be resized."""
     return _hash(bytes_of(tensor.detach().to_dense().resolve_conj().clone(memory_format=torch.contiguous_format)))
 
 

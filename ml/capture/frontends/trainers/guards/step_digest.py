@@ -43,7 +43,6 @@ from solvent.ml.capture.frontends.trainers.guards.hook_source import may_change_
 from solvent.ml.capture.frontends.trainers.guards.placeholders import ENTRY, Dataflow, Operation, Placeholders
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
 from solvent.ml.capture.frontends.trainers.patching import assigning, silencing
-from solvent.ml.capture.garbage import pausing_collection
 from solvent.ml.capture.trace.branches import without_branches
 from solvent.ml.capture.trace.coin_flips import flipping_coins
 from solvent.ml.capture.trace.composites import by_definition
@@ -144,7 +143,6 @@ class StepDigester:
         """Whether the running step has made Python values of placeholders, so that its numbers may be made up."""
         return self._tracing is not None and self._tracing.has_read
 
-    @pausing_collection()
     def digest(self, compute_loss: ComputeLoss, shapes: Shapes, constants: Mapping[str, Any]) -> StepDigest:
         """Run a step on a batch of placeholders. The model's tensors are not touched.
 
