@@ -68,7 +68,7 @@ HOMES: dict[str, set[str]] = {
     },
     "peft": {"ml/certificates/loading.py"},
     "lm_eval": {"ml/harness.py"},
-    "xxhash": {"ml/capture/frontends/trainers/guards/weight_guard.py"},
+    "xxhash": {"ml/capture/frontends/trainers/guards/checksums.py"},
     "trio": {"node", "p2p", "rpc"},
     "libp2p": {"p2p"},
     "multiaddr": {"p2p"},

@@ -11,14 +11,12 @@ PyTorch's fake tensors would serve too, but they cost several times as much for 
 from __future__ import annotations
 
 import functools
-import hashlib
 import math
 import mmap
 import sys
 import weakref
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
@@ -28,6 +26,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves, tree_map_only
 
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
+from solvent.ml.capture.frontends.trainers.guards.checksums import hex_digest
 from solvent.ml.capture.trace.float32_models import MAP_NORESERVE
 from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.capture.trace.side_effects import UNREAD_NAN
@@ -40,12 +39,6 @@ RUNNING_STATISTICS = ((3, "running_mean"), (4, "running_var"))
 MAX_CACHED_LAYOUTS = 20_000
 ENTRY = "StepDigester._run"
 """The function above which the stack is not the step's."""
-
-_hasher: Callable[[Any], Any] = functools.partial(hashlib.blake2b, digest_size=16)
-with suppress(ImportError):  # many times as fast, and every layer may read a constant mask of megabytes
-    import xxhash
-
-    _hasher = xxhash.xxh3_128
 
 
 class Layout(NamedTuple):
@@ -259,7 +252,7 @@ class Dataflow(TorchDispatchMode):
             result = self._placeholders.call(layouts, func, args, kwargs)
 
         constants = [_digest_constant(tensor) for tensor, known in zip(tensors, digests, strict=True) if not known]
-        digest = _hash(f"{layouts} {digests} {constants}".encode())
+        digest = hex_digest(f"{layouts} {digests} {constants}".encode())
         if operator.is_random:  # two equal calls draw different numbers
             self._draws[digest] += 1
             digest += f"/{self._draws[digest]}"
@@ -351,8 +344,4 @@ def _describe_view(tensor: Tensor) -> tuple[Any, ...]:
 
 
 def _digest_constant(tensor: Tensor) -> str:
-    return _hash(bytes_of(tensor.detach().to_dense().resolve_conj().clone(memory_format=torch.contiguous_format)))
-
-
-def _hash(data: bytes | memoryview) -> str:
-    return str(_hasher(data).hexdigest())
+    return hex_digest(bytes_of(tensor.detach().to_dense().resolve_conj().clone(memory_format=torch.contiguous_format)))

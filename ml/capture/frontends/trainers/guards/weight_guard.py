@@ -8,10 +8,9 @@ Checksums find the writes that bypass PyTorch, such as those through an array fr
 from __future__ import annotations
 
 import sys
-import zlib
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any
 
 import torch
@@ -23,6 +22,7 @@ from torch.overrides import TorchFunctionMode, _get_current_function_mode, _pop_
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames, name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.caught_refusals import make_refusal
+from solvent.ml.capture.frontends.trainers.guards.checksums import checksum
 from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import (
     GRADIENT,
     GRADIENT_HOOK,
@@ -51,12 +51,6 @@ MID_PART = (
     "{caller} uses {name} in update {update}, in the middle of a task, where only the worker has it: use it at the end "
     "of an epoch or of an evaluation"
 )
-
-_hash: Callable[[Any], int] = zlib.crc32
-with suppress(ImportError):  # several times as fast; the `huggingface` extra has it, but Lightning needs no extra
-    import xxhash
-
-    _hash = xxhash.xxh3_64_intdigest
 
 
 class WeightGuard(TorchFunctionMode, ABC):
@@ -414,4 +408,4 @@ def _identify(tensor: Tensor) -> Any:
 
 def _compute_checksum(tensor: Tensor) -> tuple[Any, ...]:
     """The checksum is against accidents: the user's own code is no adversary."""
-    return tensor.dtype, tuple(tensor.shape), _hash(bytes_of(tensor.detach().to_dense()))
+    return tensor.dtype, tuple(tensor.shape), checksum(bytes_of(tensor.detach().to_dense()))
