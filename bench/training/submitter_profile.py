@@ -6,6 +6,7 @@ would remain if the `OVERHEAD` took no time, and is no lower bound for another i
 
 from __future__ import annotations
 
+import dis
 import signal
 import time
 from collections.abc import Iterator, Mapping
@@ -29,6 +30,8 @@ FLOOR = (SCRIPT, TRACING, PYTORCH_UPDATES, PROGRAM_UPDATES, STATES, TRIALS, TRAN
 OVERHEAD = (HOOKS, LOOP, REST)
 IN_LIBRARIES = (SCRIPT, TRACING, PYTORCH_UPDATES, TRIALS)
 """The activities whose samples count as `HOOKS` if they are in a function of Solvent's."""
+MODE_METHODS = ("__torch_function__", "__torch_dispatch__")
+"""The hooks that pass a call on to PyTorch."""
 OFFLOADING_MODULE = "solvent.ml.capture.validate.offloading"
 """Its hooks are the first Python code after most kernels of a compared update, so they get those kernels' samples."""
 
@@ -95,9 +98,17 @@ def add_script(profile: Mapping[str, float], process_seconds: float) -> dict[str
 
 def _find_activity(frame: FrameType | None) -> str:
     activity = _find_enclosing_activity(frame)
-    module = str(frame.f_globals.get("__name__")) if frame else ""
-    is_hook = module.startswith("solvent.") and module != OFFLOADING_MODULE
-    return HOOKS if is_hook and activity in IN_LIBRARIES else activity
+    return HOOKS if activity in IN_LIBRARIES and frame is not None and _is_in_hook(frame) else activity
+
+
+def _is_in_hook(frame: FrameType) -> bool:
+    module = str(frame.f_globals.get("__name__"))
+    if not module.startswith("solvent.") or module == OFFLOADING_MODULE:
+        return False
+    if frame.f_code.co_name not in MODE_METHODS:
+        return True
+    # A signal that arrives in ``func(*args, **kwargs)`` is handled at that instruction, and the time is the kernel's.
+    return dis.opname[frame.f_code.co_code[frame.f_lasti]] != "CALL_FUNCTION_EX"
 
 
 def _find_enclosing_activity(frame: FrameType | None) -> str:

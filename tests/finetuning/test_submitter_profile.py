@@ -66,8 +66,25 @@ def test_time_counts_for_the_innermost_activity(monkeypatch):
 )
 def test_solvents_hooks_are_no_part_of_the_floor(innermost, outer, activity):
     def build_frame(module, function, caller):
-        code = SimpleNamespace(co_qualname=function)
+        code = SimpleNamespace(co_qualname=function, co_name=function)
         return SimpleNamespace(f_globals={"__name__": module}, f_code=code, f_back=caller)
 
     frame = build_frame(innermost, "call", build_frame(*outer.split(":"), None))
     assert submitter_profile._find_activity(frame) == activity
+
+
+def test_a_kernel_that_a_hook_calls_is_not_the_hooks_time():
+    source = """
+def __torch_function__(func, args):
+    func(args[0])
+    return func(*args)
+"""
+    hooks = {"__name__": "solvent.hooks"}
+    exec(source, hooks)
+    samples = []
+    earlier = signal.signal(signal.SIGPROF, lambda _, frame: samples.append(submitter_profile._is_in_hook(frame)))
+    try:
+        hooks["__torch_function__"](signal.raise_signal, [signal.SIGPROF])
+    finally:
+        signal.signal(signal.SIGPROF, earlier)
+    assert samples == [True, False]
