@@ -11,6 +11,7 @@ import pytest
 import torch
 from torch import Tensor, nn
 
+from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
 from solvent.ml.capture.frontends.trainers.guards.step_digest import StepDigester
 
@@ -148,3 +149,21 @@ def test_the_first_step_is_repeated_only_if_it_may_have_effects(
     LossGuard(layer, lambda: [state]).validate(step_of_module, SHAPES, {}, {}, 1, has_users_loss)
     assert len(runs) == expected_runs
     assert state["steps"] == int(changes_state)
+
+
+def test_a_late_hook_on_a_node_is_found_after_a_first_step_that_ran_once() -> None:
+    layer = nn.Linear(3, 3)
+    nodes = []
+
+    def step(fields: dict[str, Any]) -> Tensor:
+        output = layer(fields["x"])
+        nodes.append(output.grad_fn)
+        return output.sum()
+
+    librarys_step = FunctionType(step.__code__, {"__name__": "peft"}, closure=step.__closure__)
+    guard = LossGuard(layer, list)
+    guard.validate(librarys_step, SHAPES, {}, {}, 1, has_users_loss=False)
+    (node,) = nodes
+    node.register_prehook(lambda gradients: gradients)
+    with pytest.raises(UnsupportedTrainer, match="hook"):
+        guard.digester.validate_nodes()

@@ -81,7 +81,7 @@ class LossGuard:
         """The digester may repeat its first step. So that is undone, and a step that may have effects runs again."""
         with keeping_variables(self._list_roots()) as before:
             digest = run_step()
-            self.digester.release()
+            self.digester.release_tensors()
             may_have_effects = has_users_loss or digest.has_users_code or before.has_changed()
         return run_step() if may_have_effects else digest
 

@@ -192,8 +192,12 @@ class StepDigester:
                 raise UnsupportedTrainer(f"a hook or callback removes a gradient hook of {name}, which every step runs")
 
     def release(self) -> None:
-        """Make the user's own tensors that steps have written to readable again."""
+        """Forget the last step's nodes, and `release_tensors`."""
         self._hook_tables = []
+        self.release_tensors()
+
+    def release_tensors(self) -> None:
+        """Make the user's own tensors that steps have written to readable again."""
         self._kept.unmark()
 
     def _run(
