@@ -113,8 +113,8 @@ def command(
 ) -> None:
     """Run a single-node development chain.
 
-    The node makes a block when a transaction arrives, and otherwise every second (--block-time). Blocks are final
-    immediately. The chain is not secure: its keys are publicly known.
+    The node makes a block when a transaction arrives, and otherwise every second (--block-time). Some blocks that
+    tasks wait for come sooner. Blocks are final immediately. The chain is not secure: its keys are publicly known.
 
     \b
     solvent dev --tmp --workers              run a temporary chain that can train models
