@@ -47,10 +47,11 @@ class Sharded(NamedTuple):
 
 def capture_here(file: Path, arguments: list[str]) -> None:
     """Stand in for the subprocess that compiles a task file, which would import PyTorch again each time."""
-    folder, *words = (word for word in arguments if word != "--for-verification")
+    folder, *words = (word for word in arguments if word not in ("--for-verification", "--cache-weights"))
     options = dict(zip(words[::2], map(int, words[1::2]), strict=True))
     sizes = (options.get("--steps"), options.get("--batch-size"))
-    capture_file(file, Path(folder), *sizes, shards=options.get("--shards", 1))
+    caches_weights = "--cache-weights" in arguments
+    capture_file(file, Path(folder), *sizes, shards=options.get("--shards", 1), caches_weights=caches_weights)
 
 
 @pytest.fixture(scope="module")
