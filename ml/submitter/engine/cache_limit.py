@@ -27,6 +27,8 @@ STARTING_SECONDS = 24 * 3600
 """How long a run without a journal may still be waiting for its user's confirmation."""
 HOLD_PREFIX = "call-"
 """The name prefix of the folders that `holding_weights` makes among the runs."""
+TEMPORARY_PREFIX = "solvent-"
+"""The name prefix of the temporary folder to which such a folder links."""
 
 
 class CachedTensor(NamedTuple):
@@ -81,9 +83,10 @@ def holding_weights() -> Iterator[Path]:
     limit = read_limit()
     runs = data_path("runs")
     runs.mkdir(parents=True, exist_ok=True)
+    _remove_abandoned_holds(runs)
     try:
         with (
-            TemporaryDirectory(prefix="solvent-") as folder,
+            TemporaryDirectory(prefix=TEMPORARY_PREFIX) as folder,
             TemporaryDirectory(prefix=HOLD_PREFIX, dir=runs, ignore_cleanup_errors=True) as hold,
             locked(Path(hold), name=HOLD_PREFIX),
         ):
@@ -110,10 +113,20 @@ def _find_needed_roots() -> set[str]:
     return roots
 
 
+def _remove_abandoned_holds(runs: Path) -> None:
+    for hold in runs.glob(f"{HOLD_PREFIX}*"):
+        with suppress(OSError):  # another process has deleted it
+            if (hold / "task").is_symlink():  # a call links its folder only once it has the lock
+                _remove_if_abandoned(hold)
+
+
 def _remove_if_abandoned(hold: Path) -> bool:
-    """Delete a folder of `holding_weights` if its process has ended, and return whether it has."""
+    """Delete both folders of `holding_weights` if their process has ended, and return whether it has."""
     try:
         with locked(hold, name=HOLD_PREFIX):
+            temporary = (hold / "task").readlink()
+            if temporary.name.startswith(TEMPORARY_PREFIX):
+                shutil.rmtree(temporary, ignore_errors=True)
             shutil.rmtree(hold)
     except RunBusy:
         return False

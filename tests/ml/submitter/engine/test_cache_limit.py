@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.engine.cache_limit import list_weights, prune_weights
+from solvent.ml.submitter.engine.cache_limit import holding_weights, list_weights, prune_weights
 
 KILLED_CALL = """
 import os, numpy
@@ -29,6 +29,34 @@ def test_a_call_that_was_killed_holds_no_weights(monkeypatch, tmp_path):
 
     assert prune_weights(0) == 4 * 2**15
     assert not list(data_path("runs").iterdir())
+    assert not list(tmp_path.glob("solvent-*"))
+
+
+@pytest.mark.extended
+def test_a_call_deletes_the_folder_of_a_killed_call_but_not_that_of_a_running_one(monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    with holding_weights() as running:
+        subprocess.run([sys.executable, "-c", KILLED_CALL], env=os.environ | {"TMPDIR": str(tmp_path)}, check=True)
+        (killed,) = tmp_path.glob("solvent-*")
+        shutil.move(killed / "start.safetensors", killed / "data.safetensors")  # as if it had not listed its weights
+
+        with holding_weights():
+            assert not killed.exists()
+            assert running.exists()
+    assert not list(data_path("runs").iterdir())
+
+
+def test_a_link_to_another_folder_is_not_followed(monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    other = tmp_path / "other"
+    other.mkdir()
+    hold = data_path("runs") / "call-abandoned"
+    hold.mkdir(parents=True)
+    (hold / "task").symlink_to(other)
+
+    with holding_weights():
+        assert not hold.exists()
+    assert other.exists()
 
 
 def test_a_run_may_be_discarded_while_the_weights_are_listed(monkeypatch, tmp_path):
