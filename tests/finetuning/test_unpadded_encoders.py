@@ -171,7 +171,7 @@ def test_a_script_that_paid_for_the_padded_program_pays_nothing_again(
 
     solvent.train(build(), name="another", certify="unpadded", **notebook.terms)
     assert len({spec.program for spec in notebook.tasks.values()}) == 2
-    assert "Only attention computes the padding" in capsys.readouterr().out
+    assert "Padding is skipped except in attention" in capsys.readouterr().out
     for folder in ("padded", "unpadded"):
         report = verify(notebook.site, Path(folder), "--task", task_file)
         assert report["verdict"] == "verified"
