@@ -146,8 +146,8 @@ def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str)
     was_loaded = bool(earlier.note.model)
     if was_loaded and not earlier.begins_alike and not requested.is_named:
         raise InvalidRequest(
-            f"{name!r} was this training, from other initial weights: name={name!r} loads its result, "
-            "and another `name` trains again from the current weights"
+            f"the earlier run {name!r} was this training, from other initial weights: pass name={name!r} to load its "
+            "result, or a new `name` to train again from the current weights"
         )
     fingerprint = requested.identity.fingerprint
     has_parts = fingerprint.stops != SINGLE_TASK and is_first_part(earlier.note)
