@@ -91,7 +91,7 @@ def result(
     elif fetched.loss is not None:
         say(f"Loss {fetched.loss:.4f} on the test set, in training mode (with dropout)")
     else:
-        say("Test accuracy unknown: this machine has no test set.")
+        say("Test accuracy unknown: this machine has no test set for the task.")
 
 
 def _validate_folder(folder: Path, task_id: bytes, force: bool) -> None:
