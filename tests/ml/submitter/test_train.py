@@ -124,7 +124,7 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
     model = call()
     with pytest.warns(NothingTrained):
         call(model)
-    with pytest.raises(InvalidRequest, match="other initial weights: name='Linear'"):
+    with pytest.raises(InvalidRequest, match="other initial weights: pass name='Linear'"):
         call()
     assert len(me.tasks()) == before + 1
     lineage = CliRunner().invoke(command, ["lineage", "Linear", "--url", url]).output
