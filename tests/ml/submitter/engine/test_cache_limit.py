@@ -46,17 +46,27 @@ def test_a_call_deletes_the_folder_of_a_killed_call_but_not_that_of_a_running_on
     assert not list(data_path("runs").iterdir())
 
 
-def test_a_link_to_another_folder_is_not_followed(monkeypatch, tmp_path):
+@pytest.mark.parametrize(("name", "is_deleted"), [("solvent-abandoned", True), ("other", False)])
+def test_a_linked_folder_is_deleted_only_if_it_has_the_temporary_prefix(monkeypatch, tmp_path, name, is_deleted):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    other = tmp_path / "other"
-    other.mkdir()
+    linked = tmp_path / name
+    linked.mkdir()
     hold = data_path("runs") / "call-abandoned"
     hold.mkdir(parents=True)
-    (hold / "task").symlink_to(other)
+    (hold / "task").symlink_to(linked)
 
     with holding_weights():
         assert not hold.exists()
-    assert other.exists()
+    assert linked.exists() != is_deleted
+
+
+def test_a_call_does_not_take_the_lock_of_one_that_is_starting(monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    starting = data_path("runs") / "call-starting"
+    starting.mkdir(parents=True)
+
+    with holding_weights():
+        assert not list(starting.iterdir())
 
 
 def test_a_run_may_be_discarded_while_the_weights_are_listed(monkeypatch, tmp_path):
