@@ -121,7 +121,7 @@ def _remove_abandoned_holds(runs: Path) -> None:
 
 
 def _remove_if_abandoned(hold: Path) -> bool:
-    """Delete both folders of `holding_weights` if their process has ended, and return whether it has."""
+    """Delete both folders of a `holding_weights` block whose process has ended. Return False if it still runs."""
     try:
         with locked(hold, name=HOLD_PREFIX):
             temporary = (hold / "task").readlink()
