@@ -10,8 +10,10 @@ fault.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
 
 import numpy as np
 
@@ -40,6 +42,8 @@ SNAPSHOT_BYTES = 512 * 1024 * 1024
 """Memory for the states of a segment; a longer segment keeps every k-th and replays between them."""
 Load = Callable[[Address], int]
 SEARCHED_ELEMENTS = 4096
+TRIED_FAULTS = 16
+"""How many faults in a gradient are tried for one that changes a weight."""
 PRODUCTS = (Opcode.FMA_F32, Opcode.MULTIPLY_ADD_I8, Opcode.MUL_F32)
 
 
@@ -187,13 +191,15 @@ class FaultyRunner(StepRunner):
     """A step runner that computes one multiplication wrongly, once. Mutable: it remembers what it broke.
 
     The element is found when the step is first run, in a way that depends only on the step's values, so that a
-    restarted cheat tells the same lie again.
+    restarted cheat tells the same lie again. With a recomputation schedule it is the first that `find_fault` finds,
+    even if the update rounds it away.
     """
 
     def __init__(self, honest: StepRunner, faulty_step: int, value: int | None = None, flip: int = 1 << 21) -> None:
         super().__init__(honest.checked, honest.job, honest.inputs, executor=honest.executor)
         self.faulty_step = faulty_step
         self.value = first_layer_gradient(honest.checked) if value is None else value
+        self._is_gradient = value is None
         self.flip = flip
         self.fault: Fault | None = None
 
@@ -222,18 +228,29 @@ class FaultyRunner(StepRunner):
         if number != self.faulty_step:
             return super().step(state, number)
         if self.fault is None:
-            honest = kept_values(super().step(state, number))
+            self.fault = self._choose_fault(state, super().step(state, number))
+        return self.run_step(state, number, partial(self._break, self.fault))
 
-            def load(address: Address) -> int:
-                return read_element(honest[address.tensor], self.checked.values[address.tensor].dtype, address.element)
+    def _choose_fault(self, state: State, honest: StepResult) -> Fault:
+        """Prefer a fault that changes a weight. The update can round a smaller one away, and the proof is then true."""
+        values = kept_values(honest)
 
-            self.fault = find_fault(self.checked, self.job, number, self.value, lambda _: load, self.flip)
-        return self.run_step(state, number, self._break)
+        def load(address: Address) -> int:
+            return read_element(values[address.tensor], self.checked.values[address.tensor].dtype, address.element)
 
-    def _break(self, value: int, array: np.ndarray) -> None:
-        if self.fault is not None and value == self.fault.value:
-            data = write_element(self.fault.bits, self.checked.values[value].dtype)
-            array.reshape(-1)[self.fault.element] = np.frombuffer(data, array.dtype)[0]
+        search = (self.checked, self.job, self.faulty_step, self.value, lambda _: load, self.flip)
+        weights = [name for name in honest.state if name.startswith("model.")]
+        if self._is_gradient and weights:
+            for fault in islice(_list_faults(*search), TRIED_FAULTS):
+                after = self.run_step(state, self.faulty_step, partial(self._break, fault)).state
+                if not all(np.array_equal(after[name], honest.state[name]) for name in weights):
+                    return fault
+        return find_fault(*search)
+
+    def _break(self, fault: Fault, value: int, array: np.ndarray) -> None:
+        if value == fault.value:
+            data = write_element(fault.bits, self.checked.values[value].dtype)
+            array.reshape(-1)[fault.element] = np.frombuffer(data, array.dtype)[0]
 
 
 def kept_values(result: StepResult) -> list[bytes]:
@@ -260,6 +277,18 @@ def find_fault(
     """
     if value < len(checked.program.inputs):
         raise ValueError(f"value {value} is read from outside the step; choose an operator's output to corrupt")
+    fault = next(_list_faults(checked, job, step, value, load_operands, flip), None)
+    if fault is None:
+        raise ValueError(
+            f"no multiplication in value {value} affects the result of step {step}; choose another value or step"
+        )
+    return fault
+
+
+def _list_faults(
+    checked: CheckedProgram, job: Job, step: int, value: int, load_operands: Callable[[Recipe], Load], flip: int
+) -> Iterator[Fault]:
+    """Yield the faults in the order of `find_fault`'s search. An element may come several times."""
     elements = checked.values[value].elements
     for last_only in (True, False):
         for attempt in range(min(elements, SEARCHED_ELEMENTS)):
@@ -269,10 +298,8 @@ def find_fault(
             for operation in products(recipe, load, last_only):
                 wrong = faulty_trace(recipe, load, operation, flip)[-1][0]
                 if wrong != evaluate(recipe, load)[0]:
-                    return Fault(step, value, element, operation, flip, wrong.bits)
-    raise ValueError(
-        f"no multiplication in value {value} affects the result of step {step}; choose another value or step"
-    )
+                    yield Fault(step, value, element, operation, flip, wrong.bits)
+                    break
 
 
 def products(recipe: Recipe, load: Load, last_only: bool) -> list[int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import numpy as np
 import pytest
 
 from solvent.ml.dispute import Challenger, Defender
@@ -9,11 +10,13 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner, first_l
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import StepRunner, replay
 from solvent.ml.training.tensors import Tensors
+from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.dispute.game import apply_move, open_game, turn
 from solvent.runtime.dispute.moves import Move, Party
 from solvent.runtime.dispute.records import Reason, Verdict
 from solvent.runtime.pallets.tasks import segment_job
+from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.interpreter import element_bits
 from solvent.runtime.vm.job import Claim, Job
 from tests.scenarios.tiny import INTERVAL, TinyTask, tiny_task
@@ -91,6 +94,26 @@ def test_a_restarted_cheat_tells_the_same_lie() -> None:
     first, second = (compute_state_root(replay(runner, job, start)) for runner in runners)
     assert first == second
     assert runners[0].fault == runners[1].fault
+
+
+def test_a_cheat_passes_over_a_fault_that_the_update_rounds_away() -> None:
+    tiny = tiny_task()
+    job, start = job_of(tiny)
+    names = {"w1": "model.w1", "w2": "model.w2"}
+    inputs, outputs = (
+        tuple(replace(tensor, name=names.get(tensor.name, tensor.name)) for tensor in tensors)
+        for tensors in (tiny.program.program.inputs, tiny.program.program.state)
+    )
+    honest = StepRunner(check_program(replace(tiny.program.program, inputs=inputs, state=outputs)), job, tiny.inputs)
+    start = {names.get(name, name): array.copy() for name, array in start.items()}
+    first = FaultyRunner(honest, 0)
+    first.step(start, 0)
+    assert first.fault is not None
+    start["m1"].flat[first.fault.element] = 1e9  # no gradient changes this momentum
+
+    wanted = honest.step(start, 0).state["model.w1"]
+    assert np.array_equal(first.step(start, 0).state["model.w1"], wanted)
+    assert not np.array_equal(FaultyRunner(honest, 0).step(start, 0).state["model.w1"], wanted)
 
 
 def test_two_threads_replay_the_same_bits_as_one() -> None:
