@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import os
+import re
 import subprocess
 import sys
 from importlib import import_module
@@ -116,9 +117,14 @@ def test_in_a_checkout_an_old_name_gives_no_second_copy() -> None:
 
 @pytest.mark.extended
 def test_nothing_here_imports_an_old_name() -> None:
+    # Parsing every file would take ten seconds.
+    may_import = re.compile(rf"\b(?:from|import)\s+(?:[\w. ]+,\s*)*(?:{'|'.join(FOLDERS)})\b")
     wrong = []
     for path in sorted({*ROOT.glob("[!.]*/**/*.py")} - {RUN_BY_THE_FIRST_RELEASE}):
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+        text = path.read_text(encoding="utf-8")
+        if not may_import.search(text):
+            continue
+        for node in ast.walk(ast.parse(text)):
             names = [one.name for one in node.names] if isinstance(node, ast.Import) else []
             names += [node.module or ""] if isinstance(node, ast.ImportFrom) else []
             wrong += [
