@@ -45,4 +45,4 @@ def test_lora_on_a_sharded_model_uploads_only_its_resized_embeddings(
         market.run_until(name, "settled")
         assert hub.count(INDEX) == 3, "the submitter's test, the solver and the verifier"
     fetch_trained(market.chain, name, bundle).load_into(model)
-    assert all(one.any() for key, one in model.named_parameters() if "lora_B" in key)
+    assert [bool(one.any()) for key, one in model.named_parameters() if "lora_B" in key] == [True, True]

@@ -414,7 +414,9 @@ def test_the_saved_tokenizer_depends_neither_on_its_last_call_nor_on_its_path(tm
     used(TEXTS, truncation=True, padding="max_length", max_length=7)
     state = used.backend_tokenizer.to_str(), dict(used.init_kwargs)
     assert fix(model, used, "used") == fix(model, AutoTokenizer.from_pretrained("base"), "fresh")
-    assert not any(bytes(tmp_path) in data for data in read_companions(Path("used")).values())
+    saved = read_companions(Path("used"))
+    assert "tokenizer_config.json" in saved
+    assert not any(bytes(tmp_path) in data for data in saved.values())
     assert (used.backend_tokenizer.to_str(), used.init_kwargs) == state
 
 

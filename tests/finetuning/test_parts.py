@@ -152,7 +152,7 @@ def test_early_stopping_pays_for_no_further_part_and_loads_the_best(
         "after 2 of 3 parts.\nThe model is the best part's: `solvent task result` fetches it as 'Net.1'"
         in capsys.readouterr().out
     )
-    assert all(run.is_finished for run in list_runs().values())
+    assert [run.is_finished for run in list_runs().values()] == [True]
     solvent.train(build("patient", 2), **notebook.terms)
     assert len(notebook.tasks) == 3
 

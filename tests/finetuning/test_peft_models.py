@@ -52,6 +52,7 @@ def test_veras_projections_are_kept_and_fields_go_by_name(tmp_path: Path) -> Non
     data = {"input_ids": TOKENS, "labels": TOKENS}
     bundle = compiled(tmp_path, model, data)
     first = first_tensors(bundle)
+    assert any("vera_A" in name for name, _ in model.named_buffers())
     assert all(torch.equal(first[name], buffer) for name, buffer in model.named_buffers())
     assert_trains_as(bundle, model, data, lambda one, batch: one(**batch).loss)
 

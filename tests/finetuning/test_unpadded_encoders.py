@@ -139,6 +139,7 @@ def test_both_texts_of_a_pair_skip_their_own_padding(tmp_path: Path, pooling: st
     bundle = assert_unpadded(trainer, tmp_path / "task")
     train = check_bytes(bundle.record.train)
     matmuls = [node for node in train.program.nodes if node.op == "matmul"]
+    assert matmuls
     assert all(train.values[node.inputs[0]].shape[0] != 4 * max(LENGTHS) for node in matmuls)
 
 

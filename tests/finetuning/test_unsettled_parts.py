@@ -144,7 +144,7 @@ def kill_after_first_checkpoint(trainer: Any, terms: dict[str, Any]) -> None:
 def test_a_killed_call_is_repeated_or_resumed_with_the_same_bits(notebook: Notebook, tmp_path: Path) -> None:
     kill_after_first_checkpoint(make(tmp_path / "ours", **BEST), notebook.terms)
     assert list_files(tmp_path / "ours") == ["checkpoint-2", "unsettled-checkpoint-2.json"]
-    assert not any(journal.is_finished for journal in list_runs().values())
+    assert [journal.is_finished for journal in list_runs().values()] == [False]
     solvent.train(resumed := make(tmp_path / "ours", **BEST), resume_from_checkpoint=True, **notebook.terms)
     assert list_files(tmp_path / "ours") == ["checkpoint-2", "checkpoint-4", "checkpoint-6"]
     solvent.train(repeated := make(tmp_path / "repeated", **BEST), **notebook.terms)
