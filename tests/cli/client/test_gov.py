@@ -17,6 +17,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.governance_parameters import WATCHED
 from solvent.runtime.pallets import democracy
 from solvent.runtime.releases.versions import draft_version
+from tests.cli.sent import count_sent
 from tests.runtime.pallets.governance.referendum_history import ReferendumHistory
 from tests.support.chain import account
 from tests.support.node import dev_process, poll_head, solvent
@@ -120,7 +121,9 @@ def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.
 def test_what_is_not_possible_is_said_before_anything_is_sent(
     url: str, arguments: tuple[str, ...], message: str
 ) -> None:
+    sent = count_sent(url, "//Alice")
     done = solvent("gov", *arguments, "--url", url)
+    assert count_sent(url, "//Alice") == sent
     assert done.returncode == 1
     assert message in done.stderr
     assert done.stderr.count("\n") == 1

@@ -120,6 +120,7 @@ def test_noise_is_measured_in_any_segment_at_each_precision(compiled: tuple[Path
         result = CliRunner().invoke(command, [*arguments, "--json"])
         assert result.exit_code == 0, result.output + str(result.exception)
         measured.append(json.loads(result.output))
+    assert {"fp32", "bf16"} <= measured[0].keys()
     for first, later in zip(*(found.values() for found in measured), strict=True):
         assert 0 < first["noise"] != later["noise"] > 0
         assert 0 < first["off"] != later["off"] > 0

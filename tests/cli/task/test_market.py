@@ -17,6 +17,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import task_id
+from tests.cli.sent import count_sent
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.node import dev_process, solvent
 
@@ -62,10 +63,12 @@ def test_a_task_is_listed_and_taken_back_once(url: str) -> None:
 
 @pytest.mark.extended
 def test_an_unknown_task_costs_nothing(url: str) -> None:
+    sent = count_sent(url, "//Alice")
     for command in (("cancel", "0x" + "12" * 32, "--from", "//Alice"), ("disputes", "0x" + "12" * 32)):
         done = solvent("task", *command, "--url", url)
         assert (done.returncode, "has no task" in done.stderr) == (1, True)
     assert solvent("task", "disputes", "0x12", "--url", url).returncode == 2
+    assert count_sent(url, "//Alice") == sent
 
 
 def test_a_tolerance_needs_its_mode_and_has_usual_figures() -> None:

@@ -306,6 +306,7 @@ def test_the_fees_of_a_dispute_are_counted_for_its_challenger(tmp_path: Path, is
         change = money.free + money.held - BALANCE + given_away.get(who, 0)
         assert report.net == today.earned - today.slashed - today.fees == change
         listed = client.call("workers_earnings", to_ss58(who), 100)["items"]
+        assert listed or who != challenger
         assert all(entry["task"] == "0x" + name.hex() for entry in listed)
         duty_fees[who] = report.fees["duties"]
     assert duty_fees[challenger] > 0

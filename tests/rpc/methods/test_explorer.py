@@ -145,7 +145,10 @@ def test_statistics_agree_with_the_chain(story: DisputedTaskChain) -> None:
 
 
 def test_earnings_sum_up_to_what_the_worker_list_says(story: DisputedTaskChain) -> None:
-    for worker in story.result("workers_list")["items"]:
+    workers = story.result("workers_list")["items"]
+    assert any(int(worker["earned"]) for worker in workers)
+    assert any(int(worker["slashed"]) for worker in workers)
+    for worker in workers:
         earnings = story.result("workers_earnings", worker["account"], 100)["items"]
         paid = sum(int(item["amount"]) for item in earnings if item["kind"] == "paid")
         assert str(paid) == worker["earned"]

@@ -137,7 +137,9 @@ def test_ballots_bonds_and_the_budget_are_shown_by_the_chains_version(node: Gove
 
 def test_every_parameter_of_the_list_lies_within_its_bounds(node: GovernanceNode) -> None:
     listed = node.result("parameters")
-    assert len({(one["group"], one["name"]) for one in listed}) == len(listed)
+    names = {(one["group"], one["name"]) for one in listed}
+    assert ("fees", "base") in names
+    assert len(names) == len(listed)
     shortened = (
         "launch_blocks",
         "voting_blocks",

@@ -94,6 +94,7 @@ def test_keys_come_in_pages_that_together_are_all(caller: MethodCaller) -> None:
     while page := caller.result("state_getKeysPaged", prefix, 4, pages[-1] if pages else None):
         assert len(page) <= 4
         pages += page
+    assert len(pages) > 4
     assert pages == caller.result("state_getKeysPaged", prefix, 1000)
     [changes] = caller.result("state_queryStorageAt", pages)
     assert [key for key, _ in changes["changes"]] == pages

@@ -6,6 +6,8 @@ import json
 import logging
 import random
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
 from typing import Any
 
 import httpx
@@ -144,12 +146,15 @@ def test_a_batch_that_is_too_long_costs_its_caller_an_error(running: Running) ->
 
 
 @pytest.mark.parametrize(
-    "path", ["/../pyproject.toml", "/%2e%2e/server.py", "/explorer/../server.py", "/blobs/zz", "/x.py"]
+    "path", ["/../../pyproject.toml", "/%2e%2e/table.py", "/lib/../../explorer/index.html", "/blobs/zz", "/x.py"]
 )
 def test_no_path_leads_out_of_the_page(running: Running, path: str) -> None:
-    answer = httpx.get(running[1].url + path)
-    assert answer.status_code in (400, 404)
-    assert "import" not in answer.text
+    # httpx would resolve the dots before it sends the path.
+    with closing(HTTPConnection("127.0.0.1", running[0].rpc_port, timeout=30)) as connection:
+        connection.request("GET", path)
+        answer = connection.getresponse()
+        assert answer.status in (400, 404)
+        assert b"import" not in answer.read()
 
 
 def test_a_websocket_that_sends_bytes_is_answered_like_text(running: Running) -> None:

@@ -73,9 +73,10 @@ def test_every_panel_of_the_dashboard_shows_a_metric_that_exists(running: Runnin
     known = set(re.findall(r"^# TYPE (\S+)", scrape(running[0]), re.MULTILINE))
     voting = {"solvent_finality_grandpa_round"}
     for panel in board["panels"]:
-        for target in panel["targets"]:
-            for name in re.findall(r"solvent_\w+", target["expr"]):
-                assert name in known | voting, f"{panel['title']}: {name}"
+        queries = " ".join(target["expr"] for target in panel["targets"])
+        shown = set(re.findall(r"solvent_\w+", queries))
+        assert shown, panel["title"]
+        assert shown <= known | voting, panel["title"]
 
 
 def test_a_metrics_port_that_is_taken_does_not_keep_a_node_from_running(running: Running, tmp_path: Path) -> None:

@@ -31,4 +31,4 @@ def test_any_numbers_give_metrics(scorer: str, numbers: list[float]) -> None:
     for last in (numbers, [1e-45, 0], [-1, 0]):
         *others, last_column = COLUMNS[scorer]
         metrics = compute_metrics(scorer, dict.fromkeys(others, numbers) | {last_column: last}, 2)
-        assert all(isinstance(value, float) for value in metrics.values())
+        assert {type(value) for value in metrics.values()} == {float}
