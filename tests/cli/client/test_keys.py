@@ -83,20 +83,21 @@ def test_a_wrong_secret_is_refused_in_one_line_that_does_not_repeat_it(
 
 
 @pytest.mark.extended
-def test_the_address_of_a_kept_key_stands_for_its_secret(tmp_path: Path) -> None:
+def test_the_address_of_a_kept_key_stands_for_its_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     password = tmp_path / "password"
     password.write_text("secret\n")
     folder = tmp_path / "keys"
     Keystore(folder, operations=1, memory_bytes=8192).insert(derive_seed("//Alice"), "secret")
-    environment = {**os.environ, "SOLVENT_KEYSTORE": str(folder), "SOLVENT_PASSWORD_FILE": str(password)}
+    monkeypatch.setenv("SOLVENT_KEYSTORE", str(folder))
+    monkeypatch.setenv("SOLVENT_PASSWORD_FILE", str(password))
     bob = to_ss58(public_key(derive_seed("//Bob")))
     with dev_process("--tmp", "--quiet") as (_, url):
-        sent = solvent("tx", "remark", "--from", ALICE, "hello", "--url", url, env=environment)
+        sent = solvent("tx", "remark", "--from", ALICE, "hello", "--url", url)
         assert (sent.returncode, "in block" in sent.stdout) == (0, True), sent.stderr
         lone = solvent("validator", "status", ALICE, "--url", url)
         assert (lone.returncode, "development chain" in lone.stderr) == (1, True)
-    missing = solvent("tx", "remark", "--from", bob, "hello", env=environment)
+    missing = solvent("tx", "remark", "--from", bob, "hello")
     assert (missing.returncode, f"no key for {bob}" in missing.stderr) == (1, True)
     password.write_text("wrong\n")
-    wrong = solvent("tx", "remark", "--from", ALICE, "hello", env=environment)
+    wrong = solvent("tx", "remark", "--from", ALICE, "hello")
     assert (wrong.returncode, "password is wrong" in wrong.stderr) == (1, True)

@@ -82,8 +82,9 @@ def test_a_boot_node_without_a_peer_id_fails_the_check(tmp_path: Path) -> None:
 @pytest.mark.extended
 @pytest.mark.trio
 async def test_a_boot_node_on_another_chain_is_reported_without_a_log_line(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("solvent.node.network_probe.PATIENCE_SLOTS", 2)  # no block comes, so the probe waits them all
     loopback = "/ip4/127.0.0.1/tcp/0"
     foreign = SocketHost(b"f" * 32, "other", (), loopback)
     async with trio.open_nursery() as nursery:

@@ -10,6 +10,7 @@ import pytest
 
 from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
+from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import disputes, system, tasks
@@ -17,6 +18,9 @@ from tests.scenarios.test_processes import answers, connect_to_new_node, wait
 from tests.scenarios.tiny import program_bytes, tiny_task
 
 pytestmark = pytest.mark.story
+
+CLOCK_BLOCKS = 75
+"""Each side's time in a dispute. The verifier never moves, and the proof is void only once its clock has run out."""
 
 
 class Stage:
@@ -50,9 +54,11 @@ class Stage:
 @pytest.fixture
 def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    genesis = tmp_path / "genesis.json"
+    genesis.write_text(json.dumps(development_genesis() | {"parameters": {"disputes": {"clock_blocks": CLOCK_BLOCKS}}}))
     with (
         ChildProcesses(tmp_path / "logs") as family,
-        connect_to_new_node(family, tmp_path, "--block-time", "0.2") as client,
+        connect_to_new_node(family, tmp_path, "--chain", str(genesis), "--block-time", "0.2") as client,
     ):
         wait(lambda: answers(client) and client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE)
         yield Stage(family, client, tmp_path)
