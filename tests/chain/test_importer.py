@@ -10,6 +10,7 @@ import pytest
 from solvent.chain.effects import Commit, NewBest, Punish
 from solvent.chain.importer import Equivocation, Imported, ImportEffect, Importer, ImportLimits, Missing, noted_finality
 from solvent.chain.storage.views import Layer
+from solvent.runtime import merkle
 from solvent.runtime.block import Block, Header, Seal, Slot, header_hash, seal_message
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import InvalidBlock
@@ -74,7 +75,9 @@ def test_blocks_in_order_are_executed_and_become_the_best(importing: ImporterWit
         effects = importing.send(layer.block)
         assert [type(effect) for effect in effects] == [NewBest, Imported]
     assert importing.target.ledger.head == importing.source.ledger.head
-    assert importing.target.ledger.state_at(importing.target.ledger.head).get(b"") is None
+    state = importing.target.ledger.state_at(importing.target.ledger.head)
+    entries = {key: state.get(key) or b"" for key in state.keys(b"")}
+    assert merkle.root_of(entries) == importing.source.ledger.head_header().state_root
 
 
 def test_an_orphan_waits_for_its_parent_and_asks_for_it(importing: ImporterWithNetwork) -> None:
@@ -96,8 +99,8 @@ def test_parents_that_do_not_come_are_asked_for_again_one_at_a_time(importing: I
         [2, 2, 4],
         [2, 4, 4],
     )
-    importing.send(first.block)
-    assert numbers(importing.importer.on_time(LATER + 4)) == []
+    assert numbers(importing.send(first.block)) == [1]
+    assert numbers(importing.drive(importing.importer.on_time(LATER + 4))) == []
 
 
 def test_a_block_sent_twice_is_executed_once(importing: ImporterWithNetwork) -> None:

@@ -271,5 +271,6 @@ def test_a_mortal_extrinsic_is_not_included_after_its_death(tmp_path: Path) -> N
             chain.seal()
             kept.on_block([], chain.ledger.head_number)
         assert len(kept) == 0
-        with pytest.raises(InvalidExtrinsic):
-            chain.ledger.validate(chain.extrinsic(ALICE, public_key(BOB), 1, nonce=0)[:-1])
+        with pytest.raises(InvalidExtrinsic) as refused:
+            chain.ledger.validate(raw)
+        assert refused.value.code == "expired"

@@ -14,19 +14,18 @@ from random import Random
 import pytest
 
 from solvent.chain.consensus.slots import is_primary
-from solvent.chain.ledger import Ledger, open_ledger
+from solvent.chain.ledger import Ledger
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.maintenance import check_block
 from solvent.chain.storage.store import Store
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
 from solvent.errors import SubmissionRefused
-from solvent.node.config import development_genesis
 from solvent.runtime.block import header_hash, slot_of
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances
 from tests.support.network import Network
-from tests.support.node import dev_process, solvent
+from tests.support.node import dev_process, running_node, solvent
 
 ALICE, BOB = derive_seed("//Alice"), public_key(derive_seed("//Bob"))
 
@@ -161,8 +160,7 @@ def test_the_witness_notices_a_lost_block(tmp_path: Path) -> None:
     """What these tests rest on: a node that went back is caught."""
     witness = ReportedChain(by_slot=False)
     witness.final = {5: b"\x05" * 32}
-    with Database(tmp_path / "db") as database:
-        ledger = open_ledger(database, development_genesis())
-        assert ledger.finalized_number < max(witness.final)
+    with running_node(tmp_path, seal_seconds=3600.0) as (_, client), pytest.raises(AssertionError, match="0 >= 5"):
+        witness.check(client)
     with pytest.raises(AssertionError, match="another block at 5"):
         witness.agree(witness.final, 5, bytes(32))

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from solvent.p2p.addresses import CAPACITY, PER_GROUP
-from solvent.p2p.discovery import ANSWER_SECONDS, MAX_ADDRESSES, PROTOCOL
+from solvent.p2p.discovery import MAX_ADDRESSES, PROTOCOL
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.interface import NetworkError, PeerBanned, PeerId, PeerUnreachable, RequestRefused
 from solvent.runtime.codec import encode
@@ -91,7 +91,6 @@ async def test_a_peer_is_told_addresses_now_and_then_only() -> None:
         await until(lambda: len(second._exchange._answered) == 1)  # type: ignore[attr-defined]
         with pytest.raises(RequestRefused, match="rate limit"):
             await first.request(second.id, PROTOCOL, b"", limit=10_000, timeout=PATIENCE)
-        assert ANSWER_SECONDS > 0
         assert first.score(second.id) >= 0
 
 

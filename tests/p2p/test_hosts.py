@@ -283,8 +283,9 @@ async def test_a_request_ends_when_its_peer_goes(kind: str) -> None:
         async with trio.open_nursery() as nursery:
 
             async def ask() -> None:
-                with pytest.raises(RequestFailed):
-                    await client.request(server.id, "/wait/1", b"", limit=10, timeout=5.0)
+                with pytest.raises(RequestFailed) as failed:
+                    await client.request(server.id, "/wait/1", b"", limit=10, timeout=PATIENCE)
+                assert not isinstance(failed.value, RequestTimedOut)
 
             nursery.start_soon(ask)
             with trio.fail_after(PATIENCE):

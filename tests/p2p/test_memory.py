@@ -34,10 +34,10 @@ def test_the_same_seed_is_the_same_history() -> None:
 
     def history(seed: int) -> list[tuple[str, Delivery]]:
         network, nodes = build(seed, link)
-        play(network, nodes, 1.0)
+        news = play(network, nodes, 1.0)
         for number in range(50):
             nodes[NAMES[number % 6]].publish("votes", bytes([number]), 1.0 + number)
-            news = play(network, nodes, 2.0 + number)
+            news += play(network, nodes, 2.0 + number)
         return [*news, *play(network, nodes, 100.0)]
 
     assert history(7) == history(7)
@@ -81,8 +81,9 @@ def test_loss_loses_its_share() -> None:
     network.pop_due(1.0)
     for number in range(1000):
         network.send("a", "b", Gossip("votes", number.to_bytes(2, "big")), 1.0)
-    assert 700 < len(network.pop_due(9.0)) < 800
-    assert network.lost == 1000 - 750 + (750 - (1000 - network.lost))
+    delivered = len(network.pop_due(9.0))
+    assert 700 < delivered < 800
+    assert network.lost == 1000 - delivered
 
 
 def test_a_partition_parts_and_heals() -> None:

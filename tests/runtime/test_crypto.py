@@ -151,7 +151,6 @@ def test_secret_uris_name_seeds() -> None:
     seeds = [derive_seed(suri) for suri in ("//Alice", "//Bob", "//Alice//stash", own, own + "//Alice")]
     assert len(set(seeds)) == 5
     assert derive_seed(own) == b"\x11" * 32
-    assert derive_seed("//Alice") == derive_seed("//Alice")
 
 
 def test_development_accounts_are_those_of_substrate() -> None:

@@ -208,7 +208,7 @@ def test_a_quiet_validator_signs_when_nobody_else_was_heard(network: PassiveNetw
     assert set().union(*ear.votes.values()) <= signed_before
     network.run(SESSION)
     assert ear.votes
-    assert all(slot >= CLOCK.slot_at(began) + 6 for slot in ear.blocks)
+    assert min(ear.blocks) >= CLOCK.slot_at(began) + 6
     assert not any(isinstance(effect, KeyInUse) for effect in alice.effects)
 
 

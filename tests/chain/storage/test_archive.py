@@ -139,7 +139,8 @@ def test_a_justification_that_proves_nothing_is_refused(network: PassiveNetwork,
     with pytest.raises(SolventError):
         take_all(empty, moved)
     assert empty.finalized_number < number
-    assert take_all(empty, data) >= 0
+    missing = source.head_number - empty.head_number
+    assert take_all(empty, data) == missing > 0
     assert empty.finalized == source.finalized
 
 

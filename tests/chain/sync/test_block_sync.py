@@ -34,11 +34,12 @@ from solvent.chain.network.messages import (
 from solvent.chain.network.peer_status import MAX_UNANSWERED, STATUS_SECONDS
 from solvent.chain.network.serve import build_status
 from solvent.chain.sync.block_sync import RANGES_PER_PEER
-from solvent.runtime.block import IMMORTAL, Block, Call, sign_extrinsic
+from solvent.runtime.block import IMMORTAL, Block, Call, sign_extrinsic, slot_of
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, system
 from tests.support.passive_network import PassiveNetwork, PassiveNode
+from tests.support.validators import session_signer
 
 
 @pytest.fixture
@@ -72,8 +73,10 @@ def test_validators_make_and_finalize_a_block_in_almost_every_slot(network: Pass
     assert min(network.finalized_numbers()) >= 25
     assert agree(network)
     assert blamed(network) == []
-    authors = {node.chain.ledger.head_header().digest[0] for node in network.nodes.values()}
-    assert authors
+    ledger = network.nodes["Alice"].chain.ledger
+    headers = [ledger.header(ledger.hash_at(number) or b"") for number in range(1, ledger.finalized_number + 1)]
+    authors = {slot_of(header.digest).author for header in headers if header}
+    assert authors == {session_signer(name).public for name in network.nodes}
 
 
 def test_a_transfer_given_to_one_node_is_in_the_state_of_all(network: PassiveNetwork) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from solvent.chain.consensus.vote_memory import signed_in
 from solvent.chain.network.messages import (
     BLOCK_RANGE,
     STATE,
@@ -27,9 +28,10 @@ from solvent.chain.network.messages import (
 from solvent.chain.storage.store import changes_authorities
 from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions, WarpRefused, plan_warp, slashable_seconds
 from solvent.runtime import merkle
-from solvent.runtime.block import Block, header_hash
-from solvent.runtime.codec import encode, replace
+from solvent.runtime.block import Block, header_hash, slot_of
+from solvent.runtime.codec import replace
 from solvent.runtime.pallets import session
+from solvent.runtime.votes import SignedVote
 from tests.support.passive_network import PassiveNetwork, PassiveNode
 from tests.support.validators import NAMES, START, network_genesis, session_signer
 
@@ -128,13 +130,15 @@ def test_a_validator_that_warps_votes_and_makes_blocks_again(network: PassiveNet
     del network.nodes["Dave"]
     for path in (network.folder / "Dave").iterdir():
         path.unlink()
+    height = network.nodes["Alice"].chain.ledger.head_number
     dave = network.add("Dave", [session_signer("Dave")], warp=WARP_NOW)
     network.run(40)
     assert_whole(network, dave)
     mine = session_signer("Dave").public
     ledger = dave.chain.ledger
-    recent = [ledger.header(ledger.hash_at(number) or b"") for number in range(SLOTS + 2, ledger.head_number)]
-    assert any(mine in encode(header) for header in recent if header)
+    recent = [ledger.header(ledger.hash_at(number) or b"") for number in range(height + 1, ledger.head_number + 1)]
+    assert mine in {slot_of(header.digest).author for header in recent if header}
+    assert mine in {signed.voter for _, signed in signed_in(dave.database) if isinstance(signed, SignedVote)}
 
 
 def test_close_to_the_head_blocks_are_executed_instead(network: PassiveNetwork) -> None:
@@ -419,9 +423,12 @@ def test_a_checkpoint_that_is_too_old_is_refused(network: PassiveNetwork, monkey
 
 def test_every_change_of_the_set_is_kept_with_its_proof(network: PassiveNetwork) -> None:
     ledger = network.nodes["Alice"].chain.ledger
+    changes = 0
     for number in range(1, ledger.finalized_number + 1):
         header = ledger.header(ledger.store.hash_at(number) or b"")
         assert header is not None
         if changes_authorities(header):
             assert ledger.store.justification(number) is not None
             assert header_hash(header) == ledger.store.hash_at(number)
+            changes += 1
+    assert changes == network.nodes["Alice"].chain.finality.set_id >= 5

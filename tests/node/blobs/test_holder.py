@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -122,10 +123,15 @@ def test_a_holder_that_has_left_does_not_come_back_by_itself(holding: tuple[Node
     assert client.read(blobs.HOLDERS, public_key(HOLDER)) is None
 
 
-def test_what_a_node_holds_for_others_is_pinned_on_it_and_nowhere_else(holding: tuple[Node, Client]) -> None:
+def test_what_a_node_holds_for_others_is_pinned_on_it_and_nowhere_else(
+    holding: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
+) -> None:
     node, client = holding
-    place(client)
-    wait(lambda: len(node.pool) == 0)
+    name = place(client)
+    wait(lambda: client.read(blobs.PLACEMENTS, name).status == "placed")
     cached = dict.fromkeys((tensor_root(tiny_task().data_blob), bytes(32)), "")
     state = node.ledger.state()
+    # An open task pins its data on every node, which would hide what the seat does.
+    monkeypatch.setattr("solvent.node.blobs.pins.tasks", SimpleNamespace(list_open=lambda state: ()))
     assert find_pinned(state, cached, public_key(HOLDER)) == {tensor_root(tiny_task().data_blob)}
+    assert find_pinned(state, cached, public_key(SUBMITTER)) == set()

@@ -166,7 +166,8 @@ def test_conversions_agree_with_hardware() -> None:
 
 def test_integers_convert_to_the_nearest_float() -> None:
     numbers = [*range(-3, 4), 2**31 - 1, -(2**31), 2**24 + 1, 2**24 + 3, 2**25 + 2, -(2**24) - 1, 0xFFFFFFFF]
-    numbers += [random.Random(13).randrange(-(2**31), 2**32) for _ in range(2000)]
+    generator = random.Random(13)
+    numbers += [generator.randrange(-(2**31), 2**32) for _ in range(2000)]
     wanted = bits_of(np.array(numbers, dtype=np.int64).astype(F)).tolist()
     assert [sf.from_integer(sf.F32, n) for n in numbers] == wanted
 

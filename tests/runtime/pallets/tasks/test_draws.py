@@ -89,6 +89,9 @@ def test_ties_fall_by_the_beacon_and_not_by_the_address(asks: list[Ask], first: 
     one, two = rank_asks(asks, 20, first), rank_asks(asks, 20, second)
     assert [ask.price for ask in one] == [ask.price for ask in two] == sorted(ask.price for ask in asks)
     assert sorted(ask.account for ask in one) == sorted(ask.account for ask in two)
+    tied = [Ask(1, bytes([index]) * 32, 1) for index in range(3)]
+    winners = {rank_asks(tied, 20, first[1:] + bytes([last]))[0].account for last in range(64)}
+    assert winners == {ask.account for ask in tied}
 
 
 @given(offers, st.integers(1, 20), st.integers(0, 8), randomness)
