@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -27,9 +28,10 @@ from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import system
 from tests.support.ledger import DevChain
 from tests.support.passive_network import PassiveNetwork, PassiveNode
-from tests.support.validators import NAMES, network_genesis
+from tests.support.validators import NAMES, START, network_genesis
 
 WINDOW = 20
+HISTORY_SECONDS = 200
 
 
 def small_genesis() -> dict[str, Any]:
@@ -41,6 +43,26 @@ def small_genesis() -> dict[str, Any]:
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[PassiveNetwork]:
     with PassiveNetwork(tmp_path, genesis=small_genesis(), windows=(WINDOW, WINDOW)) as nodes:
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def history(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The databases of a network that has run for several windows."""
+    folder = tmp_path_factory.mktemp("history")
+    with PassiveNetwork(folder, genesis=small_genesis(), windows=(WINDOW, WINDOW)) as nodes:
+        nodes.run(HISTORY_SECONDS)
+    return folder
+
+
+@pytest.fixture
+def pruned(tmp_path: Path, history: Path) -> Iterator[PassiveNetwork]:
+    """A network that continues from a copy of that history."""
+    folder = shutil.copytree(history, tmp_path / "nodes")
+    with PassiveNetwork(
+        folder, genesis=small_genesis(), windows=(WINDOW, WINDOW), now=START + HISTORY_SECONDS
+    ) as nodes:
+        nodes.run(6)
         yield nodes
 
 
@@ -74,9 +96,8 @@ def test_the_database_stops_growing_but_for_the_proofs_of_the_authority_sets(net
 
 
 @pytest.mark.extended
-def test_the_state_and_its_places_are_whole_after_pruning(network: PassiveNetwork) -> None:
-    network.run(120)
-    ledger = network.nodes["Alice"].chain.ledger
+def test_the_state_and_its_places_are_whole_after_pruning(pruned: PassiveNetwork) -> None:
+    ledger = pruned.nodes["Alice"].chain.ledger
     view, columns = ledger.state_at(ledger.finalized), ledger.store.columns
     header = ledger.header(ledger.finalized)
     assert header is not None
@@ -92,9 +113,8 @@ def test_the_state_and_its_places_are_whole_after_pruning(network: PassiveNetwor
 
 
 @pytest.mark.extended
-def test_what_is_gone_is_called_gone(network: PassiveNetwork) -> None:
-    network.run(120)
-    ledger = network.nodes["Alice"].chain.ledger
+def test_what_is_gone_is_called_gone(pruned: PassiveNetwork) -> None:
+    ledger = pruned.nodes["Alice"].chain.ledger
     oldest = ledger.oldest_state()
     assert ledger.finalized_number - WINDOW - 4 <= oldest <= ledger.finalized_number - WINDOW + 1
     ledger.state_at(ledger.store.hash_at(oldest) or b"")
@@ -115,15 +135,14 @@ def test_what_is_gone_is_called_gone(network: PassiveNetwork) -> None:
 
 
 @pytest.mark.extended
-def test_pruned_nodes_still_prove_every_set_and_let_newcomers_warp(network: PassiveNetwork) -> None:
-    network.run(200)
-    chain = network.nodes["Alice"].chain
-    data, _ = chain.on_request("Bob", WARP, encode(WarpRequest(0)), network.now)
+def test_pruned_nodes_still_prove_every_set_and_let_newcomers_warp(pruned: PassiveNetwork) -> None:
+    chain = pruned.nodes["Alice"].chain
+    data, _ = chain.on_request("Bob", WARP, encode(WarpRequest(0)), pruned.now)
     assert data is not None
     steps = decode_message(WarpResponse, data).steps
     assert sum(changes_authorities(step.header) for step in steps) == chain.finality.set_id
-    late = network.add("Late", warp=WarpOptions(least_gap=20))
-    network.run(60)
+    late = pruned.add("Late", warp=WarpOptions(least_gap=20))
+    pruned.run(60)
     assert late.chain.ledger.finalized_number >= chain.ledger.finalized_number - 4
     assert late.chain.ledger.store.gap() is None
     assert late.chain.ledger.finalized_number - late.chain.ledger.store.oldest_block() <= WINDOW + 12
@@ -131,15 +150,14 @@ def test_pruned_nodes_still_prove_every_set_and_let_newcomers_warp(network: Pass
 
 
 @pytest.mark.extended
-def test_nobody_is_blamed_for_having_pruned_and_a_newcomer_knows_why_it_cannot_go_on(network: PassiveNetwork) -> None:
-    network.run(200)
-    late = network.add("Late")
-    network.run(30)
+def test_nobody_is_blamed_for_having_pruned_and_a_newcomer_knows_why_it_cannot_go_on(pruned: PassiveNetwork) -> None:
+    late = pruned.add("Late")
+    pruned.run(30)
     assert late.chain.ledger.finalized_number == 0
     assert late.punished == []
     assert (late.chain.sync.oldest_wanted or 0) > 20
     assert late.chain.sync_state.is_syncing
-    asked = [ask for name, ask in network.asked if name == "Late" and ask.protocol == BLOCK_RANGE]
+    asked = [ask for name, ask in pruned.asked if name == "Late" and ask.protocol == BLOCK_RANGE]
     starts = [decode_message(BlockRequest, ask.data).start for ask in asked]
     assert not any(isinstance(start, FromNumber) for start in starts)
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -39,13 +42,41 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, system
 from tests.support.passive_network import PassiveNetwork, PassiveNode
-from tests.support.validators import session_signer
+from tests.support.validators import START, session_signer
 
 
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[PassiveNetwork]:
     with PassiveNetwork(tmp_path) as nodes:
         yield nodes
+
+
+@pytest.fixture(scope="module")
+def history(tmp_path_factory: pytest.TempPathFactory) -> Callable[[int], Path]:
+    """A function that returns the databases of a network that has run for so many seconds."""
+
+    @cache
+    def grow(seconds: int) -> Path:
+        folder = tmp_path_factory.mktemp("history")
+        with PassiveNetwork(folder) as nodes:
+            nodes.run(seconds)
+        return folder
+
+    return grow
+
+
+@pytest.fixture
+def resume(tmp_path: Path, history: Callable[[int], Path]) -> Iterator[Callable[[int], PassiveNetwork]]:
+    """A function that starts a network from a copy of the history of so many seconds."""
+    with ExitStack() as stack:
+
+        def start(seconds: int) -> PassiveNetwork:
+            folder = shutil.copytree(history(seconds), tmp_path / "nodes")
+            nodes = stack.enter_context(PassiveNetwork(folder, now=START + seconds))
+            nodes.run(6)
+            return nodes
+
+        yield start
 
 
 def agree(network: PassiveNetwork) -> bool:
@@ -97,8 +128,8 @@ def test_a_transfer_given_to_one_node_is_in_the_state_of_all(network: PassiveNet
 
 
 @pytest.mark.extended
-def test_a_newcomer_downloads_history_from_several_peers_at_once(network: PassiveNetwork) -> None:
-    network.run(280)
+def test_a_newcomer_downloads_history_from_several_peers_at_once(resume: Callable[[int], PassiveNetwork]) -> None:
+    network = resume(280)
     height = network.nodes["Alice"].chain.ledger.finalized_number
     assert height > 2 * MAX_RANGE - 10
     late = network.add("Late")
@@ -112,8 +143,8 @@ def test_a_newcomer_downloads_history_from_several_peers_at_once(network: Passiv
 
 
 @pytest.mark.extended
-def test_when_a_peer_leaves_only_what_it_owed_is_asked_again(network: PassiveNetwork) -> None:
-    network.run(280)
+def test_when_a_peer_leaves_only_what_it_owed_is_asked_again(resume: Callable[[int], PassiveNetwork]) -> None:
+    network = resume(280)
     late = network.add("Late")
     network.run(0.12)
     asked = {start_of(ask): ask.peer for name, ask in network.asked if name == "Late" and is_range(ask)}
@@ -212,9 +243,9 @@ def test_a_restarted_author_never_seals_a_second_block_for_a_slot(network: Passi
 @pytest.mark.extended
 @pytest.mark.parametrize("lie", ["garbage", "nothing", "shuffled", "forged", "silence", "other blocks"])
 def test_a_lying_peer_is_punished_a_useless_one_is_not_and_a_newcomer_syncs_all_the_same(
-    network: PassiveNetwork, lie: str
+    resume: Callable[[int], PassiveNetwork], lie: str
 ) -> None:
-    network.run(100)
+    network = resume(100)
 
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
         if (peer, asker, protocol) != ("Alice", "Late", BLOCK_RANGE) or data is None:
@@ -340,8 +371,8 @@ def test_a_warp_answer_ends_with_the_latest_justification(network: PassiveNetwor
 
 
 @pytest.mark.extended
-def test_a_newcomer_never_owes_one_peer_more_than_its_share(network: PassiveNetwork) -> None:
-    network.run(200)
+def test_a_newcomer_never_owes_one_peer_more_than_its_share(resume: Callable[[int], PassiveNetwork]) -> None:
+    network = resume(280)
     late = network.add("Late")
     most = 0
     for _ in range(200):
