@@ -134,6 +134,7 @@ def kill_validators(folder: Path, seed: int, kills: int) -> None:
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_a_development_node_that_is_killed_thrice_loses_nothing_final(tmp_path: Path) -> None:
     kill_development_nodes(tmp_path, seed=1, kills=3)
 
@@ -146,6 +147,7 @@ def test_a_development_node_that_is_killed_often_loses_nothing_final(tmp_path: P
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_a_validator_that_is_killed_loses_nothing_final_and_never_contradicts_itself(tmp_path: Path) -> None:
     kill_validators(tmp_path, seed=4, kills=1)
 

@@ -61,6 +61,7 @@ def require_bounded(before: Counter[str], after: Counter[str]) -> None:
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_a_node_does_not_grow_with_the_chain() -> None:
     simulation = network()
     before = run(simulation, SLOTS)

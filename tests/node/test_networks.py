@@ -174,6 +174,7 @@ def test_a_chain_that_cannot_be_run_this_way_is_refused(arguments: tuple[str, ..
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_one_password_can_open_all_keys_of_a_new_network(tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("one for all\n")
@@ -206,6 +207,7 @@ def test_status_tells_who_does_not_answer() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_wrong_usage_says_what_to_do(tmp_path: Path) -> None:
     full = solvent("testnet", "1", "--out", str(tmp_path / "here"))
     assert full.returncode == 0, full.stderr

@@ -113,6 +113,7 @@ def test_kill_9_at_any_moment_loses_nothing_that_was_final(tmp_path: Path) -> No
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_big_block_does_not_keep_requests_waiting(tmp_path: Path) -> None:
     """While blocks of hundreds of transfers are made, another client's requests are answered in between."""
     with running_node(tmp_path, seal_seconds=3600.0, coalesce_seconds=0.0) as (node, client):

@@ -129,6 +129,7 @@ async def test_a_handshake_byte_by_byte_is_cut_off(mock_clock: trio.testing.Mock
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.trio
 async def test_connections_over_a_lifetime_use_up_no_places() -> None:
     """Bug 3: the library never gave a place back."""
@@ -397,6 +398,7 @@ async def test_nodes_find_their_boot_node_and_come_back_to_it() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.trio
 async def test_of_peers_that_came_and_went_nothing_stays_but_what_is_bounded() -> None:
     """By count of all containers, the library's included. What is remembered of misdeeds has bounds of its own."""

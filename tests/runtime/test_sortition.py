@@ -87,6 +87,7 @@ def test_everything_is_pruned_once_everybody_has_left(pool):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_among_ten_thousand_a_candidate_takes_a_few_reads_and_a_draw_is_bounded(pool):
     state = State(MemoryBackend())
     for number in range(10_000):

@@ -124,6 +124,7 @@ def test_evidence_of_a_session_that_has_not_begun_waits_and_of_a_stranger_is_dro
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_vote_of_an_old_set_is_punished_though_its_state_is_pruned_and_the_node_was_restarted(tmp_path: Path) -> None:
     genesis = network_genesis()
     genesis["parameters"] = {"consensus": {"epoch_slots": 4, "era_sessions": 2}}
@@ -147,6 +148,7 @@ def test_a_vote_of_an_old_set_is_punished_though_its_state_is_pruned_and_the_nod
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_members_of_a_set_are_forgotten_when_nobody_in_it_can_be_slashed(tmp_path: Path) -> None:
     genesis = network_genesis()
     genesis["parameters"] = {"consensus": {"epoch_slots": 4, "era_sessions": 2, "unbonding_eras": 3}}

@@ -170,6 +170,7 @@ def run_all(seeds: range) -> int:
 
 
 @pytest.mark.extended(except_cases=["100"])
+@pytest.mark.thorough(except_cases=["100"])
 @pytest.mark.parametrize("first", range(0, 300, 50))
 def test_no_order_of_events_makes_conflicting_blocks_final(first: int) -> None:
     assert run_all(range(first, first + 50)) >= 80
@@ -192,6 +193,7 @@ def careless(view: View, block: bytes, tree: KnownTree) -> bool:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["Rounds-lock-forget_the_lock"])
 @pytest.mark.parametrize(
     ("owner", "rule", "weaker"),
     [(Rounds, "lock", forget_the_lock), (View, "is_possible", half_as_patient), (View, "is_child_possible", careless)],

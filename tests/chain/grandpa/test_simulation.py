@@ -29,6 +29,7 @@ def survive(seeds: range, harsh: bool = False) -> tuple[int, int, int]:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["48"])
 @pytest.mark.parametrize("first", range(0, 168, 24))
 def test_networks_never_finalize_conflicting_blocks_and_recover_after_healing(first: int) -> None:
     restarts, equivocations, ended = survive(range(first, first + 24))
@@ -91,6 +92,7 @@ WEAKENED: list[tuple[type, str, Callable[..., Any], range]] = [
 
 
 @pytest.mark.extended(except_cases=["View-is_child_possible-<lambda>-seeds2"])
+@pytest.mark.thorough(except_cases=["View-is_child_possible-<lambda>-seeds2"])
 @pytest.mark.parametrize(("owner", "rule", "weaker", "seeds"), WEAKENED)
 def test_the_simulation_notices_when_a_rule_is_weakened(
     owner: type, rule: str, weaker: Callable[..., Any], seeds: range, monkeypatch: pytest.MonkeyPatch

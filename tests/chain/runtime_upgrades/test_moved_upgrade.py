@@ -57,6 +57,7 @@ def final(network: PassiveNetwork, height: int) -> Callable[[], bool]:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_date_is_moved_before_it_is_reached(network: PassiveNetwork) -> None:
     run_until(network, final(network, 3))
     restart(network, LATER, *NAMES)

@@ -85,6 +85,7 @@ def test_who_plans_another_height_is_not_ready(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_nothing_is_said_where_no_upgrade_is_to_come_or_the_chain_speaks_for_itself(tmp_path: Path) -> None:
     for upgrades in ({}, {"2": 1}):
         genesis = network_genesis(NAMES[:2]) | {"upgrades": upgrades}
@@ -98,6 +99,7 @@ def test_nothing_is_said_where_no_upgrade_is_to_come_or_the_chain_speaks_for_its
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_peer_that_refuses_is_blamed_for_nothing_and_asked_again_an_hour_later(network: PassiveNetwork) -> None:
     network.answer = lambda peer, asker, protocol, data: None if protocol == READINESS else data
     network.run(10 * ASK_SECONDS)
@@ -112,6 +114,7 @@ def test_a_peer_that_refuses_is_blamed_for_nothing_and_asked_again_an_hour_later
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_what_was_heard_survives_a_restart_for_a_day(network: PassiveNetwork) -> None:
     network.run(5 * ASK_SECONDS)
     network.disconnect("Dave")

@@ -244,6 +244,7 @@ def test_a_development_chain_has_nothing_to_revert(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_purged_validator_remembers_what_it_signed_and_goes_on_without_contradiction(tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path) as network:
         network.run(40)

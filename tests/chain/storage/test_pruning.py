@@ -76,6 +76,7 @@ def keys_of(node: PassiveNode) -> dict[str, int]:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_database_stops_growing_but_for_the_proofs_of_the_authority_sets(network: PassiveNetwork) -> None:
     node = network.nodes["Alice"]
     network.run(150)

@@ -189,6 +189,7 @@ def test_a_newcomer_that_is_only_a_little_behind_follows_too(network: PassiveNet
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_node_that_was_away_catches_up_after_a_restart(network: PassiveNetwork) -> None:
     network.run(20)
     network.disconnect("Dave")
@@ -217,6 +218,7 @@ def test_without_a_quorum_nothing_is_final_and_when_it_returns_everything_is(net
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_long_partition_with_deep_forks_heals(network: PassiveNetwork) -> None:
     network.run(10)
     network.cut = lambda source, target: "Dave" in (source, target)
@@ -241,6 +243,7 @@ def test_a_restarted_author_never_seals_a_second_block_for_a_slot(network: Passi
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["forged", "silence"])
 @pytest.mark.parametrize("lie", ["garbage", "nothing", "shuffled", "forged", "silence", "other blocks"])
 def test_a_lying_peer_is_punished_a_useless_one_is_not_and_a_newcomer_syncs_all_the_same(
     resume: Callable[[int], PassiveNetwork], lie: str

@@ -171,6 +171,7 @@ def reverse(answer: WarpResponse) -> WarpResponse:
     return replace(answer, steps=answer.steps[::-1])
 
 
+@pytest.mark.thorough(except_cases=["forge_signature"])
 @pytest.mark.parametrize("lie", [forge_signature, forge_header, skip_a_set, reverse])
 def test_a_false_proof_gets_its_sender_banned_and_the_warp_goes_on(network: PassiveNetwork, lie: Lie) -> None:
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
@@ -221,6 +222,7 @@ def never_end(piece: StateResponse) -> StateResponse:
 STATE_LIES: list[StateLie] = [change_a_value, leave_one_out, add_one, truncate, give_nothing, never_end]
 
 
+@pytest.mark.thorough(except_cases=["change_a_value"])
 @pytest.mark.parametrize("lie", STATE_LIES)
 def test_a_false_piece_of_the_state_gets_its_sender_banned(network: PassiveNetwork, lie: StateLie) -> None:
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
@@ -236,6 +238,7 @@ def test_a_false_piece_of_the_state_gets_its_sender_banned(network: PassiveNetwo
     assert_whole(network, late)
 
 
+@pytest.mark.thorough
 def test_the_proof_of_another_chain_is_not_taken(network: PassiveNetwork, tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path / "other", genesis={**short_eras(), "id": "other"}) as other:
         other.run(2 * SLOTS)
@@ -285,6 +288,7 @@ def test_a_crash_at_any_moment_of_a_warp_loses_nothing_that_was_proved(network: 
     assert_whole(network, late)
 
 
+@pytest.mark.thorough
 def test_a_new_target_is_chosen_when_nobody_keeps_the_old_one(tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path, genesis=short_eras(), windows=(24, None)) as network:
         network.run(2 * SLOTS)
@@ -302,6 +306,7 @@ def test_a_new_target_is_chosen_when_nobody_keeps_the_old_one(tmp_path: Path) ->
 # --- the history behind
 
 
+@pytest.mark.thorough(except_cases=["body"])
 @pytest.mark.parametrize("lie", ["body", "other blocks", "silence"])
 def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
     late = network.add("Late", warp=WARP_NOW)
@@ -376,6 +381,7 @@ def some_block(network: PassiveNetwork, number: int) -> bytes:
     return hash_
 
 
+@pytest.mark.thorough(except_cases=["40"])
 @pytest.mark.parametrize("number", [3, 40, SLOTS - 12])
 def test_a_checkpoint_that_is_on_the_chain_is_passed(network: PassiveNetwork, number: int) -> None:
     late = network.add("Late", warp=WarpOptions(some_block(network, number), 20))

@@ -253,6 +253,7 @@ async def test_a_false_unit_costs_its_sender_and_what_was_good_is_kept(kind: str
 
 
 @pytest.mark.extended(except_cases=["0-memory", "786432-socket", "2621440-socket"])
+@pytest.mark.thorough(except_cases=["0-memory", "786432-socket", "2621440-socket"])
 @BOTH
 @pytest.mark.trio
 @pytest.mark.parametrize("claim", [0, UNIT_BYTES, 3 * UNIT_BYTES, 10 * UNIT_BYTES, 2**62])
@@ -299,6 +300,7 @@ async def test_several_peers_send_at_once_and_one_that_falls_silent_does_not_sto
 
 
 @pytest.mark.extended(except_cases=["memory"])
+@pytest.mark.thorough(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")
@@ -415,6 +417,7 @@ async def test_many_who_want_one_blob_share_one_fetch_and_too_many_blobs_are_ref
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @BOTH
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")

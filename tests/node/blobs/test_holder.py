@@ -102,6 +102,7 @@ def test_a_holder_signs_for_nothing_that_it_does_not_have_or_that_has_another_si
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_holder_signs_for_no_data_that_are_not_the_samples_which_the_task_names(
     holding: tuple[Node, Client],
 ) -> None:

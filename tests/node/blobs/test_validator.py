@@ -107,6 +107,7 @@ def test_it_reports_a_state_that_does_not_come(author: tuple[Node, Client]) -> N
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_admitted", [False, True])
 def test_it_reports_a_state_only_in_a_round_in_which_it_has_room(
     author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch, is_admitted: bool
@@ -123,6 +124,7 @@ def test_it_reports_a_state_only_in_a_round_in_which_it_has_room(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_it_reports_a_state_whose_roots_name_blobs_too_large_for_any_store(
     author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
 ) -> None:

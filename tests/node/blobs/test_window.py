@@ -39,6 +39,7 @@ async def join(asker: Site, peer: Site) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.trio
 async def test_a_peer_that_never_proves_the_size_holds_one_window_of_memory_and_only_until_it_is_dropped(
     tmp_path: Path,
@@ -63,6 +64,7 @@ async def test_a_peer_that_never_proves_the_size_holds_one_window_of_memory_and_
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["false"])
 @pytest.mark.trio
 @pytest.mark.parametrize("fault", ["false", "silent"])
 async def test_a_fault_in_the_first_window_is_made_up_for_by_another_peer(
@@ -101,6 +103,7 @@ async def test_a_busy_peer_still_serves_one_run_at_a_time(tmp_path: Path, monkey
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.trio
 async def test_many_fetches_from_one_peer_share_its_streams_and_none_is_refused(tmp_path: Path) -> None:
     async with sites("socket", tmp_path) as start:

@@ -22,6 +22,7 @@ EQUAL = (100_000,) * 4
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["1"])
 @pytest.mark.parametrize("seed", range(4))
 def test_a_network_survives_the_trouble_that_a_seed_draws(seed: int) -> None:
     report = simulate(seed, slots=40)
@@ -39,6 +40,7 @@ def test_an_untroubled_network_finalizes_a_block_in_almost_every_slot() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["Fault.TWO_VOTES", "Fault.INVALID_BLOCK"])
 @pytest.mark.parametrize("fault", list(Fault))
 def test_one_liar_among_four_does_not_stop_finality(fault: Fault) -> None:
     report = Simulation(Plan(2, EQUAL, 30, liars={1: fault}, extrinsic_seconds=0.7)).run()
@@ -50,6 +52,7 @@ def test_one_liar_among_four_does_not_stop_finality(fault: Fault) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_an_equivocation_that_goes_unpunished_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(EvidenceBook, "build_inherent", lambda self, state: None)
     with pytest.raises(SimulationFailed, match="an equivocation is not punished"):
@@ -81,6 +84,7 @@ def test_validators_that_all_crash_go_on_from_their_disks() -> None:
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [26, 107])
 def test_finality_resumes_after_crashes_and_partitions_without_end(seed: int) -> None:
     assert simulate(seed, harsh=True).finalized >= 30
@@ -94,6 +98,7 @@ def test_an_honest_node_that_blames_an_honest_one_is_found_out(monkeypatch: pyte
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.parametrize("warp", [False, True])
 def test_a_node_that_joins_late_and_crashes_on_the_way_arrives(warp: bool) -> None:
     plan = Plan(11, EQUAL, 30, joiners=(Joiner(30, warp),), crashes=(Crash(4, 31, 3, 4), Crash(4, 36, 6, 4)))
@@ -106,6 +111,7 @@ def test_a_node_that_joins_late_and_crashes_on_the_way_arrives(warp: bool) -> No
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_same_seed_gives_the_same_history_in_any_process() -> None:
     here = simulate(6, slots=20)
     program = "from solvent.node.simulation.simulator import simulate; print(simulate(6, slots=20))"

@@ -70,6 +70,7 @@ def harmful_misreading(toy: Toy, value: int) -> WrongOperand:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["11", "35", "62", "86"])
 @pytest.mark.parametrize("value", [v for v in range(MENAGERIE_VALUES) if menagerie().tracer().operands(1, v, 0, 1)])
 def test_a_misread_operand_of_any_operator_is_found(value: int) -> None:
     toy = menagerie()

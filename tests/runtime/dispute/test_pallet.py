@@ -204,6 +204,7 @@ def test_a_false_challenge_pays_its_bond_to_the_solver_and_clears_nothing() -> N
 
 
 @pytest.mark.extended(except_cases=["5"])
+@pytest.mark.thorough(except_cases=["5"])
 @pytest.mark.parametrize("moves", range(8))
 def test_whoever_falls_silent_after_any_move_loses_by_the_clock(moves: int) -> None:
     market = DisputeMarket()
@@ -359,6 +360,7 @@ def test_no_clock_runs_until_the_replay_for_a_root_can_be_done() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_replays_that_several_disputes_ask_of_one_party_take_one_after_the_other() -> None:
     market = DisputeMarket(HONEST, gas_per_block=1)
     market.open_all((ALICE, 2), ("//Verifier3", 1), (BOB, 2))

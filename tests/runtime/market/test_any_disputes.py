@@ -68,6 +68,7 @@ class TimeoutDisputeMarket(Market):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @settings(max_examples=4, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.integers(0, 10_000), min_size=50, max_size=70))
 def test_whatever_is_disputed_invariants_hold_and_the_task_ends(kinds: list[int]) -> None:

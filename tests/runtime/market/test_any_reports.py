@@ -58,6 +58,7 @@ steps = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 10_000)), min_size=
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @settings(max_examples=5, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(steps)
 def test_whatever_is_reported_invariants_hold_and_the_task_ends(acts: list[tuple[int, int]]) -> None:

@@ -92,6 +92,7 @@ def run(seed: int, blocks: int) -> Crowd:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["2"])
 @pytest.mark.parametrize("seed", [1, 2])
 def test_whatever_a_crowd_does_nobody_honest_loses_and_no_lie_that_somebody_looks_at_settles(seed: int) -> None:
     run(seed, 150)

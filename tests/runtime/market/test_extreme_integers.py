@@ -258,6 +258,7 @@ def submission(kind: str) -> Record:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["full-True"])
 @pytest.mark.parametrize(
     ("kind", "has_holders"), [("private", False), ("tolerant", False), ("full", True), ("fast", False)]
 )
@@ -266,6 +267,7 @@ def test_an_extreme_task_is_refused_or_handled(kind: str, has_holders: bool) -> 
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_extreme_calls_about_running_tasks_are_refused_or_handled() -> None:
     crowd, seen = rich_market(has_holders=True), set[type]()
     for _ in range(150):
@@ -314,6 +316,7 @@ def voters_act(governance_chain: Fork) -> list[Act]:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_extreme_amounts_and_proposals_are_refused_or_handled() -> None:
     seated = GovernanceChain()
     seated.seat("//Alice", "//Bob")

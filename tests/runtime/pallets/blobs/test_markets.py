@@ -225,6 +225,7 @@ def test_a_whistleblower_demands_in_time_and_refutes_a_proof_that_a_lazy_verifie
         assert gain(market, STRANGER) > 0
 
 
+@pytest.mark.thorough(except_cases=["mainnet-exact"])
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_solver_that_serves_states_only_on_demand_costs_a_whistleblower_only_fees(preset: str, mode: str) -> None:

@@ -130,6 +130,7 @@ def test_the_submitters_verifier_cannot_make_the_solver_pay_for_the_model() -> N
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_submitter_challenges_a_false_last_segment_that_nobody_audited() -> None:
     market = to_window(WithholdingMarket())
     last, stake = FINAL - 1, market.stake(market.solver)

@@ -182,6 +182,7 @@ def act_at_random(draw: random.Random, ctx: Context) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["0"])
 @pytest.mark.parametrize("seed", range(4))
 def test_votes_never_exceed_the_tokens_behind_them(seed: int) -> None:
     chain, draw = BondedVoterChain(), random.Random(seed)

@@ -97,6 +97,7 @@ class ValidatorGovernanceChain(CountedChain, Network):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["ValidatorGovernanceChain-4"])
 @pytest.mark.parametrize(
     ("kind", "seed"),
     [

@@ -221,6 +221,7 @@ def test_the_value_of_a_refuted_proof_repays_four_shards_that_started_from_it() 
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["audit1-30000000000"])
 @pytest.mark.parametrize("value", [0, 3 * TOKEN, 30 * TOKEN])
 @pytest.mark.parametrize("audit", [{}, {"verifiers": 3, "audits": 4}])
 def test_colluders_never_recover_a_tenth_of_a_slash(value: int, audit: dict[str, int]) -> None:

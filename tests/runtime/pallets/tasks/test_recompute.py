@@ -62,6 +62,7 @@ def test_footprint_and_deadline_follow_the_schedule() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_footprint_is_a_little_more_than_a_dispute_allocates() -> None:
     tracemalloc.start()
     try:

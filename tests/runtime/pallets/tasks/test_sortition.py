@@ -255,6 +255,7 @@ def test_where_everybody_qualifies_the_same_solvers_win_at_the_same_prices_as_in
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["45-5"])
 @pytest.mark.parametrize("busy", [0, 5, 8])
 @pytest.mark.parametrize("cost", [10, 45, 80])
 def test_no_ask_earns_more_than_the_true_cost(cost, busy):
