@@ -20,6 +20,7 @@ ATTACKS = {
 WITHOUT_PROMISES = ("What everything assumes", "What you cannot rely on", "Adversaries")
 LINK = re.compile(r"\[([^]]*)]\([^)]*\)")
 NOT_ALWAYS_RUN = re.compile(r"(?<!marks=)pytest\.mark\.(skip|skipif|xfail|slow)\b|\bpytest\.(skip|xfail)\(")
+NOT_IN_ORDINARY_RUN = re.compile(r"(?<!marks=)pytest\.mark\.thorough\b(?!\(except_cases)")
 
 
 def list_guarantees(page: str) -> Iterator[str]:
@@ -35,29 +36,33 @@ def list_guarantees(page: str) -> Iterator[str]:
 
 
 @cache
-def list_running_tests(file: str) -> set[str]:
-    """Return the tests of a file that every run of CI includes."""
+def list_tests_without(marks: re.Pattern[str], file: str) -> set[str]:
+    """Return the tests of a file that have none of these marks."""
     path = TESTS / file
     if not path.exists():
         return set()
     statements = ast.parse(path.read_text("utf-8")).body
     sources = (ast.unparse(statement) for statement in statements if isinstance(statement, ast.Assign))
-    if any(source.startswith("pytestmark") and NOT_ALWAYS_RUN.search(source) for source in sources):
+    if any(source.startswith("pytestmark") and marks.search(source) for source in sources):
         return set()
     functions = (statement for statement in statements if isinstance(statement, ast.FunctionDef))
-    running = (function.name for function in functions if not NOT_ALWAYS_RUN.search(ast.unparse(function)))
+    running = (function.name for function in functions if not marks.search(ast.unparse(function)))
     return {name for name in running if name.startswith("test_")}
+
+
+def is_without(marks: re.Pattern[str], test: str) -> bool:
+    file, _, name = test.partition("::")
+    return name in list_tests_without(marks, file)
 
 
 def find_gaps(page: str, attacks: Mapping[str, Sequence[str]]) -> list[str]:
     guarantees = list(list_guarantees(page))
     gaps = [f"no test tries to break: {text}" for text in guarantees if not attacks.get(text)]
     gaps += [f"the page no longer says: {text}" for text in attacks if text not in guarantees]
-    for tests in attacks.values():
-        for test in tests:
-            file, _, name = test.partition("::")
-            if name not in list_running_tests(file):
-                gaps.append(f"missing, slow or skipped: {test}")
+    for text, tests in attacks.items():
+        gaps += [f"missing, slow or skipped: {test}" for test in tests if not is_without(NOT_ALWAYS_RUN, test)]
+        if not any(is_without(NOT_IN_ORDINARY_RUN, test) for test in tests):
+            gaps.append(f"no test of the ordinary run tries to break: {text}")
     return gaps
 
 
@@ -91,3 +96,11 @@ def test_a_new_promise_is_noticed(old: str, new: str) -> None:
 )
 def test_a_test_that_does_not_run_is_noticed(test: str) -> None:
     assert f"missing, slow or skipped: {test}" in find_gaps(PAGE, ATTACKS | {"A true claim wins its dispute.": [test]})
+
+
+def test_a_guarantee_with_only_thorough_tests_is_noticed() -> None:
+    text = "A true claim wins its dispute."
+    thorough = "runtime/market/test_anything.py::test_whatever_happens_invariants_hold_and_every_task_ends"
+    gap = f"no test of the ordinary run tries to break: {text}"
+    assert gap in find_gaps(PAGE, ATTACKS | {text: [thorough]})
+    assert gap not in find_gaps(PAGE, ATTACKS | {text: [thorough, *ATTACKS[text]]})
