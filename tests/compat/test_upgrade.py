@@ -29,7 +29,7 @@ from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer
 from solvent.node.simulation.machine import Machine, MachineConfig
 from solvent.runtime import codec, merkle
-from solvent.runtime.block import IMMORTAL, sign_extrinsic
+from solvent.runtime.block import IMMORTAL, sign_extrinsic, slot_of
 from solvent.runtime.codec import encode
 from solvent.runtime.genesis import build_genesis as build_state
 from solvent.runtime.pallets import balances, democracy, disputes, governance, staking, system, tasks
@@ -124,6 +124,12 @@ def replay(market: NetworkMarket, ledger: Ledger) -> None:
     assert copy.finalized == ledger.finalized
 
 
+def find_final_authors(ledger: Ledger, after: int) -> set[bytes]:
+    """Return the keys that authored the finalized blocks above a height."""
+    headers = [ledger.header(ledger.hash_at(number)) for number in range(after + 1, ledger.finalized_number + 1)]
+    return {slot_of(header.digest).author for header in headers}
+
+
 @pytest.fixture
 def market(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MixedReleaseMarket]:
     with MixedReleaseMarket(tmp_path, request.param) as market:
@@ -181,8 +187,8 @@ def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_b
     target = line.ledger.head_number + 20
     market.run(lambda: line.ledger.finalized_number >= target)
     assert validator.ledger.hash_at(target) == line.ledger.hash_at(target)
-    authors = {slots.slot_of_header(line.ledger.header(line.ledger.hash_at(n))) for n in range(target - 15, target)}
-    assert authors
+    # The validator that stayed behind authors blocks again, and the others finalize them.
+    market.run(lambda: old.signer.public in find_final_authors(line.ledger, after=height), blocks=60)
     for member in staking.LEDGERS.items(State(line.ledger.state_at(line.ledger.head))):
         assert member[1].slashed == 0, "who stayed behind was slashed"
     replay(market, line.ledger)

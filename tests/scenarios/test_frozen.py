@@ -202,6 +202,7 @@ def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_th
     assert sum(one.blob in market.chain.blobs for one in listed.states) == 2, "the model, and where the audit began"
     store = solver.materials(name, task).store
     stranger = NodeOperator(market)
+    assert len(store.roots()) == len(listed.states)
     for step, root in store.roots().items():
         weights = {name: array for name, array in store.load(step, root).items() if name.endswith("weight")}
         assert stranger.finds_weights({name: array for name, array in weights.items() if array.any()}) == []

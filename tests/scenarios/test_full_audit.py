@@ -113,7 +113,9 @@ def test_a_false_segment_in_the_share_of_an_accomplice_that_leaves_is_found() ->
     with open_market() as market:
         market.set_conduct(SOLVER, false_segments=frozenset({2}))
         task = market.submit(SUBMITTER, FULL)
-        market.set_conduct(first_drawn(market, task), filter=without(proofs.SubmitVerdict))
+        market.run(lambda: bool(audits(market, task)))
+        (accomplice,) = (market.names[audit.verifier] for audit in audits(market, task) if 2 in audit.required)
+        market.set_conduct(accomplice, filter=without(proofs.SubmitVerdict))
         market.run(lambda: lost(market, task, SOLVER) > 0)
         assert lost(market, task, SOLVER) == market.task(task).estimate.solver_lock
 

@@ -177,9 +177,12 @@ def test_blocks_have_room_for_six_hundred_transfers_a_second() -> None:
 
 
 def test_presigned_transfers_verify_and_count_each_accounts_nonces() -> None:
-    transfers = sign_all(make_accounts(3), 7, GENESIS)
-    assert all(verify_batch(GENESIS, transfers))
-    assert len(set(transfers)) == 7
+    accounts = make_accounts(3)
+    transfers = sign_all(accounts, 7, GENESIS)
+    assert list(verify_batch(GENESIS, transfers)) == [True] * 7
+    extrinsics = [decode_extrinsic(transfer) for transfer in transfers]
+    nonces = [[one.nonce for one in extrinsics if one.signer == account.public] for account in accounts]
+    assert nonces == [[0, 1, 2], [0, 1], [0, 1]]
 
 
 class ScriptedUpgrade:
