@@ -22,6 +22,8 @@ __all__ = ["BALANCE", "BOND", "EVER", "SUBMITTER", "BlobsInMemory", "DirectChain
 RICH = ("//Solver1", "//Solver2", "//Mallory", "//Verifier1", "//Verifier2", "//Whistle")
 HOLDERS = ("//Holder1", "//Holder2", "//Holder3", "//Holder4", "//Holder5", "//Holder6")
 BALANCES = dict.fromkeys((SUBMITTER, *RICH, *HOLDERS), BALANCE)
+SHORT_CLOCKS = {"disputes": {"clock_blocks": 60}}
+"""Parameters for scenarios in which a player stays silent: its clock runs out after 60 blocks instead of 600."""
 
 
 class DirectChain(InstantConnection):

@@ -13,7 +13,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.disputes import CHALLENGER_WON, DEFENDER_WON
 from solvent.runtime.parameters import TOKEN
-from tests.scenarios.market import BOND, DirectChain, Market
+from tests.scenarios.market import BOND, SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.test_interruptions import RestartingMarket
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, seed
@@ -24,7 +24,7 @@ VERIFIER1, VERIFIER2, WHISTLE = account("//Verifier1"), account("//Verifier2"), 
 
 @pytest.fixture
 def market(tmp_path: Path) -> Market:
-    return Market(tmp_path)
+    return Market(tmp_path, DirectChain(SHORT_CLOCKS))
 
 
 def test_one_wrong_multiplication_costs_the_solver_its_stake_and_the_task_is_trained_by_another(market: Market) -> None:
@@ -99,7 +99,7 @@ def test_a_rubber_stamping_verifier_is_slashed_with_the_solver_it_passed(market:
 
 @pytest.mark.extended
 def test_a_whistleblower_that_is_killed_after_every_turn_still_commits_reveals_and_wins(tmp_path: Path) -> None:
-    market = RestartingMarket(tmp_path)
+    market = RestartingMarket(tmp_path, DirectChain(SHORT_CLOCKS))
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "corrupt")
     market.whistleblower("//Whistle", extra_segments=0)
@@ -112,7 +112,7 @@ def test_a_whistleblower_that_is_killed_after_every_turn_still_commits_reveals_a
 
 @pytest.mark.extended
 def test_a_whistleblower_finds_what_no_audit_drew(tmp_path: Path) -> None:
-    market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 60}}))
+    market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 60}} | SHORT_CLOCKS))
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt", step=6)
     market.whistleblower("//Whistle", extra_segments=3)

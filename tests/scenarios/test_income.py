@@ -11,7 +11,7 @@ from solvent.ml.workers.expected_reward import PRIOR_PROOFS, History, Record, Re
 from solvent.runtime.pallets.tasks import replayed_gas
 from solvent.runtime.state import Map
 from tests.runtime.market.market import Market as TaskMarket
-from tests.scenarios.market import DirectChain, Market
+from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task, tolerant_task
 
 DEAR = 7
@@ -37,7 +37,7 @@ def test_the_more_proofs_stand_the_less_is_expected_and_every_false_one_raises_i
 
 @pytest.mark.extended
 def test_in_a_tolerant_task_it_is_the_verifier_that_pays_and_its_record_that_counts(tmp_path: Path) -> None:
-    market = Market(tmp_path)
+    market = Market(tmp_path, DirectChain(SHORT_CLOCKS))
     market.verifier("//Verifier1", "false-fit")
     market.whistleblower("//Whistle")
     name = market.submit(tolerant_task("bf16", 100_000_000))

@@ -10,7 +10,7 @@ from solvent.runtime.pallets import disputes, profiles, workers
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from solvent.runtime.pallets.profiles import Finding, ProfileKey
 from solvent.runtime.pallets.tasks import Task
-from tests.scenarios.market import Market
+from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tolerant_task
 from tests.support.chain import account
 
@@ -20,7 +20,7 @@ TENTH, TENTHOUSANDTH = 100_000_000, 100_000
 
 @pytest.fixture
 def market(tmp_path: Path) -> Market:
-    return Market(tmp_path)
+    return Market(tmp_path, DirectChain(SHORT_CLOCKS))
 
 
 def finding(market: Market, name: bytes, verifier: bytes) -> Finding:

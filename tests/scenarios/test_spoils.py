@@ -14,7 +14,7 @@ from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.tasks import Task
-from tests.scenarios.market import DirectChain, Market
+from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
 
@@ -34,7 +34,7 @@ class FriendElsewhere(Whistleblower):
 
 @pytest.mark.extended
 def test_friends_on_the_same_segment_and_on_another_leave_the_whistleblower_its_share(tmp_path: Path) -> None:
-    market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 20}}))
+    market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 20}} | SHORT_CLOCKS))
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "wrong-rate")
     for suri, kind in zip(FRIENDS, (Whistleblower, FriendElsewhere), strict=True):
@@ -63,7 +63,7 @@ def test_friends_on_the_same_segment_and_on_another_leave_the_whistleblower_its_
 
 @pytest.mark.extended
 def test_a_solver_that_stops_sharing_its_states_once_it_is_challenged_loses_all_the_same(tmp_path: Path) -> None:
-    market = Market(tmp_path)
+    market = Market(tmp_path, DirectChain(SHORT_CLOCKS))
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "corrupt", step=6)
     market.whistleblower("//Whistle", extra_segments=0)

@@ -16,7 +16,7 @@ from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.runtime.pallets import disputes, proofs, reports
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from solvent.runtime.vm.job import Job
-from tests.scenarios.market import DirectChain, Market
+from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import long_task, tolerant_task
 from tests.support.chain import account
 
@@ -28,7 +28,7 @@ TENTH, TENTHOUSANDTH = 100_000_000, 100_000
 
 @pytest.fixture
 def market(tmp_path: Path) -> Market:
-    return Market(tmp_path)
+    return Market(tmp_path, DirectChain(SHORT_CLOCKS))
 
 
 @pytest.mark.extended
