@@ -105,7 +105,9 @@ def test_a_private_task_shows_the_cluster_its_samples_but_no_key(
     market.run_until(name, "auditing")
     stored = [path.read_bytes() for path in (tmp_path / "shared").rglob("*") if path.is_file()]
     assert tiny_task().inputs.fields["pixels"].tobytes() in stored
-    keys = map(bytes.fromhex, (tmp_path / "Solver1" / name.hex() / "keys").read_text().split())
+    keys = [bytes.fromhex(key) for key in (tmp_path / "Solver1" / name.hex() / "keys").read_text().split()]
+    assert keys
+    assert sent
     everything = b"".join([*stored, *(message.data for message in sent)])
     assert [key for key in (seed("//Solver1"), *keys) if key in everything] == []
 
