@@ -195,6 +195,7 @@ def test_one_solver_settles_six_tasks_and_wins_a_dispute_while_machines_are_kill
     until(lambda: not solver.session.cluster.storage.list_tasks())
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("scheduler_size", [1])
 def test_an_empty_cluster_pauses_the_ask_and_the_open_task_is_finished_locally(
     market: Market, machines: Dask, join: Join, monkeypatch: pytest.MonkeyPatch

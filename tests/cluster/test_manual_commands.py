@@ -18,6 +18,7 @@ from tests.support.node import dev_process
 from tests.support.waiting import until
 
 
+@pytest.mark.thorough
 @pytest.mark.story
 @pytest.mark.usefixtures("scheduler")  # for its TLS settings
 def test_the_manuals_commands_start_a_solver_on_a_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -92,6 +92,7 @@ def test_a_dataset_larger_than_a_machines_memory_is_trained_and_disputed_there(c
     assert allocation.run(read_peak_memory, Path) < 0.7 * LIMIT, "where Dask starts to evict"
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("restarts_between_surveys", [False, True])
 def test_a_task_that_kills_its_only_machine_again_and_again_is_finished_locally(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts_between_surveys: bool
@@ -125,6 +126,7 @@ def test_a_task_that_kills_its_only_machine_again_and_again_is_finished_locally(
     assert cluster.allocate(bytes([1] * 32)).run(lambda _: os.getpid(), Path) != here, "other tasks still use it"
 
 
+@pytest.mark.thorough
 def test_a_machine_that_dask_has_paused_for_good_holds_no_task(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

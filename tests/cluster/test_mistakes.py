@@ -131,6 +131,7 @@ def test_a_computation_that_fails_on_a_machine_is_done_locally(machines: Dask, t
     assert "No module named 'torch'" in cluster.journal.recent[-1][1]["reason"]
 
 
+@pytest.mark.thorough
 def test_a_dead_scheduler_pauses_the_ask_at_once_and_open_tasks_wait_for_the_grace(
     own: Dask, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

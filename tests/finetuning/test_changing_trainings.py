@@ -82,7 +82,11 @@ def assert_is_trained_alike_or_refused(case: Case) -> None:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("case", list_cases()[:24], ids=str)
+@pytest.mark.parametrize(
+    "case",
+    [*list_cases()[:6], *(pytest.param(case, marks=pytest.mark.thorough) for case in list_cases()[6:24])],
+    ids=str,
+)
 def test_a_sample_of_changes_ends_in_the_librarys_weights_or_in_a_refusal(case: Case) -> None:
     assert_is_trained_alike_or_refused(case)
 

@@ -57,6 +57,7 @@ def test_a_classifier_with_dropout_and_warm_up_agrees(tmp_path: Path) -> None:
     assert not trainer.state.global_step
 
 
+@pytest.mark.thorough
 def test_chats_agree_on_a_model_in_half_precision(tmp_path: Path) -> None:
     trainer = SFTTrainer(
         build_llama().bfloat16(),
@@ -70,6 +71,7 @@ def test_chats_agree_on_a_model_in_half_precision(tmp_path: Path) -> None:
     assert "not run" not in bundle.comparison_note
 
 
+@pytest.mark.thorough(except_cases=["weight"])
 @pytest.mark.parametrize("misreading", ["field", "weight"])
 def test_a_misread_trainer_is_refused(misreading: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     class Misreading(Recorder):

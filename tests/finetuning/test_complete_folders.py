@@ -167,6 +167,7 @@ def test_a_language_models_folder_reads_raw_text_and_chats(notebook: Notebook, h
     assert (card.library_name, card.base_model) == (("peft", "base") if has_adapter else ("transformers", None))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_frozen_later", [False, True], ids=["once", "frozen later"])
 def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base(
     notebook: Notebook, is_frozen_later: bool
@@ -190,6 +191,7 @@ def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base
         torch.testing.assert_close(loaded(**samples).logits, model.eval()(**samples).logits)
 
 
+@pytest.mark.thorough
 def test_a_folder_without_the_weights_of_a_routers_transformer_is_not_verified(notebook: Notebook) -> None:
     save_base(tiny.build_bert("BertModel"))
     shared = Transformer("base")
@@ -204,6 +206,7 @@ def test_a_folder_without_the_weights_of_a_routers_transformer_is_not_verified(n
         verify_folder("model", notebook.site.genesis)
 
 
+@pytest.mark.thorough(except_cases=["dense"])
 @pytest.mark.parametrize("has_dense", [False, True], ids=["pooling", "dense"])
 def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_stranger(notebook: Notebook, has_dense: bool) -> None:
     save_base(tiny.build_bert("BertModel"))
@@ -248,6 +251,7 @@ def interrupt(*_: Any, **__: Any) -> None:
     raise KeyboardInterrupt
 
 
+@pytest.mark.thorough(except_cases=["finished"])
 @pytest.mark.parametrize("end", ["finished", "between parts", "while sending"])
 def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], end: str
@@ -290,6 +294,7 @@ def replace_activation(trainer: Any) -> None:
     trainer.model.bert.pooler.activation = torch.nn.ReLU()
 
 
+@pytest.mark.thorough
 def test_a_repeated_call_with_other_files_pays_nothing_and_says_that_the_folder_has_the_first_ones(
     notebook: Notebook, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -305,6 +310,7 @@ def test_a_repeated_call_with_other_files_pays_nothing_and_says_that_the_folder_
     assert_predicts_alike(notebook, "model", AutoModelForSequenceClassification, first)
 
 
+@pytest.mark.thorough(except_cases=["relabel-config.json"])
 @pytest.mark.parametrize(
     ("change", "difference"),
     [
@@ -331,6 +337,7 @@ def test_a_call_says_that_the_folder_lacks_what_a_callback_changed_after_trainin
     torch.testing.assert_close(predict(loaded, AutoTokenizer.from_pretrained("model")), trained[-1])
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("place", ["compute_metrics", "partial", "patched class", "subclass"])
 def test_a_call_says_that_the_folder_lacks_what_an_evaluation_changed(
     notebook: Notebook, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, place: str
@@ -359,6 +366,7 @@ def test_a_call_says_that_the_folder_lacks_what_an_evaluation_changed(
     assert read_unsaved_changes(capsys) == "code or settings that are not saved"
 
 
+@pytest.mark.thorough
 def test_a_call_without_callbacks_repeats_the_trial_load_only_if_it_trains_what_is_not_saved(
     notebook: Notebook, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -242,6 +242,7 @@ def test_a_plain_nan_may_be_logged_and_any_other_nan_may_be_compared() -> None:
 # -- The loss of one batch --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough(except_cases=["<lambda>0"])
 @pytest.mark.parametrize(
     "read",
     [

@@ -111,6 +111,7 @@ def build():
 """
 
 
+@pytest.mark.thorough
 def test_a_false_configuration_fails_without_the_evaluation_that_fixed_it(notebook: Notebook) -> None:
     tiny.build_llama().save_pretrained("llama")
     rows = make_reviews(4).remove_columns("label")
@@ -146,6 +147,7 @@ def build():
 """
 
 
+@pytest.mark.thorough
 def test_an_adapter_on_a_half_precision_base_is_scored_and_another_base_is_noticed(notebook: Notebook) -> None:
     tiny.build_llama().bfloat16().save_pretrained("llama")
     settings = LoraConfig(r=2, task_type="CAUSAL_LM", init_lora_weights=False)
@@ -169,6 +171,7 @@ def test_an_adapter_on_a_half_precision_base_is_scored_and_another_base_is_notic
     assert "lm_head.weight" in documents[0]["error"]
 
 
+@pytest.mark.thorough
 def test_workers_fetch_a_hub_model_by_reference(notebook: Notebook, tmp_path: Path, monkeypatch: Any) -> None:
     tiny.build_llama().bfloat16().save_pretrained("saved")
     with running_hub(tmp_path / "hub", monkeypatch) as hub:
@@ -197,6 +200,7 @@ def build_t5() -> Any:
     return transformers.T5ForConditionalGeneration(transformers.T5Config(vocab_size=len(tiny.WORDS), **sizes))
 
 
+@pytest.mark.thorough(except_cases=["regression"])
 @pytest.mark.parametrize(
     ("build", "make_labels", "collator"),
     [
@@ -221,6 +225,7 @@ def test_other_heads_have_the_trainers_loss(build: Any, make_labels: Any, collat
     assert metrics.get("loss", metrics.get("mse")) == pytest.approx(trainer.evaluate()["eval_loss"], 1e-5)
 
 
+@pytest.mark.thorough
 def test_an_encoder_skips_padding_and_keeps_its_bits() -> None:
     model = tiny.build_bert()
     rows = make_reviews(45)

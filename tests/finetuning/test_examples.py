@@ -38,6 +38,7 @@ def as_it_was(trainer: Any, *others: Any, budget: float) -> None:
     trainer.fit(*others) if others else trainer.train()
 
 
+@pytest.mark.thorough(except_cases=["sft"])
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     arguments, found = [], dict[str, Any]()

@@ -20,6 +20,7 @@ def test_the_versions_under_test_lie_in_the_ranges_of_the_extra() -> None:
     assert [name for name in ranges.keys() - {"solvent"} if version(name) not in ranges[name]] == []
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_importing_solvent_imports_none_of_the_libraries() -> None:
     code = "import sys, solvent; solvent.train; import solvent.ml.capture.task_file; print(*sys.modules)"

@@ -80,6 +80,7 @@ def test_the_harness_gets_its_own_scores_from_the_network_and_from_the_folder(no
     assert notebook.tasks.keys() == before
 
 
+@pytest.mark.thorough
 def test_the_folder_of_a_false_program_confirms_nothing(notebook: Notebook) -> None:
     with copying_labels():
         run_tasks(make_model(notebook, certify="model"), "rolling")
@@ -91,6 +92,7 @@ def test_the_folder_of_a_false_program_confirms_nothing(notebook: Notebook) -> N
             run_tasks(reader, "rolling")
 
 
+@pytest.mark.thorough
 def test_one_budget_covers_all_buckets_and_request_types(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(harness, "MIN_BUCKET_ROWS", 12)
     prices: list[int] = []
@@ -113,6 +115,7 @@ def test_one_budget_covers_all_buckets_and_request_types(notebook: Notebook, mon
     assert len(notebook.tasks) == 2
 
 
+@pytest.mark.thorough
 def test_the_budget_counts_the_tasks_of_an_interrupted_call(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -181,6 +181,7 @@ def measuring(self: Any, batch: Tensor, index: int) -> Tensor:
     return Mean.training_step(self, batch, index)
 
 
+@pytest.mark.thorough(except_cases=["<lambda>1"])
 @pytest.mark.parametrize(
     "read",
     [

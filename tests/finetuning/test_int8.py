@@ -30,6 +30,7 @@ def test_the_emulation_that_compares_definitions_rounds_as_the_kernels_do():
     assert np.linalg.norm(emulated - exact) < 0.05 * np.linalg.norm(a @ b.T - exact)
 
 
+@pytest.mark.thorough
 def test_the_benchmark_trains_in_each_mode_and_resumes(tmp_path, monkeypatch):
     monkeypatch.setattr(torch, "set_num_threads", lambda _: None)
     report = int8.run(True, silent, results=tmp_path / "results.json")

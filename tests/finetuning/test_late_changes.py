@@ -24,7 +24,7 @@ from tests.finetuning import tiny
 from tests.finetuning.test_decisions import make_callback
 from tests.finetuning.test_guard import Mean, build_lightning, build_transformers, collecting, replay_without_network
 
-pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
+pytestmark = [pytest.mark.extended, pytest.mark.thorough, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 
 
 def after_each_epoch(change: Callable[[Any], Any]) -> list[Any]:

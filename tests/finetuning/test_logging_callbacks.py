@@ -72,6 +72,7 @@ SCHEDULERS = [
 # -- Wrappers that log ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough(except_cases=["transformers-get_itself-compute_loss-1", "lightning-get_itself-training_step-2"])
 @pytest.mark.parametrize("batches", [1, 2])
 @pytest.mark.parametrize(
     ("library", "find_owner", "name"),
@@ -254,6 +255,7 @@ def test_the_reporting_callbacks_of_transformers_train() -> None:
     assert list(Path().rglob("events.out.tfevents.*"))
 
 
+@pytest.mark.thorough(except_cases=["<lambda>0"])
 @pytest.mark.parametrize(
     "make_callbacks",
     [

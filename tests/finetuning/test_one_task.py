@@ -141,6 +141,7 @@ def test_a_downloaded_checkpoint_is_hashed_once(
     assert hash_tensor.call_count == 2 * len(trainer.model.state_dict())  # the user's model, before and after the call
 
 
+@pytest.mark.thorough
 def test_checkpoints_that_are_gone_or_damaged_are_computed_with_the_same_bits(
     notebook: Notebook, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -177,6 +178,7 @@ def test_the_trainer_sees_nothing_of_a_refuted_proof(notebook: Notebook, tmp_pat
     assert_alike(trainer, train_locally(tmp_path / "plain"))
 
 
+@pytest.mark.thorough(except_cases=["sending"])
 @pytest.mark.parametrize("moment", ["sending", "downloading", "downloading, and the journal is lost"])
 def test_a_call_that_is_killed_pays_once(notebook: Notebook, tmp_path: Path, moment: str) -> None:
     owner, name = (pay_once, "submit_bundle") if moment == "sending" else (collector.Collector, "_download_checkpoints")
@@ -191,6 +193,7 @@ def test_a_call_that_is_killed_pays_once(notebook: Notebook, tmp_path: Path, mom
     assert_alike(trainer, train_locally(tmp_path / "plain"))
 
 
+@pytest.mark.thorough
 def test_a_plain_loop_that_was_begun_in_parts_continues_in_parts(notebook: Notebook, tmp_path: Path) -> None:
     with mock.patch.object(open_run, "divide_loop"), pytest.raises(KeyboardInterrupt):  # as release 0.4.0 divided it
         solvent.train(make(tmp_path / "first", Reporter(interrupts=3), **EVERY_TWO), **notebook.terms)

@@ -123,11 +123,13 @@ def build_sparse(keeps_schedule: bool) -> Any:
 
 
 QUICK = {
-    "kto": lambda: build_kto({"undesirable_weight": 1.5}, ref_model=build_other_llama()),
     "orpo": lambda: build_pairs("ORPO"),
     "packing": lambda: build_packed(packing=True, max_length=24),
 }
 THOROUGH = {
+    "kto": lambda: build_kto({"undesirable_weight": 1.5}, ref_model=build_other_llama()),
+}
+SLOW = {
     "kto with lora": lambda: build_kto({"learning_rate": 0.5}, peft_config=LoraConfig(task_type="CAUSAL_LM")),
     "kto precomputed": lambda: build_kto({"precompute_ref_log_probs": True}, ref_model=build_other_llama()),
     "apo": lambda: build_kto({"loss_type": "apo_zero_unpaired"}, ref_model=build_other_llama()),
@@ -141,9 +143,16 @@ THOROUGH = {
 }
 
 
-@pytest.mark.parametrize("name", [*QUICK, *(pytest.param(name, marks=pytest.mark.slow) for name in THOROUGH)])
+@pytest.mark.parametrize(
+    "name",
+    [
+        *QUICK,
+        *(pytest.param(name, marks=pytest.mark.thorough) for name in THOROUGH),
+        *(pytest.param(name, marks=pytest.mark.slow) for name in SLOW),
+    ],
+)
 def test_the_weights_are_the_librarys_own(name: str) -> None:
-    assert_same_weights((QUICK | THOROUGH)[name])
+    assert_same_weights((QUICK | THOROUGH | SLOW)[name])
 
 
 def test_packing_is_refused_if_the_model_needs_the_bounds_of_sequences() -> None:

@@ -123,6 +123,7 @@ def test_a_refusal_says_whether_a_part_is_paid(notebook: Notebook, tmp_path: Pat
     assert (read_notes("on_evaluate"), len(notebook.tasks)) == ([trainer_adapter.PAID.format(name="shrunk")], 1)
 
 
+@pytest.mark.thorough
 def test_a_resumed_call_names_a_best_part_from_before_its_checkpoint(
     notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -179,6 +180,7 @@ def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
     assert "Every step's loss needs runtime version 4" in capsys.readouterr().out
 
 
+@pytest.mark.thorough
 def test_tensorboard_receives_the_losses_and_a_masked_batch_is_logged_as_the_trainer_does(
     notebook: Notebook, tmp_path: Path
 ) -> None:
@@ -248,6 +250,7 @@ def test_lightning_validates_between_parts_and_an_interrupted_call_pays_once(not
         assert len(notebook.tasks) == 1
 
 
+@pytest.mark.thorough
 def test_the_folder_of_dpo_has_no_reference_model(notebook: Notebook, tmp_path: Path) -> None:
     arguments = DPOConfig(str(tmp_path), max_steps=2, per_device_train_batch_size=1, save_strategy="no", **QUIET)
     rows = Dataset.from_list(tiny.list_rows("preferences", 1))

@@ -33,6 +33,7 @@ TOKENS = torch.randint(1, 20, (16, 8), generator=RANDOM)
 KINDS = torch.randint(2, (16, 8), generator=RANDOM)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("task", "kind", "labels"),
     [("SEQ_CLS", BertForSequenceClassification, KINDS[:, 3]), ("TOKEN_CLS", BertForTokenClassification, KINDS)],

@@ -77,6 +77,7 @@ def test_a_local_checkpoint_resumes_as_it_does_locally_and_so_does_the_interrupt
     assert (len(notebook.tasks), len(list_runs())) == (2, 1)
 
 
+@pytest.mark.thorough
 def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_script_changed(
     notebook: Notebook, tmp_path: Path
 ) -> None:
@@ -147,6 +148,7 @@ def test_lightning_resumes_the_last_checkpoint_as_it_does_locally(notebook: Note
     assert [spec.steps for spec in notebook.tasks.values()] == [2]
 
 
+@pytest.mark.thorough
 def test_lightning_continues_an_interrupted_run_although_it_would_shuffle_differently(
     notebook: Notebook, tmp_path: Path
 ) -> None:

@@ -43,6 +43,7 @@ def capture(text: str, **options: Any) -> tuple[int, list[str]]:
     return len(bundle.update_ends), warned
 
 
+@pytest.mark.thorough(except_cases=["trainer", "module and trainer"])
 @pytest.mark.parametrize(
     ("text", "options", "updates"),
     [
@@ -67,6 +68,7 @@ def test_a_trainer_that_only_build_imports_is_refused_with_the_remedy(monkeypatc
         capture(TRAINER + "build, DATA, BATCH_SIZE = make, ROWS, 4")
 
 
+@pytest.mark.thorough
 def test_what_only_a_script_would_run_is_named() -> None:
     _, warned = capture(TRAINER + "build = lambda: make(eval_strategy='epoch')")
     assert [one.partition(". ")[0] for one in warned] == ["A task file only trains, without eval_strategy"]

@@ -64,6 +64,7 @@ def test_a_trainer_logs_evaluates_and_saves_as_it_would_alone() -> None:
     assert sorted(path.name for path in Path("out").glob("checkpoint-*")) == ["checkpoint-4", "checkpoint-6"]
 
 
+@pytest.mark.thorough
 def test_a_subclass_trains_with_its_own_loss_and_teacher() -> None:
     class Distiller(Trainer):
         def __init__(self, *given: Any, **named: Any) -> None:
@@ -80,6 +81,7 @@ def test_a_subclass_trains_with_its_own_loss_and_teacher() -> None:
     assert assert_trains_alike(lambda: build_trainer(Distiller)).seen == []
 
 
+@pytest.mark.thorough(except_cases=["{}"])
 @pytest.mark.parametrize("options", [{}, {"loss_type": "dft"}, {"packing": True, "max_length": 32}], ids=str)
 def test_sft_has_the_losses_of_trl(options: dict[str, Any]) -> None:
     def build() -> Any:
@@ -102,6 +104,7 @@ def test_sft_has_the_losses_of_trl(options: dict[str, Any]) -> None:
     assert_trains_alike(build)
 
 
+@pytest.mark.thorough(except_cases=["no adapter-kinds1"])
 @pytest.mark.parametrize(("reference", "kinds"), [("a model", ["sigmoid"]), ("no adapter", ["ipo", "sft"])])
 def test_dpo_has_the_losses_of_trl(reference: str, kinds: list[str]) -> None:
     def build() -> Any:
@@ -125,6 +128,7 @@ def build_embedder(loss: str, **options: Any) -> Any:
     return SentenceTransformerTrainer(model, wanted, Dataset.from_list(rows), loss=made)
 
 
+@pytest.mark.thorough(except_cases=["CoSENTLoss-options0"])
 @pytest.mark.parametrize(("loss", "options"), [("CoSENTLoss", {}), ("SoftmaxLoss", {"max_grad_norm": 0})])
 def test_embeddings_have_the_losses_of_sentence_transformers(loss: str, options: dict[str, Any]) -> None:
     assert_trains_alike(lambda: build_embedder(loss, **options))

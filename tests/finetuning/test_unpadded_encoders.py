@@ -89,6 +89,7 @@ def build_trainer(family: str, task: str, **options: Any) -> Any:
     return transformers.Trainer(model, transformers.TrainingArguments(**SETTINGS), collator, rows)
 
 
+@pytest.mark.thorough(except_cases=["Bert-MaskedLM-eager"])
 @pytest.mark.parametrize(
     ("family", "task", "attention"),
     [
@@ -103,18 +104,21 @@ def test_encoders_skip_their_padding(tmp_path: Path, family: str, task: str, att
     assert_unpadded(build_trainer(family, task, attn_implementation=attention), tmp_path / "task")
 
 
+@pytest.mark.thorough
 def test_deberta_with_relative_positions_skips_some_of_its_padding(tmp_path: Path) -> None:
     as_version_3 = {"relative_attention": True, "position_buckets": 8, "pos_att_type": ["p2c", "c2p"]}
     trainer = build_trainer("DebertaV2", "SequenceClassification", pooler_hidden_size=64, **as_version_3)
     assert_unpadded(trainer, tmp_path / "task", gas_share=0.9)
 
 
+@pytest.mark.thorough
 def test_an_encoder_whose_padding_cannot_be_skipped_trains_with_it(tmp_path: Path) -> None:
     tokens = {"bos_token_id": 1, "eos_token_id": 2, "cls_token_id": 1, "sep_token_id": 2}
     bundle = compile_compared(build_trainer("ModernBert", "SequenceClassification", **tokens), tmp_path / "task")
     assert bundle.record.train == bundle.padded.record.train
 
 
+@pytest.mark.thorough
 def test_an_adapter_on_half_precision_weights_skips_padding_without_dropout(tmp_path: Path) -> None:
     trainer = build_trainer("Bert", "SequenceClassification", attention_probs_dropout_prob=0.0)
     model = get_peft_model(trainer.model.bfloat16(), LoraConfig(r=2, init_lora_weights=False))
@@ -127,6 +131,7 @@ def save_bert(kind: str) -> None:
     tiny.build_tokenizer().save_pretrained("bert")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("pooling", ["mean", "cls"])
 def test_both_texts_of_a_pair_skip_their_own_padding(tmp_path: Path, pooling: str) -> None:
     save_bert("BertModel")
@@ -157,6 +162,7 @@ def task_file(monkeypatch: pytest.MonkeyPatch, elsewhere: None) -> Path:
     return Path("task.py").resolve()
 
 
+@pytest.mark.thorough
 def test_a_script_that_paid_for_the_padded_program_pays_nothing_again(
     notebook: Notebook, task_file: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

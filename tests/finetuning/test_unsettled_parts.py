@@ -141,6 +141,7 @@ def kill_after_first_checkpoint(trainer: Any, terms: dict[str, Any]) -> None:
         solvent.train(trainer, **terms)
 
 
+@pytest.mark.thorough
 def test_a_killed_call_is_repeated_or_resumed_with_the_same_bits(notebook: Notebook, tmp_path: Path) -> None:
     kill_after_first_checkpoint(make(tmp_path / "ours", **BEST), notebook.terms)
     assert list_files(tmp_path / "ours") == ["checkpoint-2", "unsettled-checkpoint-2.json"]
@@ -166,6 +167,7 @@ def test_a_part_that_is_paid_has_its_lineage(notebook: Notebook, tmp_path: Path)
     assert list(verify_folder("model", notebook.site.genesis).certified.lineage) == list(reversed(notebook.tasks))
 
 
+@pytest.mark.thorough
 def test_a_lineage_that_did_not_fit_beside_its_task_is_reported_if_it_is_lost(
     notebook: Notebook, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -274,6 +276,7 @@ def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(noteboo
         fetch_trained(notebook.client, second, None)
 
 
+@pytest.mark.thorough
 def test_a_run_whose_journal_is_lost_prices_and_counts_only_the_remaining_steps(
     notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -367,6 +367,7 @@ def test_the_task_file_confirms_an_honest_folder(gallery: CertifiedFolders, kind
     assert (UNALTERED_MODEL in document["assumed"]) == (kind != "plain")
 
 
+@pytest.mark.thorough
 def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(
     gallery: CertifiedFolders, tmp_path: Path
 ) -> None:
@@ -376,6 +377,7 @@ def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(
     assert document["ok"], document
 
 
+@pytest.mark.thorough
 def test_a_scripts_adapter_is_confirmed_by_a_file_that_draws_the_same_weights(
     gallery: CertifiedFolders, tmp_path: Path
 ) -> None:
@@ -395,6 +397,7 @@ def test_a_scripts_adapter_is_confirmed_by_a_file_that_draws_the_same_weights(
     assert "base model is not the one" in check(other_base)["error"]
 
 
+@pytest.mark.thorough(except_cases=["transformers-model.config.hidden_act = 'relu'-hidden_act"])
 @pytest.mark.parametrize(
     ("kind", "lie", "key"),
     [
@@ -415,6 +418,7 @@ def test_a_dishonest_configuration_fails_against_the_innocent_task_file(
     assert f"differs in `{key}`" in document["error"]
 
 
+@pytest.mark.thorough
 def test_a_model_that_loads_as_another_is_not_confirmed_even_if_its_submitter_hides_that(
     gallery: CertifiedFolders, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -438,6 +442,7 @@ def test_a_trainer_that_picks_its_best_part_is_confirmed(gallery: CertifiedFolde
     assert "Of the schedule's 4 steps, the training ran 0 to 2." in document["warnings"]
 
 
+@pytest.mark.thorough
 def test_parts_that_started_from_unsettled_proofs_are_confirmed_with_their_batches(
     gallery: CertifiedFolders, tmp_path: Path
 ) -> None:
@@ -466,6 +471,7 @@ def test_parts_that_started_from_unsettled_proofs_are_confirmed_with_their_batch
         assert "trained on other batches or learning rates" in train("dishonest")["error"]
 
 
+@pytest.mark.thorough
 def test_a_configuration_with_22000_labels_is_certified(gallery: CertifiedFolders, tmp_path: Path) -> None:
     folder = certify(gallery.notebook, LABELLED, tmp_path / "model")
     file = folder.with_suffix(".py")
@@ -494,6 +500,7 @@ def test_the_configuration_has_the_token_ids_that_the_trainer_takes_from_the_tok
     assert torch.equal(loaded(**inputs).logits, trainer.model.eval()(**inputs).logits)
 
 
+@pytest.mark.thorough
 def test_a_round_that_changes_the_model_gets_a_folder_of_its_own_files(
     gallery: CertifiedFolders, tmp_path: Path
 ) -> None:
@@ -519,6 +526,7 @@ def test_a_round_that_changes_the_model_gets_a_folder_of_its_own_files(
     assert notebook.tasks.keys() == paid
 
 
+@pytest.mark.thorough(except_cases=["model.model.norm.variance_epsilon = 1.0-model_changes.py"])
 @pytest.mark.parametrize(
     ("change", "outdated"),
     [
@@ -559,6 +567,7 @@ def test_a_continuation_with_other_files_is_not_verified_whoever_writes_its_fold
     assert is_verified == (outdated != ALTERED_MODEL)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("callbacks", ["", "trainer.add_callback(Reporter())"], ids=["one task", "parts"])
 def test_a_scripts_adapter_on_a_base_that_it_rounded_to_half_precision_is_confirmed(
     gallery: CertifiedFolders, tmp_path: Path, callbacks: str
