@@ -51,6 +51,7 @@ def test_exact_training_is_measured_with_one_thread_and_two(monkeypatch: pytest.
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_what_a_side_cannot_do_is_said_in_its_own_words() -> None:
     with SideProcess("eager", "no such model") as side, pytest.raises(SideError, match="StopIteration"):
         side.ask("use", 1)
@@ -155,6 +156,7 @@ def test_the_command_prints_one_json_document(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_calls_are_measured_over_every_transport() -> None:
     figures = require_document(solvent.bench.network.rpc.run(quick=True, seconds=0.01), "rpc")
     rows = figures["rows"]

@@ -21,6 +21,7 @@ from tests.support.waiting import until
 
 
 @pytest.mark.story
+@pytest.mark.thorough(except_cases=["0.2.0"])
 @pytest.mark.parametrize("name", COMMITS)
 def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path: Path) -> None:
     release = unpack_release(name, tmp_path / "release")

@@ -194,6 +194,7 @@ def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_b
     replay(market, line.ledger)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("market", [2], indirect=True)
 def test_where_too_many_stay_behind_nothing_is_final_until_one_of_them_follows(market: MixedReleaseMarket) -> None:
     """Two of five validators run 0.1.0: the others have three fifths of the stake, and need two thirds."""
@@ -235,6 +236,7 @@ def vote_for(market: MixedReleaseMarket, version: int) -> int:
     return system.UPGRADE.get(market.state).height
 
 
+@pytest.mark.thorough(except_cases=["testnet-votes0"])
 @pytest.mark.usefixtures("sealed_only")
 @pytest.mark.parametrize(("preset", "votes"), [("testnet", (3, 4)), ("mainnet", (3,))])
 def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_advice(

@@ -124,6 +124,7 @@ def wait_for_workers(client: Client, release: str) -> None:
 
 
 @pytest.mark.story
+@pytest.mark.thorough(except_cases=["0.4.0-exact"])
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
 @pytest.mark.parametrize("release_name", COMMITS)
@@ -132,6 +133,7 @@ def test_released_workers_train_and_audit_under_todays_rules(tmp_path: Path, rel
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 @pytest.mark.timeout(600)
 def test_a_network_whose_only_solver_cannot_be_slashed_trains_for_todays_submitter(tmp_path: Path) -> None:
     train(tmp_path, [THIS_BUILD], "0.2.0", "exact")

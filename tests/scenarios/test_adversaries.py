@@ -70,6 +70,7 @@ def require_justice(stage: SharedSetup, outcome: Outcome) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["corrupt solver", "false-witness verifier"])
 @pytest.mark.parametrize("case", QUICK, ids=lambda case: case.title)
 def test_an_adversary_is_found_out_and_everybody_else_is_whole(scenarios: ScenarioCache, case: Case) -> None:
     require_justice(scenarios.stage(case), scenarios.tell(case))
@@ -118,6 +119,7 @@ def test_no_strategy_is_without_a_story() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(scenarios: ScenarioCache) -> None:
     outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
     stake = outcome.slashes[ADVERSARIES[SOLVER]]

@@ -163,6 +163,7 @@ def test_a_verifier_falls_back_on_the_solver(bundle: Bundle, hub: Hub, market: M
     assert {"base_not_fetched", "audit_accepted"} <= set(market.workers["//Verifier1"].session.journal.names())
 
 
+@pytest.mark.thorough(except_cases=["0"])
 @pytest.mark.parametrize("answer", [None, b"junk", save({"encoder.first": -FIRST}), bytes(4 * 2**20)], ids=range(4))
 def test_a_hub_that_fails_costs_the_solver_nothing(
     answer: bytes | None, bundle: Bundle, hub: Hub, market: Market
@@ -265,6 +266,7 @@ def test_a_submitter_uploads_the_base_for_holders_that_follow_no_urls(bundle: Bu
     assert not play(market, name, "settled", also=lambda: delivery.secure(name)).slashes
 
 
+@pytest.mark.thorough(except_cases=[""])
 @pytest.mark.parametrize("fault", ["", "not public", "wrong tensor"])
 def test_a_holders_node_fetches_the_base_from_the_hub_and_signs_only_for_the_right_one(
     fault: str, bundle: Bundle, hub: Hub, tmp_path: Path, caplog: pytest.LogCaptureFixture

@@ -116,6 +116,7 @@ def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["for everybody"])
 @EITHER
 def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_workload(
     readers: tuple[str, ...], bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
@@ -238,6 +239,7 @@ def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market)
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.parametrize("at_once", [0, 2**30])
 def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with_frozen_weights(
     at_once: int, bundle: Bundle, market: Market

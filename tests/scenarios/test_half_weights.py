@@ -181,6 +181,7 @@ def test_a_cheat_is_refuted(is_private: bool, bundle: Bundle, tmp_path: Path) ->
     assert market.slashes(name).keys() == {account("//Mallory")}
 
 
+@pytest.mark.thorough
 def test_a_task_continues_in_the_format_of_its_base_and_any_format_can_be_fine_tuned(
     bundle: Bundle, market: Market, tmp_path: Path
 ) -> None:

@@ -85,6 +85,7 @@ def add_undeclared(market: PalletMarket, name: str, strategy: str = "honest", st
     market.set_conduct(name, declares=0)
 
 
+@pytest.mark.thorough
 @VERSIONS
 def test_an_accomplice_with_the_only_large_bond_audits_about_its_share(version: int) -> None:
     with open_market(version, VERIFIERS, "mainnet") as market:
@@ -363,6 +364,7 @@ def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool, state
         return before - market.wealth(SUBMITTER)
 
 
+@pytest.mark.thorough(except_cases=["sampled"])
 @pytest.mark.parametrize(
     ("plan", "bond"),
     [

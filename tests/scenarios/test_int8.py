@@ -50,6 +50,7 @@ def test_one_instruction_set_trains_and_another_audits(bundle, tmp_path, monkeyp
     assert (market.task(name).status, market.slashes(name)) == ("settled", {})
 
 
+@pytest.mark.thorough(except_cases=["product"])
 @pytest.mark.parametrize(
     ("op", "place", "output"),
     [("quantize_int8", 0, 0), ("quantize_int8", 0, 1), ("quantize_int8", 1, 1), ("matmul_int8", 0, 0)],

@@ -217,6 +217,7 @@ def test_every_other_story_ends_as_it_promises(
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_an_interrupted_demo_leaves_no_process(tmp_path: Path) -> None:
     command = solvent_command("demo", "--keep", str(tmp_path), "--output", str(tmp_path))
     # A shell's background job, as these tests may be, ignores Ctrl-C, and so would everything that it starts.

@@ -114,6 +114,7 @@ def test_a_cheat_in_the_first_segment_of_a_stacked_task_loses_at_an_opcode(marke
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_tasks_of_either_mode_continue_each_other(market: Market) -> None:
     """What a tolerant base has proven is all that is known of the start; from there on the exact task is exact."""
     market.solver("//Solver1")

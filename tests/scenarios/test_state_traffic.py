@@ -240,6 +240,7 @@ def submit_continuation(market: Market, bundle: Bundle, base: bytes, readers: tu
     return submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state, allowlist)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_a_solver_continues_from_its_own_file_and_omits_no_trifles(
     bundle: Bundle, tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch, is_damaged: bool

@@ -32,6 +32,7 @@ def market(tmp_path: Path) -> Market:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["bf16-100000000"])
 @pytest.mark.parametrize(("precision", "tau_max"), [("bf16", TENTH), ("tf32", TENTH), ("fp32", TENTHOUSANDTH)])
 def test_a_model_trained_with_ordinary_kernels_is_paid_though_no_replay_ends_in_its_bits(
     market: Market, precision: str, tau_max: int
@@ -85,6 +86,7 @@ def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["bf16"])
 @pytest.mark.parametrize("precision", ["bf16", "tf32"])
 def test_a_segment_that_was_not_trained_costs_the_solver_its_stake_and_another_one_trains_the_task(
     market: Market, precision: str

@@ -119,6 +119,7 @@ def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Pat
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.parametrize("lack", ["memory", "reserve"])
 def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Path, whole: Bundle) -> None:
     market = Market(tmp_path, DirectChain({"blobs": BLOBS}))
@@ -176,6 +177,7 @@ def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_cheated_merge_is_decided_at_one_operation(tmp_path: Path, whole: Bundle) -> None:
     play = tell("a cheat in a merge", whole, tmp_path)
     verdict, task = play.verdict(), tasks.require_task(play.market.state, play.hers)
@@ -203,6 +205,7 @@ def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, m
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path, whole: Bundle) -> None:
     play = tell("a solver vanishes", whole, tmp_path)
     first, second = play.rounds
@@ -214,6 +217,7 @@ def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_shard_whose_end_cannot_be_fetched_has_not_arrived(
     tmp_path: Path, whole: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -59,6 +59,7 @@ def test_ethereum_charges_eight_gas_for_a_bare_multiply_add() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_dispute_takes_a_block_or_two_a_move_whatever_the_time_between_blocks(tmp_path: Path) -> None:
     found = measure_latency(tmp_path, 6)
     assert 10 < found.moves <= found.blocks <= 2 * found.moves + 2

@@ -80,6 +80,7 @@ def test_a_kernel_that_leaves_its_value_by_one_byte_is_stopped(tmp_path: Path) -
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_hashes_are_right_under_a_sanitizer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     arguments = sanitize.SANITIZERS["address, undefined"]
     assert sanitize.check_hashes(arguments, tmp_path / "driver")

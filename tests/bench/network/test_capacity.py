@@ -12,6 +12,7 @@ from solvent.runtime.pallets.tasks.assignment import MAXIMUM_LAG
 pytestmark = pytest.mark.extended
 
 
+@pytest.mark.thorough
 def test_three_tasks_settle_in_a_block_and_the_rest_is_refused():
     rules, calls = Rules.of(system.RULES_VERSION), list(capacity.registrations(200))
     names = {account(name): name for name in (*dict(calls), *capacity.SUBMITTERS)}

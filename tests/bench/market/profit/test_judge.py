@@ -88,6 +88,7 @@ def test_what_another_accounts_call_puts_on_a_tab_is_a_loss(monkeypatch: pytest.
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_verifier_that_demands_every_state_of_a_long_audit_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     setting = WITHHELD_AUDIT._replace(preset="testnet", segments=96)
     assert not build_game(setting, ON_DEMAND).play().faults
