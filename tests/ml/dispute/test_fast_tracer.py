@@ -82,8 +82,9 @@ def test_a_challenger_that_miscomputes_loses_to_an_honest_solver() -> None:
     claim = Claim(job, compute_state_root(replay(honest, job, start)))
     liar = FaultyRunner(StepRunner(tiny.program, job, tiny.inputs), 1)
 
-    verdict, _ = play(tiny, claim, ExecutorTracer(honest, job, start), ExecutorTracer(liar, job, start))
+    verdict, moves = play(tiny, claim, ExecutorTracer(honest, job, start), ExecutorTracer(liar, job, start))
 
+    assert "TraceRoot" in [type(move).__name__ for move in moves], "the game gets as far as one element"
     assert verdict is None or verdict.winner is Party.DEFENDER
 
 

@@ -172,12 +172,15 @@ def test_inputs_of_another_type_are_refused_by_name() -> None:
 def test_two_threads_cannot_use_one_executor_at_once() -> None:
     checked = program([node("neg", 0)], {"t0": 2, "t1": 1}, {})
     executor = Executor(checked)
+    refused_at: list[int] = []
 
     def patch(value: int, array: np.ndarray) -> None:
         with pytest.raises(ExecutorError, match="already running"):
             executor.load(tensors())
+        refused_at.append(value)
 
     executor.run_step(tensors(), job_of(checked), 0, {}, (), patch=patch)
+    assert refused_at == [0, 1, 2]
 
 
 def test_scores_behind_a_mask_are_left_out_only_where_nobody_else_reads_them() -> None:

@@ -44,7 +44,9 @@ NUMBERS = (
     -(1 << 63),
 )
 SMALL = 1 << 14
-"""Bytes of values, and scalar operations, up to which a program is run."""
+"""Bytes of values up to which a program is run."""
+MAX_GAS = 1 << 15
+"""Gas up to which a program is run. The smallest programs of the int8 operators need more than half of it."""
 
 
 @pytest.mark.parametrize("op", OPERATORS)
@@ -93,9 +95,10 @@ def test_what_the_checks_accept_is_computed_as_defined(op: str) -> None:
             checked = one_operator(op, attributes, arrays)
         except ProgramError:
             continue
-        if sum(value.bytes for value in checked.values) <= SMALL and checked.gas <= SMALL and ran < 8:
+        if sum(value.bytes for value in checked.values) <= SMALL and checked.gas <= MAX_GAS and ran < 8:
             require_defined(checked, arrays)
             ran += 1
+    assert ran > 0, "every program was refused or too large"
 
 
 @pytest.mark.extended(except_cases=["add", "neg", "col_sum", "broadcast_to"])

@@ -153,9 +153,12 @@ def test_a_header_that_does_not_describe_its_file_is_refused(entry: object) -> N
 
 def test_a_damaged_file_is_refused_or_read_as_safetensors_reads_it() -> None:
     draw = random.Random(0)
+    readable = 0
     for _ in range(1000):
         file = bytearray(encode_tensors(STATE))
         file[draw.randrange(len(file))] = draw.choice(b'0123456789",:[]{}-. Ff\\\xff')
         with suppress(ArtifactError):
             viewed = tensor_files.view_tensors(bytes(file))
             assert encode_tensors(viewed) == encode_tensors(safetensors.numpy.load(bytes(file)))
+            readable += 1
+    assert 0 < readable < 1000

@@ -271,12 +271,15 @@ def test_a_damaged_status_file_is_ignored_or_read_with_the_right_types(tmp_path:
     obstacle = {"cause": "refused", "detail": "", "task": "", "since": 1.0, "until": None}
     status = {"time": 1, "running": True, "node": "", "block": 1, "slashed": 0, "unusable": {}, "fines": []}
     draw, junk = random.Random(1), [None, "x", [], [1], {}, 1e400, -1]
+    readable = 0
     for _ in range(200):
         changed = {**status, "obstacles": [{**obstacle, draw.choice(list(obstacle)): draw.choice(junk)}]}
         text = json.dumps({**changed, draw.choice([*status, "other"]): draw.choice(junk)})
         (tmp_path / STATUS_FILE).write_text(text[: draw.choice([len(text)] * 3 + [draw.randrange(len(text))])])
         found = read_status(tmp_path)
         assert found is None or type(found["time"]) is type(found["obstacles"][0]["since"]) is float
+        readable += found is not None
+    assert 0 < readable < 200
 
 
 def fill_ordinary_share(monkeypatch: pytest.MonkeyPatch) -> None:

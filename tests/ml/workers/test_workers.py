@@ -82,11 +82,13 @@ class Resting(InlineJobs):
 
 
 def test_a_second_worker_with_the_same_key_is_kept_out_until_the_first_ends(tmp_path: Path) -> None:
-    mine = pytest.raises(FolderInUse, match=f"process {os.getpid()},")
     half_written = tmp_path / "task" / ".step-5.safetensors.4711"
-    with claim_folder(tmp_path), mine, claim_folder(tmp_path):
+    with claim_folder(tmp_path):
         half_written.parent.mkdir()
         half_written.touch()
+        with pytest.raises(FolderInUse, match=f"process {os.getpid()},"), claim_folder(tmp_path):
+            pass
+        assert half_written.exists(), "the first worker may still be writing it"
     with claim_folder(tmp_path):
         assert not half_written.exists()
 

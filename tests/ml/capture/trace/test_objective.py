@@ -113,6 +113,7 @@ def test_a_model_with_a_loss_of_its_own_trains_as_in_pytorch() -> None:
     inputs = JobInputs(job_of(checked, task, data, 8), data.fields, task.scalars)
     ours: list[float] = []
     run_segment(Executor(checked), inputs, start_state(task, model), lambda _, found: ours.append(float(found["loss"])))
+    assert len(ours) == 6
     for step, loss in enumerate(ours):
         batch = {name: torch.from_numpy(array).to(types[name]) for name, array in inputs.batch(step).items()}
         optimizer.zero_grad()

@@ -72,7 +72,7 @@ def test_rest_ends_when_a_job_has_done_something(runner: ThreadedJobs) -> None:
     gate = Gate()
     runner.run(A, gate)
     gate.open.set()
-    runner.rest(SECONDS)
+    assert runner.rest(SECONDS)
     runner.stop()
     assert runner.heavy == 0
 
