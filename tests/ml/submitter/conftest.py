@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 
 import pytest
 
 from solvent.cli.processes import ChildProcesses
 from solvent.ml.submitter import Submitter
+from solvent.node.config import development_genesis
 from solvent.runtime.pallets import workers
 from tests.scenarios.test_processes import connect_to_new_node, wait
 
@@ -24,8 +26,11 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 def url(tmp_path_factory: pytest.TempPathFactory, home: None) -> Iterator[str]:
     """A node beside which a solver and a verifier wait for work."""
     folder = tmp_path_factory.mktemp("market")
-    fast_blocks = ("--block-time", "0.2")  # nobody here is ever away
-    with ChildProcesses(folder / "logs") as family, connect_to_new_node(family, folder, *fast_blocks) as client:
+    # Nobody here is ever away or challenges, and the default window would add six seconds to every task.
+    genesis = development_genesis() | {"parameters": {"market": {"challenge_blocks": 4}}}
+    (folder / "genesis.json").write_text(json.dumps(genesis))
+    fast_chain = ("--chain", str(folder / "genesis.json"), "--block-time", "0.2")
+    with ChildProcesses(folder / "logs") as family, connect_to_new_node(family, folder, *fast_chain) as client:
         for role in ("solver", "verifier"):
             options = ("--url", client.url, "--work-dir", str(folder / "workers"))
             family.start(role, "worker", role, "--from", f"//{role.title()}", *options)

@@ -19,7 +19,9 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
 from tests.ml.submitter.compat.test_submitter import SOURCE
-from tests.support.chain import account
+from tests.ml.submitter.test_run import open_market
+from tests.scenarios.market import SUBMITTER
+from tests.support.chain import account, seed
 
 
 @pytest.mark.story
@@ -99,9 +101,10 @@ def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
 
 
 @pytest.mark.extended
-def test_the_price_is_that_of_every_round(me: Submitter, tmp_path: Path) -> None:
+def test_the_price_is_that_of_every_round(tmp_path: Path) -> None:
     (tmp_path / "shared.py").write_text(SOURCE)
-    run = Run.create(me.seed, me.client, tmp_path / "shared.py", Shards(2, 5, "mean"), Request(audits=1), steps=30)
+    client = open_market(tmp_path)
+    run = Run.create(seed(SUBMITTER), client, tmp_path / "shared.py", Shards(2, 5, "mean"), Request(audits=1), steps=30)
     fees = [one[0].offer.estimate for one in run.quote.rounds]
     assert len(fees) == 6
     assert len({one.escrow for one in fees[1:5]}) == 1, "all but the first begin with a merge"

@@ -27,6 +27,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import groups, tasks
 from tests.support.chain import account
+from tests.support.node import running_node
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs" / "tutorials" / "first-task.md"
 X = torch.arange(240, dtype=torch.float32).reshape(40, 6) / 240
@@ -44,12 +45,13 @@ def same(one: nn.Module, other: nn.Module) -> bool:
     return all(map(torch.equal, one.state_dict().values(), other.state_dict().values()))
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def node(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SOLVENT_URL", url)
 
 
 @pytest.mark.extended
+@pytest.mark.usefixtures("node")
 def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     me: Submitter, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -80,6 +82,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
 
 
 @pytest.mark.story
+@pytest.mark.usefixtures("node")
 def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     me: Submitter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -106,6 +109,7 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
 
 
 @pytest.mark.story
+@pytest.mark.usefixtures("node")
 def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
     me: Submitter, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -133,8 +137,9 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
 
 
 @pytest.mark.extended
+@pytest.mark.usefixtures("node")
 def test_the_guides_first_program_trains_a_table(
-    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     rows = [f"{row % 3},{row % 3 + 1},{row % 7 / 10},2.5,{('iris', 'lily', 'rose')[row % 3]}" for row in range(150)]
     (tmp_path / "flowers.csv").write_text("\n".join(["stem,petal,leaf,width,kind", *rows]))
@@ -146,15 +151,18 @@ def test_the_guides_first_program_trains_a_table(
     assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in told
 
 
-def test_a_mistake_is_told_without_the_frames_that_led_to_it(me: Submitter) -> None:
+def test_a_mistake_is_told_without_the_frames_that_led_to_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     model = nn.Linear(5, 2)
-    with pytest.raises(SolventError, match=r"must have same reduction dim, but got \[40, 6\] X \[5, 2\]") as caught:
-        solvent.train(model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1), (X, Y), limit=2)
+    with running_node(tmp_path) as (_, client):
+        monkeypatch.setenv("SOLVENT_URL", client.url)
+        with pytest.raises(SolventError, match=r"must have same reduction dim, but got \[40, 6\] X \[5, 2\]") as caught:
+            solvent.train(model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1), (X, Y), limit=2)
     assert caught.value.__cause__ is None
     assert len(traceback.extract_tb(caught.value.__traceback__)) == 2
 
 
 @pytest.mark.extended
+@pytest.mark.usefixtures("node")
 def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch: pytest.MonkeyPatch) -> None:
     before = len(me.tasks())
     call = (*setup(), (X, Y))
@@ -180,6 +188,7 @@ def test_the_package_offers_the_call_without_loading_pytorch() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.usefixtures("node")
 def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
     me: Submitter, capsys: pytest.CaptureFixture[str]
 ) -> None:

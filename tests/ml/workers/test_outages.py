@@ -32,6 +32,7 @@ from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.status_file import STATUS_FILE, read_status
 from solvent.ml.workers.registration import Offer, refresh_registration
 from solvent.ml.workers.solver import Solver
+from solvent.node.config import development_genesis
 from solvent.node.service import Node
 from solvent.pacing import Pacer
 from solvent.rpc.transport.connections import ConnectionLimiter
@@ -104,11 +105,16 @@ class ProxiedSolver:
 
 
 @pytest.fixture
-def proxied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProxiedSolver]:
+def proxied(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProxiedSolver]:
+    """An indirect parameter overrides parameters of the market."""
     for module, name in ((caching, "FRESH_SECONDS"), (monitors, "HEALTH_SECONDS"), (monitors, "FINES_SECONDS")):
         monkeypatch.setattr(module, name, 0.0)
     monkeypatch.setattr(monitors, "INDEX_SECONDS", 0.0)
-    with running_node(tmp_path / "node", seal_seconds=3600.0) as (node, direct), in_front_of(direct.url) as front:
+    genesis = development_genesis() | {"parameters": {"market": getattr(request, "param", {})}}
+    with (
+        running_node(tmp_path / "node", seal_seconds=3600.0, genesis=genesis) as (node, direct),
+        in_front_of(direct.url) as front,
+    ):
         proxied = ProxiedSolver(node, direct, front, tmp_path / "work")
         proxied.start()
         verifier = Session(direct, derive_seed("//Verifier"), tmp_path / "verifier", proxied.journal, proxied.jobs)
@@ -240,6 +246,7 @@ def test_each_obstacle_shows_in_the_log_the_metrics_and_the_status(proxied: Prox
 
 @pytest.mark.extended
 @pytest.mark.parametrize("has_index", [True, False])
+@pytest.mark.parametrize("proxied", [{"acceptance_blocks": 20}], ids=["short deadline"], indirect=True)
 def test_a_fine_during_a_restart_is_reported_once_with_its_reason_and_cause(
     proxied: ProxiedSolver, has_index: bool, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
