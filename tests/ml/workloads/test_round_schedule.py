@@ -8,10 +8,10 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
+from solvent.ml.capture.file import capture_file
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.engine.builder import make_builder
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.request import DEFAULT_REQUEST
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
@@ -40,11 +40,16 @@ def build():
 """
 
 
+def compile_file(file: Path, folder: Path, steps: int | None = None, shards: int = 1) -> Bundle:
+    capture_file(file, folder, steps, shards=shards)
+    return Bundle.open(folder)
+
+
 @pytest.fixture(scope="module")
 def whole(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
     folder = tmp_path_factory.mktemp("whole")
     (folder / "model.py").write_text(SOURCE)
-    return capture(folder / "model.py", folder / "out", shards=2)
+    return compile_file(folder / "model.py", folder / "out", shards=2)
 
 
 def train(bundle: Bundle) -> Tensors:
@@ -102,7 +107,7 @@ def test_what_a_merge_reads_is_shown_to_lie_in_the_ends(trained: tuple[RoundSche
 def momentum(whole: Bundle, tmp_path_factory: pytest.TempPathFactory) -> tuple[RoundSchedule, list[dict[int, Tensors]]]:
     """A start by one trainer, and the first of two rounds of two shards."""
     folder, file = tmp_path_factory.mktemp("momentum"), whole.folder.parent / "model.py"
-    course = plan_rounds(lambda target, shards: capture(file, target, shards=shards), folder, 2, 2, "momentum")
+    course = plan_rounds(lambda target, shards: compile_file(file, target, shards=shards), folder, 2, 2, "momentum")
     start = {0: train(course.bundle(0, 0))}
     return course, [start, {shard: train(course.bundle(1, shard, start)) for shard in range(2)}]
 
@@ -138,12 +143,12 @@ def test_momentum_leads_the_weights_beyond_their_mean_and_nothing_else(
 
 
 @pytest.mark.extended
-def test_a_training_goes_on_as_it_was_begun(whole: Bundle, tmp_path: Path) -> None:
+def test_a_given_merging_replaces_the_suited_one_unless_it_is_unknown(whole: Bundle, tmp_path: Path) -> None:
     def compile_for(target: Path, shards: int) -> Bundle:
-        return capture(whole.folder.parent / "model.py", target, shards=shards)
+        return compile_file(whole.folder.parent / "model.py", target, 20, shards=shards)
 
-    begun = plan_rounds(compile_for, tmp_path, 2, 2, "mean")
-    assert begun.scheme == Scheme(2, 2)
+    assert plan_rounds(compile_for, tmp_path / "suited", 2, 2).scheme.momentum > 0
+    assert plan_rounds(compile_for, tmp_path / "given", 2, 2, "mean").scheme == Scheme(2, 2)
     with pytest.raises(InvalidRequest, match="`merging` is 'median'; it must be mean or momentum"):
         plan_rounds(compile_for, tmp_path / "other", 2, 2, cast(Any, "median"))
 
@@ -154,14 +159,14 @@ def test_momentum_is_for_few_passes_with_optimizers_that_divide_by_the_size_of_g
 ) -> None:
     assert suited_merging(whole, 2) == "mean", "10 samples a step see 40 ten times"
     file = whole.folder.parent / "model.py"
-    short = capture(file, tmp_path / "short", 20, shards=2)
+    short = compile_file(file, tmp_path / "short", 20, shards=2)
     assert suited_merging(short, 2) == "momentum"
-    single = capture(file, tmp_path / "single", 1, shards=2)
+    single = compile_file(file, tmp_path / "single", 1, shards=2)
     assert suited_merging(single, 33) == "mean", "a merge has at most 64 bases"
     for momentum in (0.9, 0):
         sgd = f"optim.SGD(model.parameters(), lr=0.1, momentum={momentum})"
         (tmp_path / "sgd.py").write_text(SOURCE.replace("optim.Adam(model.parameters(), lr=0.05)", sgd))
-        plain = capture(tmp_path / "sgd.py", tmp_path / str(momentum), 20, shards=2)
+        plain = compile_file(tmp_path / "sgd.py", tmp_path / str(momentum), 20, shards=2)
         assert suited_merging(plain, 2) == "mean"
     with pytest.raises(InvalidRequest, match="per-weight state"):
         RoundSchedule(plain, Scheme(2, 2, 2, momentum=0.5), tmp_path)
@@ -195,7 +200,7 @@ def test_rounds_that_are_shorter_than_a_pass_see_every_sample_equally_often(whol
 def test_frozen_weights_are_read_once_and_keep_their_bits(tmp_path: Path) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE.replace("    return model,", "    model[0].requires_grad_(False)\n    return model,"))
-    course = RoundSchedule(capture(file, tmp_path / "whole", 4, shards=3), Scheme(3, 2), tmp_path)
+    course = RoundSchedule(compile_file(file, tmp_path / "whole", 4, shards=3), Scheme(3, 2), tmp_path)
     ends = {shard: train(course.bundle(0, shard)) for shard in range(3)}
     later = course.bundle(1, 2, ends)
     assert [name for name in later.start_layout if name.endswith("model.0.weight")] == ["2/model.0.weight"]
