@@ -36,6 +36,7 @@ def test_every_kernel_is_compared() -> None:
     assert {case.kernel for case in card_cases.all_cases()} == set(KERNELS)
 
 
+@pytest.mark.thorough
 def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(
     gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

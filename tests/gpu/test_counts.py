@@ -50,6 +50,7 @@ def test_a_step_is_one_graph_whose_matmuls_and_convolutions_fill_a_gpu() -> None
         assert found["step_kernels"] > found["matmuls"] > 10
 
 
+@pytest.mark.thorough(except_cases=["80"])
 @pytest.mark.parametrize("architecture", [75, 80, 89, 90])
 def test_the_machine_code_meets_its_targets(architecture: int) -> None:
     found = card_counts.count_code(map(Layout, card_counts.list_steps().values()), architecture)

@@ -45,6 +45,7 @@ def build_source(cutlass: Path) -> str:
     return "\n".join(("#include <cute/tensor.hpp>", function, *instances))
 
 
+@pytest.mark.thorough
 def test_a_kernel_of_cutlass_multiplies_bytes(backend: CudaBackend, monkeypatch: pytest.MonkeyPatch) -> None:
     cutlass = Path(str(distribution("nvidia-cutlass").locate_file("cutlass_library/source")))
     folders = cutlass / "include", *compiler.find_in_wheels("cuda_cccl/include", "cuda_runtime/include")

@@ -64,6 +64,7 @@ def test_capturing_warns(pretend: Callable[[str], None], caplog: pytest.LogCaptu
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_command_line_warns_in_one_line_beside_its_json(tmp_path: Path) -> None:
     (tmp_path / f"torch-{NEWER}.dist-info").mkdir()
     (tmp_path / f"torch-{NEWER}.dist-info" / "METADATA").write_text(f"Name: torch\nVersion: {NEWER}\n")

@@ -45,6 +45,7 @@ def test_a_gpt_trains_as_in_pytorch_with_decay_groups_clipping_and_a_schedule() 
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_layer_of_a_gpt_costs_few_nodes_and_bytes() -> None:
     sizes = []
     for layers in (1, 2, 3):

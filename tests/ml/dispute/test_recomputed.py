@@ -31,6 +31,7 @@ def find_value(case: Captured, op: str, number: int) -> int:
     return case.checked.outputs(nodes[number])[-1]
 
 
+@pytest.mark.thorough(except_cases=["interrupted"])
 @pytest.mark.parametrize("is_interrupted", [False, True], ids=["paused", "interrupted"])
 def test_every_value_is_opened_as_if_it_were_stored(is_interrupted: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recomputed, "PAGE_LEVELS", 3)

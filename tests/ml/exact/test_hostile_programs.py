@@ -102,6 +102,7 @@ def test_what_the_checks_accept_is_computed_as_defined(op: str) -> None:
 
 
 @pytest.mark.extended(except_cases=["add", "neg", "col_sum", "broadcast_to"])
+@pytest.mark.thorough(except_cases=["add", "neg", "col_sum", "broadcast_to", "matmul", "conv2d", "strided", "pad"])
 @pytest.mark.parametrize("op", OPERATORS)
 def test_a_program_of_absurd_sizes_is_judged_without_memory(op: str) -> None:
     """Inputs are only spoken of here: zero bytes of them exist."""

@@ -116,6 +116,7 @@ def view_of(shape: tuple[int, ...], order: tuple[int, ...]) -> tuple[int, ...]:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_repeated_operand_of_long_products_is_read_in_place() -> None:
     a, b = floats((3, 5, 515), 1, False), floats((515, 9), 2, False)
     assert_defined("batch_matmul", (1, 3, 5, 9, 515, 0, 0, 2575, 515, 1, 0, 0, 0, 9, 1, 1), [a, b])

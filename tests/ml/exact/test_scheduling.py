@@ -33,6 +33,7 @@ def assert_same_bits(case: Captured, schedule: Schedule, backend: Backend | None
     assert compute_state_root(runner.state()) == compute_state_root(whole.state)
 
 
+@pytest.mark.thorough(except_cases=["causal-256 rows", "masked-512 rows", "eager-whole heads", "dropout-256 rows"])
 @pytest.mark.parametrize("block_elements", [1, 512 * 600, 600 * 1024], ids=["256 rows", "512 rows", "whole heads"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_blocks_and_recomputation_change_no_bit(kind: str, block_elements: int) -> None:
@@ -68,6 +69,7 @@ def test_no_matrix_of_attention_or_of_the_output_layer_is_stored(kind: str) -> N
     assert max(case.schedule().sizes) <= 4 * 256 * 600
 
 
+@pytest.mark.thorough(except_cases=["masked"])
 @pytest.mark.parametrize("kind", ["masked", "dropout"])
 def test_memory_is_linear_in_the_length_of_a_row(kind: str) -> None:
     short, long = (capture(kind, tokens).schedule(BLOCK_ELEMENTS >> 6).size for tokens in (600, 4800))
@@ -83,6 +85,7 @@ def test_the_activations_of_a_deep_model_are_recomputed_once() -> None:
     assert_same_bits(case, schedule)
 
 
+@pytest.mark.thorough(except_cases=["False-default", "True-default"])
 @pytest.mark.parametrize("backend", [open_backend(), NumpyBackend()], ids=["default", "numpy"])
 @pytest.mark.parametrize("recompute", [False, True])
 def test_read_only_frozen_weights_are_used_in_place(backend: Backend, recompute: bool) -> None:

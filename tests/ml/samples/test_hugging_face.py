@@ -155,6 +155,7 @@ def test_splits_are_the_same_in_memory_and_on_disk(
         load_data("saved", tmp_path)
 
 
+@pytest.mark.thorough(except_cases=["metadata.csv"])
 @pytest.mark.parametrize("layout", ["classes", "metadata.csv", "metadata.jsonl", "metadata.parquet"])
 def test_image_folders_are_read_as_imagefolder_reads_them(hub: Any, layout: str, tmp_path: Path) -> None:
     for split, count in (("train", 4), ("test", 2)):

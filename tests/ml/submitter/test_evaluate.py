@@ -211,6 +211,7 @@ def test_a_program_that_copies_the_labels_passes_only_without_the_data(scored: S
     assert (document["verdict"], "differs from PyTorch" in document["error"]) == ("failed", True)
 
 
+@pytest.mark.thorough
 def test_only_a_large_spot_check_excuses_another_program(scored: Scored, folder: Path) -> None:
     own_labels = scored.rows[0], torch.from_numpy(scored.evaluation.rows["predicted"])
     file = folder.parent / "task.py"

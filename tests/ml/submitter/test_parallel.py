@@ -83,6 +83,7 @@ main()
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
     me: Submitter, url: str, tmp_path: Path
 ) -> None:

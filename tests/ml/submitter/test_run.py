@@ -118,6 +118,7 @@ class Killed(BaseException):
     """Ends the submitter's program where it stands; nothing but its files is left."""
 
 
+@pytest.mark.thorough(except_cases=["parts-False", "single-True"])
 @pytest.mark.parametrize(("name", "has_holders"), [*((name, False) for name in PLANS), ("single", True)])
 def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_model(
     name: str, has_holders: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -173,6 +174,7 @@ def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile
     assert (client.read(system.NONCES, account(SUBMITTER)), len(client.items(tasks.TASKS))) == (1, 1)
 
 
+@pytest.mark.thorough(except_cases=["read-trouble0-rate limit is reached", "get_blob-trouble4-cannot be fetched"])
 @pytest.mark.parametrize(
     ("method", "trouble", "line"),
     [
@@ -270,6 +272,7 @@ def test_a_shard_that_cannot_be_fetched_is_replaced(
     assert (len(origins), withheld in [origin.base for origin in origins]) == (2, False)
 
 
+@pytest.mark.thorough(except_cases=["shards-False"])
 @pytest.mark.parametrize(("name", "has_holders"), [("shards", False), ("shards", True), ("sweep", False)])
 def test_no_more_leaves_the_submitter_than_the_budget(
     name: str, has_holders: bool, compiled: Compile, tmp_path: Path
@@ -350,6 +353,7 @@ print(name)
 """
 
 
+@pytest.mark.thorough
 def test_another_process_does_not_get_the_name_of_a_run_that_is_not_on_chain_yet(compiled, tmp_path):
     def claim_elsewhere():
         return subprocess.check_output([sys.executable, "-c", CLAIM, client.url], text=True).strip()

@@ -82,6 +82,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 @pytest.mark.usefixtures("node")
 def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     me: Submitter, monkeypatch: pytest.MonkeyPatch
@@ -109,6 +110,7 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 @pytest.mark.usefixtures("node")
 def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
     me: Submitter, url: str, monkeypatch: pytest.MonkeyPatch
@@ -188,6 +190,7 @@ def test_the_package_offers_the_call_without_loading_pytorch() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.usefixtures("node")
 def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
     me: Submitter, capsys: pytest.CaptureFixture[str]

@@ -204,6 +204,7 @@ def test_weights_are_drawn_as_those_of_the_archive_look() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["onnx"])
 @pytest.mark.parametrize("kind", ["pt2", "onnx"])
 def test_an_archive_is_compiled_and_run_from_the_command_line(tmp_path: Path, samples: Path, kind: str) -> None:
     path = exported(tmp_path, network(), None) if kind == "pt2" else onnx_network(tmp_path)

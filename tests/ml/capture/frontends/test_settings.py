@@ -104,6 +104,7 @@ def test_nothing_is_said_where_there_is_one_reading() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["", "EPOCHS = 10", "TARGET = 0.95"])
 @pytest.mark.parametrize("lines", RECORDED)
 def test_a_file_trains_to_the_bits_of_the_release_that_took_it(lines: str, tmp_path: Path) -> None:
     def train(more: str = "") -> tuple[str, list[str]]:
@@ -134,6 +135,7 @@ def test_warnings_leave_the_captures_process_even_if_it_fails(tmp_path: Path, ca
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_warning_is_on_stderr_and_leaves_json_alone(tmp_path: Path) -> None:
     (tmp_path / "task.py").write_text(f"{TASK}\nEPOCHS = 10\n")
     words = [Path(sys.executable).with_name("solvent"), "task", "compile", "task.py", "--json"]

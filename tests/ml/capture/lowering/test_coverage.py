@@ -511,6 +511,36 @@ CASES: dict[str, Callable[[], Double]] = {
 
 
 @pytest.mark.extended(except_cases=["Linear", "the largest few", "cross-entropy of parts"])
+@pytest.mark.thorough(
+    except_cases=[
+        "Linear",
+        "the largest few",
+        "cross-entropy of parts",
+        "GELU",
+        "dropout",
+        "LayerNorm",
+        "slicing",
+        "gather by data",
+        "weight norm",
+        "Conv2d with stride, padding, dilation and groups",
+        "ConvTranspose2d",
+        "max pool",
+        "BatchNorm2d",
+        "bilinear upsampling",
+        "tied weights",
+        "causal attention with dropout",
+        "grouped-query attention",
+        "LSTM",
+        "rotary positions",
+        "MSE",
+        "BCE with logits",
+        "class weights, smoothing and ignored labels",
+        "SGD with Nesterov momentum",
+        "clipping with AdamW and amsgrad",
+        "a schedule for each group",
+        "gradient accumulation",
+    ]
+)
 @pytest.mark.parametrize("name", CASES)
 def test_what_is_promised_trains_as_pytorch_does_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

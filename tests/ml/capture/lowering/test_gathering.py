@@ -100,6 +100,7 @@ BAGS: dict[str, Build] = {
 
 
 @pytest.mark.extended(except_cases=["sum by index of others only"])
+@pytest.mark.thorough(except_cases=["sum by index of others only", "amax by index", "masked_scatter", "weighted bags"])
 @pytest.mark.filterwarnings("ignore:index_reduce")
 @pytest.mark.parametrize("name", [*LAYERS, *BAGS])
 def test_what_is_brought_together_trains_as_in_double_precision(name: str) -> None:

@@ -52,6 +52,7 @@ FUNCTIONS: dict[str, Callable[[Tensor], Tensor]] = {
 
 
 @pytest.mark.extended(except_cases=["one matrix for all samples"])
+@pytest.mark.thorough(except_cases=["one matrix for all samples", "a determinant", "a Gaussian process"])
 @pytest.mark.parametrize("name", FUNCTIONS)
 def test_small_matrices_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

@@ -175,6 +175,16 @@ PICTURES: dict[str, Build] = {
 
 
 @pytest.mark.extended(except_cases=["the real part of a Fourier transform"])
+@pytest.mark.thorough(
+    except_cases=[
+        "the real part of a Fourier transform",
+        "complex numbers",
+        "assignments by index",
+        "sorting",
+        "bicubic resizing",
+        "unfold and fold",
+    ]
+)
 @pytest.mark.parametrize("name", [*LAYERS, *PICTURES])
 def test_operators_of_public_models_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

@@ -91,6 +91,15 @@ CASES: dict[str, Build] = {
 
 
 @pytest.mark.extended(except_cases=["max pool", "average pool in ceil mode", "grid_sample with aligned corners"])
+@pytest.mark.thorough(
+    except_cases=[
+        "max pool",
+        "average pool in ceil mode",
+        "grid_sample with aligned corners",
+        "transposed convolutions",
+        "grid_sample of volumes",
+    ]
+)
 @pytest.mark.parametrize("name", CASES)
 def test_volumes_and_grids_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

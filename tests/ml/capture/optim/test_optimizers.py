@@ -36,6 +36,7 @@ def compared(folder: Path, optimizer: str, schedule: str = "") -> int:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["Rprop(model.parameters())", "Muon(matrices)"])
 @pytest.mark.parametrize(
     "optimizer",
     [

@@ -125,6 +125,7 @@ def test_a_task_file_has_the_switch_and_keeps_its_own_name_matmul(tmp_path):
         compile_source("wrong", "SOLVENT_MATMUL = 'fp8'")
 
 
+@pytest.mark.thorough
 def test_a_custom_step_with_two_optimizers_is_converted_in_both_halves(tmp_path):
     (tmp_path / "task.py").write_text(
         SOURCE.partition("def build")[0]

@@ -149,6 +149,7 @@ def test_tolerant_mode_finds_the_same_tokens_at_low_precision(tmp_path):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_later_rounds_of_a_loop_skip_padding_too(tmp_path, monkeypatch):
     model = given(Encoder("tokens"))
     optimizer = torch.optim.Adam(model.parameters())
@@ -168,6 +169,7 @@ def label_padding(batch):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["options0-None", "options3-None", "options7-last7", "options9-last9"])
 @pytest.mark.parametrize(
     ("options", "last"),
     [

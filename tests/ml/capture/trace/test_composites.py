@@ -133,6 +133,7 @@ LOSSES: dict[str, Loss] = {
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["distributions", "inverse functions", "a bilinear layer"])
 @pytest.mark.parametrize("name", [*FUNCTIONS, *LOSSES, "a bilinear layer"])
 def test_functions_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
@@ -150,6 +151,7 @@ def test_speech_is_learned_as_in_double_precision(options: dict[str, object]) ->
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_speech_may_have_labels_that_a_mask_selects() -> None:
     torch.manual_seed(4)
     error, where = Double(OnTokens(nn.Tanh()), picked_speech, sentences()).train(STEPS).worst
@@ -184,6 +186,9 @@ def build():
 
 
 @pytest.mark.extended(except_cases=["Normal(x, x.abs() + 0.1).rsample()"])
+@pytest.mark.thorough(
+    except_cases=["Normal(x, x.abs() + 0.1).rsample()", "Categorical(logits=x).sample().unsqueeze(1)"]
+)
 @pytest.mark.parametrize(
     "draw",
     [

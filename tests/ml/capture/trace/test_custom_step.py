@@ -211,6 +211,7 @@ def step(model, optimizer, scaler, x, label):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["a GAN", "a teacher, a schedule and clipped gradients"])
 @pytest.mark.parametrize("name", SAME)
 def test_a_step_trains_as_in_pytorch(name: str, tmp_path: Path) -> None:
     assert compiled(tmp_path, SAME[name]).compared_steps == 5

@@ -160,6 +160,17 @@ SAME = {
 
 
 @pytest.mark.extended(except_cases=["NAdam"])
+@pytest.mark.thorough(
+    except_cases=[
+        "NAdam",
+        "a plain model",
+        "dropout",
+        "a frozen batch norm",
+        "checkpointed layers",
+        "a hook of the optimizer",
+        "a condition that spares a mean of nothing",
+    ]
+)
 @pytest.mark.parametrize("name", SAME)
 def test_what_trains_as_in_pytorch_is_said_to(name: str, tmp_path: Path) -> None:
     assert compared(tmp_path, **SAME[name]) == 5
@@ -283,6 +294,9 @@ def test_usual_schedules_are_compared_at_their_highest_rate_too(schedule: str, t
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(
+    except_cases=["OneCycleLR(optimizer, 0.02, total_steps=20)-AdamW", "CyclicLR(optimizer, 0.001, 0.02, 4)-SGD"]
+)
 @pytest.mark.parametrize(
     "kind",
     ["AdamW", "Adam", "Adamax", "RAdam", "RMSprop", "SGD", "SGD, nesterov=True, momentum=0.9, weight_decay=0.1"],

@@ -98,6 +98,7 @@ def test_a_model_comes_back_into_the_module_that_it_was_made_of(
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_a_task_goes_on_from_another_one(me: Submitter, bundle: Bundle) -> None:
     first = me.submit(bundle, Request(start=Start(until=20)))
     begun = first.result().state
@@ -110,6 +111,7 @@ def test_a_task_goes_on_from_another_one(me: Submitter, bundle: Bundle) -> None:
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_a_training_in_parts_lasts_as_long_as_its_submitter_wants_more(me: Submitter, bundle: Bundle) -> None:
     known = len(me.tasks())
     part = next(me.train(bundle, Rule(accuracy=1.1), part=10))

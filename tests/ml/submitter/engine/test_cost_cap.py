@@ -66,6 +66,7 @@ def test_a_call_stays_within_its_quote_which_suffices_as_its_budget(me, capsys):
     assert journal.entries[0].escrow + journal.fees <= Decimal(quoted) * TOKEN, "also while the escrow is held"
 
 
+@pytest.mark.thorough
 def test_limit_still_bounds_only_the_escrow_of_one_task(me, capsys):
     with pytest.raises(BudgetExceeded, match="more than `limit`") as refusal:
         train(7, limit=0.001)
@@ -82,6 +83,7 @@ def test_limit_still_bounds_only_the_escrow_of_one_task(me, capsys):
     assert "`budget` sets a hard cap" in printed
 
 
+@pytest.mark.thorough
 def test_the_commands_quote_transaction_fees_and_take_a_budget(me, url, tmp_path):
     def invoke(*arguments):
         return CliRunner().invoke(command, [*map(str, arguments), "--url", url])

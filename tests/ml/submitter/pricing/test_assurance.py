@@ -144,6 +144,7 @@ def test_a_fully_audited_task_says_so_before_payment_and_in_its_certificate(
 
 
 @pytest.mark.story
+@pytest.mark.thorough(except_cases=["parts"])
 @pytest.mark.parametrize("plan", [("--part", "15"), ("--parallel", "2", "--rounds", "1")], ids=["parts", "shards"])
 def test_every_task_of_a_run_has_the_assurance(
     me: Submitter, url: str, file: Path, tmp_path: Path, plan: tuple[str, ...]

@@ -111,6 +111,7 @@ def test_an_optimizer_goes_in_as_it_is_and_comes_back_as_in_pytorch(kind: str, t
     assert_alike(optimizer, theirs)
 
 
+@pytest.mark.thorough(except_cases=["draft"])
 @pytest.mark.parametrize("notebook", [0, 2], ids=["draft", "sealed"], indirect=True)
 def test_a_loop_of_epochs_trains_as_in_pytorch_and_its_rerun_pays_nothing(notebook: Notebook) -> None:
     def script(rounds: int, train: Callable[..., object]) -> optim.Optimizer:
@@ -209,6 +210,7 @@ def test_a_model_in_half_precision_keeps_its_dtype_and_continues_from_the_tasks_
     assert "model.0.weight:bf16" in notebook.me.task(list(notebook.tasks)[1]).result().state
 
 
+@pytest.mark.thorough(except_cases=["True"])
 @pytest.mark.parametrize("has_generator", [False, True])
 def test_each_round_records_other_batches_and_a_restart_with_another_seed_the_same(
     has_generator: bool, notebook: Notebook, capsys: pytest.CaptureFixture[str]
@@ -277,6 +279,7 @@ def pad_rows(rows: list[Any]) -> tuple[Tensor, Tensor]:
     return nn.utils.rnn.pad_sequence(list(x), batch_first=True), torch.stack(y)
 
 
+@pytest.mark.thorough(except_cases=["True-named"])
 @pytest.mark.parametrize("name", [None, "named"])
 @pytest.mark.parametrize("is_padded", [False, True])
 def test_a_loader_that_a_release_has_shuffled_is_not_paid_again(

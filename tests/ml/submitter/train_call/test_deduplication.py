@@ -163,6 +163,7 @@ CHANGES: list[tuple[Notebook, dict[str, Any]]] = [
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_every_change_of_the_user_is_another_task(submit: Submit, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each call has a compiler of its own, so that only the fingerprint can tell them apart."""
     tasks = []

@@ -117,6 +117,7 @@ def test_a_worker_hears_when_its_node_is_asked_for_what_it_keeps(tmp_path: Path)
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_told_of_a_request(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
