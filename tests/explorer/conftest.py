@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from xdist.scheduler import LoadScopeScheduling
 
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import Child, solvent_command
@@ -21,15 +22,23 @@ from tests.rpc.story import HolderAndJackpotChain
 
 STEPS = 40
 DEMO_SECONDS = 240.0
+CHAIN_FILES = ("test_amounts.py", "test_live.py", "test_pages.py", "test_reading.py")
+"""The files whose tests may use the demo's chain, which takes a minute to build."""
 
 
-@pytest.hookimpl(tryfirst=True)  # before pytest-xdist reads the groups
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keep the tests of each chain in one process, so that parallel runs build the chain only once."""
-    for item in items:
-        for fixture in ("one_chain", "guarded_story"):
-            if fixture in item.fixturenames:
-                item.add_marker(pytest.mark.xdist_group(fixture))
+class ChainScheduling(LoadScopeScheduling):
+    """Gives the tests of `CHAIN_FILES` to one process, so that a parallel run builds the chain only once.
+
+    The mark ``xdist_group`` of pytest-xdist 3.8 cannot do this: it has no effect with pytest 9.2.
+    """
+
+    def _split_scope(self, nodeid: str) -> str:
+        path = nodeid.partition("::")[0]
+        return "chain" if path.endswith(CHAIN_FILES) else nodeid
+
+
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> ChainScheduling:
+    return ChainScheduling(config, log)
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
@@ -109,8 +118,9 @@ def one_chain(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) ->
 
 
 @pytest.fixture
-def chain(one_chain: Chain, window: Browser) -> Chain:
+def chain(one_chain: Chain, window: Browser, request: pytest.FixtureRequest) -> Chain:
     """The chain, with the browser looking at it."""
+    assert request.path.name in CHAIN_FILES, "add this file to CHAIN_FILES"
     if one_chain.node is None or not one_chain.node.running:
         one_chain.start()
     window.base = one_chain.url
