@@ -44,6 +44,7 @@ class Browser:
             "--disable-gpu",
             "--disable-dev-shm-usage",
             "--no-first-run",
+            "--disable-features=BackForwardCache",  # keeping each page that was left slows down the next
         ):
             options.add_argument(argument)
         options.add_argument(f"--user-data-dir={profile}")

@@ -44,7 +44,7 @@ class RecordedNode:
         self.blobs: dict[str, bytes] = {}
         self.is_indexed = True
         self.server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
-        self.thread = threading.Thread(target=self.server.serve_forever, daemon=True)
+        self.thread = threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True)
 
     @property
     def url(self) -> str:
@@ -79,6 +79,7 @@ class RecordedNode:
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True  # or each body waits 40 ms for the acknowledgement of its headers
 
             def do_GET(self) -> None:
                 name = self.path.lstrip("/") or "index.html"

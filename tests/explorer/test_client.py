@@ -38,6 +38,7 @@ def client(window: Browser, tmp_path: Path) -> Iterator[Client]:
         window.base = client.url
         window.open()
         yield client
+        window.driver.get("about:blank")  # a node takes seconds to stop while a page is subscribed
 
 
 def run(window: Browser, code: str) -> Any:
@@ -146,7 +147,7 @@ def page(client: Client, tmp_path: Path) -> Iterator[str]:
     (tmp_path / "send.html").write_text(text.replace(USUAL, client.url), "utf-8")
     handler = functools.partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        thread = threading.Thread(target=server.serve_forever, daemon=True)
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True)
         thread.start()
         yield f"http://127.0.0.1:{server.server_port}/send.html"
         server.shutdown()

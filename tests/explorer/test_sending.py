@@ -29,6 +29,7 @@ def client(window: Browser, tmp_path: Path) -> Iterator[Client]:
     with running_node(tmp_path, seal_seconds=0.2) as (_, client):
         window.base = client.url
         yield client
+        window.driver.get("about:blank")  # a node takes seconds to stop while a page is subscribed
 
 
 def fill(window: Browser, form: str, **values: str) -> None:
