@@ -135,6 +135,7 @@ def test_a_terminal_without_unicode_is_no_reason_to_fail(url: str) -> None:
     assert (shown.returncode, shown.stderr) == (0, "")
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_no_node_is_said_clearly() -> None:
     done = solvent("query", "block", "--url", f"http://127.0.0.1:{reserve_port()}")
@@ -155,6 +156,7 @@ def test_ctrl_c_stops_a_node_cleanly(tmp_path: Path) -> None:
             assert "Traceback" not in rest
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_what_is_in_a_nodes_way_is_named_with_exit_code_1(tmp_path: Path) -> None:
     genesis = tmp_path / "genesis.json"

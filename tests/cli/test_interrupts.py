@@ -37,6 +37,14 @@ def interrupted(module: str, *arguments: str, handler: str = "default_int_handle
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
 
 
+@pytest.mark.thorough(
+    except_cases=[
+        "solvent.cli.root-arguments0",
+        "click-arguments1",
+        "solvent.cli.node.dev-arguments4",
+        "plyvel-arguments5",
+    ]
+)
 @pytest.mark.extended(
     except_cases=[
         "solvent.cli.root-arguments0",

@@ -27,6 +27,7 @@ def test_a_seed_that_fails_names_the_command_that_replays_it(
     assert run_seed(7, 40, harsh) == f"seed 7: two blocks\nreplay it with: {replay}"
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_seeds_run_and_are_summed_up() -> None:
     result = CliRunner().invoke(command, ["--seeds", "2", "--slots", "20", "--jobs", "2"])

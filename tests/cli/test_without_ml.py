@@ -17,6 +17,7 @@ def solvent_without_ml(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
 
 
+@pytest.mark.thorough(except_cases=["arguments0"])
 @pytest.mark.extended(except_cases=["arguments0"])
 @pytest.mark.parametrize(
     "arguments",
@@ -48,6 +49,7 @@ def test_what_needs_the_development_tools_says_so() -> None:
     assert "runs only in a clone of Solvent, after `./run install`" in done.stderr
 
 
+@pytest.mark.thorough(except_cases=["key", "dev"])
 @pytest.mark.extended(except_cases=["key"])
 @pytest.mark.parametrize("family", ["dev", "tx", "query", "key", "task", "worker", "demo"])
 def test_help_needs_no_pytorch(family: str) -> None:

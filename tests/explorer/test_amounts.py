@@ -109,6 +109,7 @@ def test_what_a_slashed_stake_paid_is_not_counted_as_paid_by_the_escrow(
     assert assert_cost_adds_up(window, task) == [100, 50, 3, 40, -300]
 
 
+@pytest.mark.thorough(except_cases=["2"])
 @pytest.mark.parametrize("winners", [0, 1, 2])
 def test_a_slash_names_a_share_only_for_winners_and_each_only_for_several(
     recorded: RecordedNode, window: Browser, winners: int
@@ -135,6 +136,7 @@ def test_the_parts_of_a_settlement_and_of_a_slash_add_up(chain: Chain, window: B
     assert_cost_adds_up(window, task)
 
 
+@pytest.mark.thorough
 def test_payouts_include_a_calibration_a_longer_window_and_a_listing_fee(window: Browser, tmp_path: Path) -> None:
     """The events that end these tasks have none of the three."""
     chain = LedgerChain(rules=newest_version())

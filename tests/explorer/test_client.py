@@ -169,6 +169,7 @@ def test_the_page_of_the_guide_sends_money(client: Client, window: Browser, page
     window.wait(lambda: "an integer" in window.one("#said").text)
 
 
+@pytest.mark.thorough
 def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(window: Browser, tmp_path: Path) -> None:
     port = reserve_port()
     with running_node(tmp_path, seal_seconds=0.1, rpc_port=port) as (_, client):

@@ -112,6 +112,7 @@ def test_accounts_and_events_lead_to_votes_and_say_when_tokens_are_free(
     window.wait_for("Approval threshold")
 
 
+@pytest.mark.thorough
 def test_no_page_about_votes_is_wider_than_a_phone(assembly: ReferendumHistory, window: Browser) -> None:
     window.resize(PHONE)
     for path in ("governance", "referendum/3", "referendum/2", f"account/{to_ss58(account('//Dave'))}"):

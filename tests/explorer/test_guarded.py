@@ -66,6 +66,7 @@ def test_whoever_looks_for_jackpots_sees_where_to_bet_and_what_was_found(
     assert window.errors(NO_SOCKET) == []
 
 
+@pytest.mark.thorough
 def test_these_pages_fit_a_phone_too(guarded: HolderAndJackpotChain, window: Browser) -> None:
     window.resize(PHONE)
     for path in ("holders", "jackpots", f"placement/0x{guarded.first.hex()}", f"task/0x{guarded.first.hex()}"):

@@ -64,6 +64,7 @@ def test_a_restarted_node_is_found_again_and_missed_blocks_are_shown(chain: Chai
     assert window.errors(*LOST_CONNECTION) == []
 
 
+@pytest.mark.thorough
 def test_a_page_asked_for_while_the_node_is_down_appears_when_it_is_back(chain: Chain, window: Browser) -> None:
     window.open()
     chain.stop()

@@ -43,6 +43,16 @@ def test_the_overview_tells_what_the_chain_holds(chain: Chain, window: Browser) 
     assert window.errors() == []
 
 
+@pytest.mark.thorough(
+    except_cases=[
+        "blocks-expected0",
+        "tasks-expected4",
+        "disputes-expected6",
+        "workers-expected8",
+        "validators-expected12",
+        "block/999999-expected17",
+    ]
+)
 @pytest.mark.parametrize(
     ("path", "expected"),
     [

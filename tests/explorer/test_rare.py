@@ -58,6 +58,7 @@ def test_a_verdict_by_silence_has_no_operation(recorded: RecordedNode, window: B
     assert window.errors(*EXPECTED) == []
 
 
+@pytest.mark.thorough(except_cases=["8"])
 @pytest.mark.parametrize("moves", [0, 1, 2, 3, 8, 11, 12, 13])
 def test_an_open_dispute_is_drawn_as_far_as_it_came(recorded: RecordedNode, window: Browser, moves: int) -> None:
     dispute = (
@@ -144,6 +145,7 @@ def test_a_node_without_an_index_shows_what_it_can(recorded: RecordedNode, windo
     assert window.errors(*EXPECTED) == []
 
 
+@pytest.mark.thorough
 def test_an_empty_chain_invites(recorded: RecordedNode, window: Browser) -> None:
     nothing = {"items": [], "next": None}
     recorded.answers.update(
@@ -435,6 +437,7 @@ def test_the_last_merge_of_forty_rounds_is_called_one_and_no_task_covers_another
     assert window.errors(*EXPECTED) == []
 
 
+@pytest.mark.thorough
 def test_no_table_is_cut_on_a_phone(recorded: RecordedNode, window: Browser) -> None:
     window.resize(PHONE)
     tables = "[...document.querySelectorAll('.scroller')]"

@@ -51,6 +51,7 @@ def test_no_page_is_wider_than_a_phone(chain: Chain, window: Browser, paths: lis
     assert window.errors() == []
 
 
+@pytest.mark.thorough
 def test_no_element_has_the_class_names_of_two_components(chain: Chain, window: Browser, paths: list[str]) -> None:
     for path in paths:
         window.open(path)
@@ -162,6 +163,7 @@ return [...document.querySelectorAll('button, a, input, [role=img], svg:not([ari
 """
 
 
+@pytest.mark.thorough
 def test_every_control_and_drawing_has_a_name_and_every_page_a_heading(
     chain: Chain, window: Browser, paths: list[str]
 ) -> None:

@@ -39,6 +39,7 @@ def badges(window: Browser, tone: str = "") -> list[str]:
     return [badge.text for badge in window.all(f"table .badge{tone}")]
 
 
+@pytest.mark.thorough(except_cases=["offline"])
 @pytest.mark.parametrize(
     ("best", "background", "expected"),
     [

@@ -145,6 +145,7 @@ def test_the_installation_pages_commands_install_solvent(tmp_path: Path, monkeyp
         assert "loss" in terminals.run(check)
 
 
+@pytest.mark.thorough
 @pytest.mark.story
 def test_the_tutorials_commands_train_a_model(terminals: Terminals) -> None:
     """The page's two Python programs are run by the tests of ``ml/submitter``."""
@@ -155,6 +156,7 @@ def test_the_tutorials_commands_train_a_model(terminals: Terminals) -> None:
     assert Path("model.safetensors").is_file()
 
 
+@pytest.mark.thorough
 @pytest.mark.story
 def test_the_tutorials_commands_catch_a_cheat(terminals: Terminals) -> None:
     chain, submit, finish = blocks(TUTORIAL, "sh")[2:]

@@ -60,6 +60,7 @@ def json_of(*arguments: str) -> list[dict[str, object]]:
     return documents
 
 
+@pytest.mark.thorough(except_cases=["--binary"])
 @pytest.mark.extended
 @pytest.mark.parametrize("form", ["--binary", "--json"])
 def test_a_chain_moves_to_another_machine_in_a_file(chain: Path, tmp_path: Path, form: str) -> None:
@@ -167,6 +168,7 @@ def test_a_damaged_file_is_imported_up_to_the_damage(chain: Path, tmp_path: Path
     assert json_of("check-block", "--base-path", str(other), "1..2")
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_a_damaged_database_is_refused_by_every_command_but_purge(chain: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
@@ -191,6 +193,7 @@ def test_a_damaged_database_is_refused_by_every_command_but_purge(chain: Path, t
         assert client.genesis_hash()
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_purging_names_what_goes_and_keeps_the_keys(chain: Path, tmp_path: Path) -> None:
     file, other = tmp_path / "blocks", tmp_path / "other"

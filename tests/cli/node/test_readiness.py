@@ -79,6 +79,7 @@ def test_a_boot_node_without_a_peer_id_fails_the_check(tmp_path: Path) -> None:
     assert "/ip4/127.0.0.1/tcp/30333 is ignored: its address needs a port, and must end with /p2p/" in lines["bootnode"]
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 @pytest.mark.trio
 async def test_a_boot_node_on_another_chain_is_reported_without_a_log_line(

@@ -45,6 +45,7 @@ def test_a_node_takes_the_options_of_what_it_serves(tmp_path: Path) -> None:
         assert httpx.post(url, json=call, headers={"Origin": "https://three.example"}).status_code == 403
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_a_development_chain_makes_blocks_as_often_as_it_is_told() -> None:
     with dev_process("--tmp", "--quiet", "--no-prometheus", "--block-time", "0.05") as (_, url), Client(url) as client:
@@ -52,6 +53,7 @@ def test_a_development_chain_makes_blocks_as_often_as_it_is_told() -> None:
         assert client.call("explorer_statistics")["blockMilliseconds"] < 900
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_rpc_listens_on_the_chosen_interface_only() -> None:
     with dev_process("--tmp", "--quiet", "--no-prometheus", "--rpc-host", "::1") as (_, url), Client(url) as client:

@@ -9,6 +9,7 @@ import pytest
 from tests.support.node import dev_process
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_one_command_runs_a_chain_with_its_workers_and_ctrl_c_ends_them_all() -> None:
     with dev_process("--tmp", "--workers", "--no-prometheus") as (process, _):

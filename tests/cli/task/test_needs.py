@@ -34,6 +34,7 @@ def ask(*arguments: str) -> str:
     return result.output + str(result.exception or "")
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_a_submitter_hears_who_can_do_a_task_before_it_pays_and_while_it_waits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest

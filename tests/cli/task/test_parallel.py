@@ -47,6 +47,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
     return stage
 
 
+@pytest.mark.thorough
 def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: DirectStage) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE)
@@ -80,6 +81,7 @@ def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: 
         assert len(list((tmp_path / "home/solvent/runs").iterdir())) == 1, "nothing stays of what was too dear"
 
 
+@pytest.mark.thorough
 def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_path: Path, stage: DirectStage) -> None:
     def interrupt(_: Round) -> None:
         raise KeyboardInterrupt

@@ -63,6 +63,7 @@ REFUSALS = {
 }
 
 
+@pytest.mark.thorough(except_cases=["a branch on data"])
 @pytest.mark.extended(except_cases=["a branch on data"])
 @pytest.mark.parametrize("name", REFUSALS)
 def test_what_a_forward_pass_may_not_do_is_refused_by_name_and_line(name: str, tmp_path: Path) -> None:
@@ -95,6 +96,7 @@ def test_losses_and_parameters_are_refused_too(options: dict[str, str], words: s
         assert f"model.py:{line_of(path, 'bessel')}:" in str(result.exception)
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_memory_that_is_viewed_and_written_in_place_is_no_trouble(tmp_path: Path) -> None:
     path = write(tmp_path, "h.view(-1)[0] = 0.0")
@@ -103,6 +105,7 @@ def test_memory_that_is_viewed_and_written_in_place_is_no_trouble(tmp_path: Path
     assert json.loads(result.output)["operators"]["concat"] >= 1
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_training_that_diverges_ends_as_defined_and_is_told(tmp_path: Path) -> None:
     path = write(tmp_path, rate="1e38")

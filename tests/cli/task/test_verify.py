@@ -75,6 +75,7 @@ def test_verify_gets_a_solver_slashed_that_skipped_a_segment(stage: Stage) -> No
     assert f"Opened the dispute about segment {document['false_segment']}." in printed
 
 
+@pytest.mark.thorough
 def test_watch_demands_a_withheld_model_which_stops_the_settlement(stage: Stage) -> None:
     watch = stage.command("watch", "--from", "//Submitter")
     wait(lambda: "waiting for a solver" in watch.tail(), log=watch.tail)

@@ -95,6 +95,7 @@ def ask(*arguments: object) -> str:
     return " ".join(result.output.split())
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_a_submitter_is_told_what_it_brings(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

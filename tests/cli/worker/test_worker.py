@@ -273,6 +273,7 @@ def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(t
     assert demander.fees["duties"] > 0
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 @pytest.mark.parametrize("is_on_tab", [True, False], ids=["a verifier's tab", "a whistleblower's bond"])
 def test_the_fees_of_a_dispute_are_counted_for_its_challenger(tmp_path: Path, is_on_tab: bool) -> None:

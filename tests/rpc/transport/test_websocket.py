@@ -221,6 +221,7 @@ def test_a_page_of_another_site_may_not_ask(running: Running) -> None:
     assert preflight.status_code == 204
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_garbage_on_the_wire_costs_one_connection(running: Running) -> None:
     node, client = running
@@ -257,6 +258,7 @@ def test_a_body_that_is_refused_early_frees_its_connection(running: Running) -> 
     assert len(node.server.gate.open) <= 1
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_an_answer_that_nobody_reads_does_not_keep_a_node_from_stopping(tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client):

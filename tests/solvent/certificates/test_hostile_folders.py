@@ -96,6 +96,7 @@ print(json.dumps([results, 1024 * int(peak)]))
 """
 
 
+@pytest.mark.thorough
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="needs Linux")
 def test_a_folder_beyond_a_limit_is_refused_within_a_second_and_200_mb(dev: Settled, tmp_path: Path) -> None:
     for name, (change, _) in CASES.items():

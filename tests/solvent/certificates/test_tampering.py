@@ -234,6 +234,7 @@ def mutate_json(value: Any, random: Random) -> Any:
     return copy
 
 
+@pytest.mark.thorough(except_cases=["evidence"])
 @pytest.mark.parametrize("target", ["text", "document", "evidence", "header", "header bytes"])
 def test_a_fuzzed_folder_is_refused_cleanly_or_proves_the_same(network: Settled, tmp_path: Path, target: str) -> None:
     folder, random, genesis = network.copy(tmp_path / "model"), Random(target), network.site.genesis

@@ -83,6 +83,7 @@ def swap_origins(task: SettledTask) -> SettledTask:
     return replace(task, origins=swapped)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("origin_count", "change"), [(0, continue_another), (3, swap_origins)])
 def test_a_shard_with_the_right_programs_and_another_start_is_not_confirmed(
     sharded: Sharded, tmp_path: Path, origin_count: int, change: Callable[[SettledTask], SettledTask]
@@ -115,6 +116,7 @@ def change_task(statement: str) -> str:
     return TASK.replace("    return", f"    {statement}\n    return")
 
 
+@pytest.mark.thorough(except_cases=["pass-0.51-failed"])
 @pytest.mark.parametrize(
     ("shown", "bias", "verdict"),
     [

@@ -157,6 +157,7 @@ def test_an_extrinsic_whose_nonce_went_to_another_expires(pair: Pair, direct: Cl
         client.wait(lost)
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_blobs_and_subscriptions_move_to_the_next_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with running_node(tmp_path / "first", **QUIET) as (_, client):

@@ -47,6 +47,7 @@ def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(t
             heads.close()
 
 
+@pytest.mark.thorough
 @pytest.mark.extended
 def test_a_subscription_gives_up_when_the_node_stays_away(tmp_path: Path) -> None:
     with running_node(tmp_path, seal_seconds=0.1, rpc_port=reserve_port()) as (node, _):
