@@ -22,8 +22,7 @@ ALICE, BOB = derive_seed("//Alice"), public_key(derive_seed("//Bob"))
 
 @pytest.mark.story
 def test_four_validators_finalize_what_a_full_node_was_given_and_one_comes_back_from_a_crash(tmp_path: Path) -> None:
-    quick = {"block": {"slot_milliseconds": 1_000}}
-    with running_network(tmp_path, validators=4, parameters=quick) as network:
+    with running_network(tmp_path, validators=4) as network:
         network.until(lambda: network.all_final(1), "the first block is final on every node")
         before = network.full.read(balances.ACCOUNTS, BOB)
         submitted = network.full.submit(ALICE, "balances", balances.Transfer(BOB, 12_345))

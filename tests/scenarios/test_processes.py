@@ -52,12 +52,12 @@ def answers(client: Client) -> bool:
     return True
 
 
-def submit_long_task(client: Client, salt: int = 0, steps: int = STEPS) -> bytes:
+def submit_long_task(client: Client, salt: int = 0) -> bytes:
     """A tiny model trained for several seconds."""
     tiny = tiny_task(salt)
-    scalars = tiny.scalars_blob[:4] * steps
+    scalars = tiny.scalars_blob[:4] * STEPS
     root = tensor_root(scalars)
-    longer = {"steps": steps, "scalar_rows": steps, "checkpoint_interval": INTERVAL, "audits": 2}
+    longer = {"steps": STEPS, "scalar_rows": STEPS, "checkpoint_interval": INTERVAL, "audits": 2}
     spec = replace(tiny.spec, scalars_root=root, scalars_blob=root, **longer)
     seed = derive_seed("//Submitter")
     for blob in (tiny.data_blob, scalars):
@@ -92,7 +92,7 @@ def tell_of_a_crash(client: Client, family: ChildProcesses, tmp_path: Path, port
     common = ("--url", client.url, "--work-dir", str(tmp_path / "workers"), "--log-format", "json")
     family.start("verifier", "worker", "verifier", "--from", "//Verifier", *common)
     solver = family.start("solver", "worker", "solver", "--from", "//Solver", *common)
-    name = submit_long_task(client, steps=6 * INTERVAL)  # five segments are left in which to kill the solver
+    name = submit_long_task(client)
     wait(lambda: "checkpoint" in solver.tail(100), log=solver.tail)
 
     solver.signal(signal.SIGKILL)

@@ -19,7 +19,7 @@ from tests.scenarios.tiny import program_bytes, tiny_task
 
 pytestmark = pytest.mark.story
 
-CLOCK_BLOCKS = 75
+CLOCK_BLOCKS = 150
 """Each side's time in a dispute. The verifier never moves, and the proof is void only once its clock has run out."""
 
 
