@@ -92,7 +92,6 @@ def test_the_folder_of_a_false_program_confirms_nothing(notebook: Notebook) -> N
             run_tasks(reader, "rolling")
 
 
-@pytest.mark.thorough
 def test_one_budget_covers_all_buckets_and_request_types(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(harness, "MIN_BUCKET_ROWS", 12)
     prices: list[int] = []
