@@ -15,6 +15,8 @@ import pytest
 from tests.support.archives import extract_tar
 from tests.support.node import running_node
 
+pytestmark = pytest.mark.story  # all in one step, which builds the wheel once
+
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = [link.name for link in (ROOT / "solvent").iterdir() if link.is_symlink()]
 BUILD = "import sys; from setuptools import build_meta; print(getattr(build_meta, sys.argv[1])(sys.argv[2]))"
@@ -91,7 +93,6 @@ def run(site: Path, folder: Path, *arguments: str) -> str:
     return done.stdout
 
 
-@pytest.mark.extended
 def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as files:
         held = {name.partition(".data/purelib/")[2] or name for name in files.namelist()}
@@ -105,7 +106,6 @@ def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> 
     }
 
 
-@pytest.mark.story
 def test_it_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tmp_path: Path) -> None:
     project = tmp_path / "project"
     sources = {
@@ -125,7 +125,7 @@ def test_it_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tm
         assert str(site) in run(site, project, "program.py", client.url)
 
 
-@pytest.mark.story
+@pytest.mark.thorough
 def test_it_copies_the_examples_and_runs_the_demo_in_an_empty_folder(site: Path, tmp_path: Path) -> None:
     copied = json.loads(run(site, tmp_path, "-m", "solvent.cli.main", "examples", "--json"))["files"]
     assert len(copied) == len([name for name in tracked_files() if name.startswith("examples/")])
