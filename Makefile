@@ -12,6 +12,12 @@ GPU := $(VENV)/.installed-gpu
 CLUSTER := $(VENV)/.installed-cluster
 FINETUNING := $(VENV)/.installed-finetuning
 PYTEST = $(BIN)/python -m pytest $(PYTEST_OPTIONS)
+# CI runs a target in two steps, with TIER=ordinary and TIER=thorough. Without TIER, it runs the tests of both.
+TIER :=
+$(if $(filter-out ordinary thorough,$(TIER)),$(error TIER is ordinary or thorough, not $(TIER)))
+AND_TIER := $(if $(TIER), and $(if $(filter ordinary,$(TIER)),not )thorough)
+# The folders and files that test-extended collects.
+TESTS := tests
 CONDA := $(shell command -v micromamba || command -v conda || echo false)
 SEEDS ?= 100
 CUDA_TOOLS := nvidia-cuda-nvrtc-cu12 nvidia-cuda-cuobjdump nvidia-cuda-nvdisasm
@@ -84,7 +90,7 @@ test: $(DEV)  ## Run the fast tests (a few minutes on two cores)
 test-all: test test-extended test-stories  ## Run the fast, extended and end-to-end tests
 
 test-extended: $(DEV)  ## Run the tests that take longer
-	$(PYTEST) -n 3 --dist worksteal -m "extended and not story and not slow"
+	$(PYTEST) -n 3 --dist worksteal -m "extended and not story and not slow$(AND_TIER)" $(TESTS)
 
 # Only PyTorch is installed there. Solvent, its kernels and the tools are those of .venv, which a .pth file appends to the path.
 test-newest-torch: NEWEST ?= build/newest-torch
@@ -97,26 +103,26 @@ test-newest-torch: $(DEV)  ## Test model capture with the newest PyTorch, in its
 	$(NEWEST)/bin/python -m pytest -n 2 --dist worksteal -m "not slow" tests/ml/capture
 
 test-gpu: $(DEV) $(GPU)  ## Test the GPU kernels without a GPU, on a stand-in for the driver
-	$(PYTEST) -n 2 --dist worksteal -m "not slow" tests/gpu
+	$(PYTEST) -n 2 --dist worksteal -m "not slow$(AND_TIER)" tests/gpu
 
 test-gpu-slow: $(DEV) $(GPU)  ## Compile the GPU kernels for older and newer architectures
 	$(PYTEST) -n 2 -m slow tests/gpu
 
 test-cluster: $(DEV) $(CLUSTER)  ## Test workers on a Dask cluster; installs Dask
-	$(AS_USERS) $(PYTEST) -n 2 --dist worksteal tests/cluster
+	$(AS_USERS) $(PYTEST) -n 2 --dist worksteal -m "not slow$(AND_TIER)" tests/cluster
 
 test-stories: $(DEV)  ## Run the end-to-end tests, with nodes and workers as processes
-	$(AS_USERS) $(PYTEST) -n 3 --dist loadfile -m "story and not slow"
+	$(AS_USERS) $(PYTEST) -n 3 --dist loadfile -m "story and not slow$(AND_TIER)"
 
 test-finetuning: $(DEV) $(FINETUNING)  ## Test Transformers, TRL, Sentence Transformers and Lightning; installs them
-	$(PYTEST) -n 2 --dist loadfile -m "not slow" tests/finetuning
+	$(PYTEST) -n 2 --dist loadfile -m "not slow$(AND_TIER)" tests/finetuning
 
 test-finetuning-slow: $(DEV) $(FINETUNING)  ## Run the long tests of those libraries
 	$(PYTEST) -n 2 --dist worksteal -m slow tests/finetuning
 
 test-browser: $(DEV)  ## Test the explorer in Chromium
 	@command -v chromium >/dev/null && command -v chromedriver >/dev/null || { echo "No browser, so nothing was tested: apt-get install chromium chromium-driver"; exit 1; }
-	$(AS_USERS) $(PYTEST) -n 2 --dist loadgroup tests/explorer
+	$(AS_USERS) $(PYTEST) -n 2 -m "not slow$(AND_TIER)" tests/explorer
 
 test-clients: $(DEV)  ## Test the JavaScript package and third-party JSON-RPC clients against a node
 	@command -v node >/dev/null && command -v npm >/dev/null || { echo "No Node.js, so nothing in JavaScript was tested: apt-get install nodejs npm"; exit 1; }
@@ -181,9 +187,15 @@ faults: $(DEV)  ## Kill, pause and disconnect the containers of docker-compose.y
 sim: $(DEV)  ## Simulate networks with crashes, partitions and Byzantine validators (SEEDS=1000)
 	@$(BIN)/solvent simulate --seeds $(SEEDS)
 
-sim-ci: $(DEV)  ## Run CI's simulations: 100 networks, and 20 with harsher faults
-	@$(BIN)/solvent simulate --seeds 100
-	@$(BIN)/solvent simulate --seeds 20 --harsh
+sim-ci: $(DEV)  ## Simulate 100 networks, and 20 with harsher faults
+ifneq ($(TIER),thorough)
+	@$(BIN)/solvent simulate --seeds 10
+	@$(BIN)/solvent simulate --seeds 2 --harsh
+endif
+ifneq ($(TIER),ordinary)
+	@$(BIN)/solvent simulate --first 10 --seeds 90
+	@$(BIN)/solvent simulate --first 2 --seeds 18 --harsh
+endif
 
 bench: $(DEV)  ## Compare a bit-exact training step with PyTorch's
 	$(BIN)/solvent bench exact

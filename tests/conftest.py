@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 from collections.abc import Generator, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
+from tests.support.tiers import MARKERS, find_required_markers, read_markers
 
 # The same examples in every run, however fast the machine is.
 settings.register_profile(
@@ -45,8 +47,28 @@ def pytest_configure(config: pytest.Config) -> None:
         "extended(except_cases=()): too expensive for `make test`; run by `make test-extended`. "
         "The cases of a parametrized test whose ids are listed stay in `make test`.",
     )
+    config.addinivalue_line(
+        "markers",
+        "thorough(except_cases=()): left out of the ordinary CI run; added by `.ci/run --since` and `--full`. "
+        "The cases of a parametrized test whose ids are listed stay in the ordinary run.",
+    )
     if config.getoption("numprocesses"):
         os.environ.setdefault("OMP_NUM_THREADS", "1")  # idle threads of PyTorch spin on the cores of other workers
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import a file that cannot have a selected test. Each pytest-xdist worker would pay for it."""
+    required = find_required_markers(config.getoption("markexpr"))
+    if collection_path.match("test_*.py") and not required <= read_markers(collection_path):
+        return True
+    return None
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """A mark that came from another file would leave its test in no CI step, because of the shortcut above."""
+    for mark in item.iter_markers():
+        if mark.name in MARKERS and mark.name not in read_markers(item.path):
+            raise pytest.UsageError(f"{item.nodeid} is marked {mark.name}: write pytest.mark.{mark.name} in its file")
 
 
 def pytest_collectstart(collector: pytest.Collector) -> None:
@@ -73,15 +95,16 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
-    """Take the mark ``extended`` off the cases that it excepts."""
+    """Take the marks ``extended`` and ``thorough`` off the cases that they except."""
     made = yield
     cases = [item for item in made if isinstance(item, pytest.Function)] if isinstance(made, list) else []
-    mark = cases[0].get_closest_marker("extended") if cases else None
-    for name in mark.kwargs.get("except_cases", ()) if mark else ():
-        found = [case for case in cases if case.name == f"{case.originalname}[{name}]"]
-        if not found:
-            pytest.fail(f"{cases[0].originalname} has no case {name!r}: update its `except_cases`", pytrace=False)
-        found[0].own_markers.remove(mark)
+    marks = [mark for mark in cases[0].own_markers if "except_cases" in mark.kwargs] if cases else []
+    for mark in marks:
+        for name in mark.kwargs["except_cases"]:
+            found = [case for case in cases if case.name == f"{case.originalname}[{name}]"]
+            if not found:
+                pytest.fail(f"{cases[0].originalname} has no case {name!r}: update its `except_cases`", pytrace=False)
+            found[0].own_markers.remove(mark)
     return made
 
 

@@ -5,28 +5,48 @@ from __future__ import annotations
 import ast
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
-import tomllib
+from itertools import combinations
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
-SCRIPT = (ROOT / ".ci" / "run").read_text("utf-8")
-STEPS = re.search(r"^STEPS='(.*?)'", SCRIPT, re.MULTILINE | re.DOTALL)[1]
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
-OWN_FOLDERS = [name for name in PROJECT["tool"]["pytest"]["ini_options"]["norecursedirs"] if name.startswith("tests/")]
-MARKERS = ("extended", "story", "slow")
+from tests.support.ci_steps import ROOT, SCRIPT, STEPS, find_steps, get_folder
+from tests.support.tiers import find_required_markers, read_markers
+
 FAKE_STEPS = """
-install  ordinary  all  sh step install
-first    ordinary  all  sh step first
-second   ordinary  one  sh step second
-s3       ordinary  one  sh step s3
-long     full      all  sh step long
+install  ordinary  alone  sh step install
+first    ordinary  all    sh step first
+second   ordinary  one    sh step second
+s3       ordinary  one    sh step s3
+long     full      all    sh step long
 """
+THOROUGH_STEPS = """
+install     ordinary  alone  sh step install
+first       ordinary  all    sh step first
+thorough-a  thorough  all    sh step a
+thorough-b  thorough  all    sh step b
+long        full      all    sh step long
+"""
+FAKE_PATHS = """
+# pattern   steps
+docs/run*   b
+docs/*      none
+
+a/*         a
+b/*         b
+both/*      a b
+core/*      all
+"""
+IDLE_STEPS = """
+install     ordinary  alone  sh step install
+first       ordinary  all    true
+second      ordinary  all    sh -c "cat build/pipe >build/niceness"
+spare       ordinary  idle   sh -c "nice >build/pipe; sh step spare"
+"""
+"""`second` and `spare` meet at a named pipe, so they end only if they run at the same time."""
 FAKE_STEP = """
 echo "$1" >>build/started
 echo "output of $1"
@@ -36,40 +56,33 @@ echo "SKIPPED [1] a test of $1"
 [ "$1" != "$RUN_AGAIN" ] || bash .ci/run first 2>build/refusal
 [ "$1" != "$FAIL" ]
 """
-TOOLS = "bash sh awk cat cut dirname flock git grep mkdir nproc rm sed sha256sum tail wc xargs"
-
-
-def list_selections() -> list[tuple[str, str, str]]:
-    """Return the make target, folder and marker expression of each pytest command in the steps."""
-    makefile = (ROOT / "Makefile").read_text("utf-8")
-    selections = []
-    for target in re.findall(r"(?:make|\./run) (\S+)", STEPS):
-        recipe = re.search(rf"^{target}:.*\n((?:\t.*\n)*)", makefile, re.MULTILINE)[1]
-        for arguments in map(shlex.split, re.findall(r"\$\(PYTEST\)(.*)", recipe)):
-            expression = arguments[arguments.index("-m") + 1] if "-m" in arguments else "True"
-            folder = arguments[-1] if arguments[-1].startswith("tests/") else "tests"
-            selections.append((target, folder, expression))
-    return selections
-
-
-def get_folder(path: Path) -> str:
-    """Return the folder that pytest must be given to collect a file."""
-    return next((folder for folder in OWN_FOLDERS if str(path).startswith(f"{ROOT}/{folder}/")), "tests")
+TOOLS = "bash sh awk cat cut dirname flock git grep mkdir nice nproc rm sed sha256sum tail wc xargs"
 
 
 def test_every_test_belongs_to_exactly_one_step() -> None:
-    selections = list_selections()
     wrong = []
     for path in sorted((ROOT / "tests").rglob("test_*.py")):
-        text = path.read_text("utf-8")
-        own = [(target, expression) for target, folder, expression in selections if folder == get_folder(path)]
-        used = [marker for marker in MARKERS if f"mark.{marker}" in text]
-        for markers in ([], used, *([marker] for marker in used)):
-            values = {marker: marker in markers for marker in MARKERS}
-            targets = [target for target, expression in own if eval(expression, values)]
-            if len(targets) != 1:
-                wrong.append(f"{path.relative_to(ROOT)} with markers {markers} runs in {targets}")
+        used = sorted(read_markers(path))
+        for count in range(len(used) + 1):
+            for markers in combinations(used, count):
+                steps = find_steps(path, markers)
+                if len(steps) != 1:
+                    wrong.append(f"{path.relative_to(ROOT)} with markers {markers} runs in {steps}")
     assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize(
+    ("expression", "required"),
+    [
+        ("story and not slow and thorough", {"story", "thorough"}),
+        ("not extended and not story", set()),
+        ("story and thorough or slow", set()),
+        ("not (story and slow and thorough)", set()),
+        ("", set()),
+    ],
+)
+def test_files_are_skipped_only_for_markers_that_every_selected_test_has(expression: str, required: set[str]) -> None:
+    assert find_required_markers(expression) == required
 
 
 @pytest.mark.extended
@@ -92,17 +105,28 @@ def test_other_tests_import_nothing_that_only_install_all_brings() -> None:
 class Checkout:
     """A repository with `.ci/run`, whose steps only record that they started. It has neither MinIO nor conda."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, steps: str = FAKE_STEPS) -> None:
         self.folder = folder
         for name in (".ci", "build/bin"):
             (folder / name).mkdir(parents=True)
         for tool in TOOLS.split():
             (folder / "build/bin" / tool).symlink_to(shutil.which(tool))
-        (folder / ".ci/run").write_text(SCRIPT.replace(STEPS, FAKE_STEPS))
+        (folder / ".ci/run").write_text(SCRIPT.replace(STEPS, steps))
+        (folder / ".ci/paths").write_text(FAKE_PATHS)
         (folder / "step").write_text(FAKE_STEP)
         (folder / ".gitignore").write_text("build/\n")
-        commit = "git init && git add . && git -c user.name=Test -c user.email=test@example.org commit -m Start"
-        assert self.shell(commit).returncode == 0
+        assert self.shell("git init").returncode == 0
+        self.commit()
+
+    def write(self, *paths: str) -> None:
+        for path in paths:
+            (self.folder / path).parent.mkdir(exist_ok=True)
+            with (self.folder / path).open("a") as file:
+                print("A line", file=file)
+
+    def commit(self) -> None:
+        command = "git add . && git -c user.name=Test -c user.email=test@example.org commit -m Change"
+        assert self.shell(command).returncode == 0
 
     def shell(self, command: str, **variables: str) -> subprocess.CompletedProcess[str]:
         environment = {"PATH": str(self.folder / "build/bin"), **variables}
@@ -115,6 +139,7 @@ class Checkout:
         done = self.shell(f"echo $$ >build/pid; exec bash .ci/run {arguments}", **variables)
         self.output = done.stdout + done.stderr
         table = dict(re.findall(r"^(\S+) +(passed|FAILED|not run|unfinished) +\d+:\d\d", self.output, re.MULTILINE))
+        self.omissions = dict(re.findall(r"^(\S+) +not selected +(.*)", self.output, re.MULTILINE))
         return done.returncode, started.read_text().split(), table
 
 
@@ -135,15 +160,87 @@ def test_the_full_run_adds_steps_and_names_what_it_could_not_run(checkout: Check
     code, started, _ = checkout.run("--full")
     assert (code, started) == (0, ["install", "first", "second", "long"])
     assert "neither MinIO nor conda" in checkout.output
-    assert "steps not run: 1" in checkout.output
+    assert "steps that cannot run here: 1; not selected: 0" in checkout.output
     assert "long: SKIPPED [1] a test of long" in checkout.output
 
 
 def test_named_steps_run_alone_and_an_unknown_name_is_refused(checkout: Checkout) -> None:
     assert checkout.run("long second")[:2] == (0, ["install", "second", "long"])
-    assert "Not selected: first s3" in checkout.output
+    assert checkout.omissions == {"first": "not named", "s3": "not named"}
     assert checkout.run("third") == (2, [], {})
     assert checkout.run("s3") == (1, ["install"], {"install": "passed", "s3": "not run"})
+
+
+def test_thorough_steps_are_named_if_left_out_and_are_part_of_the_full_run(tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, THOROUGH_STEPS)
+    assert checkout.run()[:2] == (0, ["install", "first"])
+    assert checkout.omissions == {
+        "thorough-a": "needs --since or --full",
+        "thorough-b": "needs --since or --full",
+        "long": "needs --full",
+    }
+    assert checkout.run("--full --since HEAD")[:2] == (0, ["install", "first", "a", "b", "long"])
+
+
+@pytest.mark.parametrize(
+    ("paths", "added"),
+    [
+        ([], []),
+        (["docs/page"], []),
+        (["docs/running"], ["b"]),
+        (["a/file"], ["a"]),
+        (['a/"größe" * 2\nlines'], ["a"]),
+        (["a/file", "b/file"], ["a", "b"]),
+        (["both/file"], ["a", "b"]),
+        (["core/file"], ["a", "b"]),
+        (["docs/page", "unknown/file"], ["a", "b"]),
+    ],
+)
+def test_since_adds_the_steps_that_the_changed_paths_need(tmp_path: Path, paths: list[str], added: list[str]) -> None:
+    checkout = Checkout(tmp_path, THOROUGH_STEPS)
+    checkout.write(*paths)
+    assert checkout.run("--since HEAD")[:2] == (0, ["install", "first", *added])
+    left_out = {f"thorough-{area}": "no path that changed since HEAD needs it" for area in {"a", "b"} - set(added)}
+    assert checkout.omissions == {**left_out, "long": "needs --full"}
+
+
+def test_since_sees_edits_commits_and_both_names_of_a_moved_file(tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, THOROUGH_STEPS)
+    checkout.write("a/file", "b/file", "docs/page")
+    checkout.commit()
+    checkout.write("a/file")
+    assert checkout.run("--since HEAD")[1] == ["install", "first", "a"]
+    assert "thorough-a: added for a/file" in checkout.output
+    checkout.commit()
+    (tmp_path / "b/file").rename(tmp_path / "docs/moved")
+    checkout.commit()
+    assert checkout.run("--since HEAD~1")[1] == ["install", "first", "b"]
+    assert checkout.run("--since HEAD~2", FAIL="a")[:2] == (1, ["install", "first", "a", "b"])
+
+
+@pytest.mark.parametrize("arguments", ["--since", "--since first", "--since --full", "--since HEAD~1", "--since step"])
+def test_since_refuses_what_is_no_commit(checkout: Checkout, arguments: str) -> None:
+    assert checkout.run(arguments) == (2, [], {})
+    assert "--since needs a commit" in checkout.output
+
+
+def test_the_full_run_can_be_made_in_parts(tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, THOROUGH_STEPS)
+    checkout.write("a/file")
+    checkout.run()
+    assert checkout.run("--since HEAD --resume")[1] == ["install", "a"]
+    assert checkout.run("long")[1] == ["install", "long"]
+    code, started, table = checkout.run("--full --resume")
+    assert (code, started) == (0, ["install", "b"])
+    assert table == dict.fromkeys(["install", "first", "thorough-a", "thorough-b", "long"], "passed")
+
+
+def test_an_idle_step_runs_beside_the_others_at_the_lowest_priority_and_can_fail_the_run(tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, IDLE_STEPS)
+    os.mkfifo(tmp_path / "build/pipe")
+    code, _, table = checkout.run(FAIL="spare")
+    assert (code, table["second"], table["spare"]) == (1, "passed", "FAILED")
+    assert (tmp_path / "build/niceness").read_text() == "19\n"
 
 
 def test_a_second_run_cannot_replace_the_results_of_a_running_one(checkout: Checkout) -> None:
@@ -181,7 +278,6 @@ def test_a_resumed_step_repeats_only_the_tests_that_did_not_pass(tmp_path: Path,
         "import os, pytest\n"
         "@pytest.fixture\n"
         "def server(): yield; assert 'MENDED' in os.environ\n"
-        "@pytest.mark.xdist_group('group')\n"
         "def test_passes(): pass\n"
         "def test_fails(): assert 'MENDED' in os.environ\n"
         "def test_fails_in_teardown(server): pass\n"
@@ -189,7 +285,7 @@ def test_a_resumed_step_repeats_only_the_tests_that_did_not_pass(tmp_path: Path,
 
     def run(**variables: str) -> subprocess.CompletedProcess[str]:
         plugins = ("-p", "xdist.plugin", "-p", "tests.support.resume", "--passed-tests=passed")
-        command = [sys.executable, "-m", "pytest", *plugins, "-n", workers, "--dist", "loadgroup"]
+        command = [sys.executable, "-m", "pytest", *plugins, "-n", workers]
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
         return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
 

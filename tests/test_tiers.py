@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.ci_steps import get_folder
+from tests.support.tiers import MARKERS
 from tests.test_architecture import ARROWS, ROOT, by_folder
-from tests.test_ci import get_folder
 
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
@@ -63,6 +64,16 @@ def test_every_package_and_subpackage_has_a_fast_test() -> None:
     packages = [".".join(folder.relative_to(ROOT).parts) for folder in folders]
     assert len(packages) > len(ARROWS)
     assert [package for package in packages if not is_tested(TESTED_THROUGH.get(package, package))] == []
+
+
+def test_no_fast_test_is_marked_thorough(request: pytest.FixtureRequest) -> None:
+    """`make test` does not look at that marker, so such a test would stay in the ordinary run."""
+    wrong = []
+    for item in request.session.items:
+        markers = {mark.name for mark in item.iter_markers()}.intersection(MARKERS)
+        if markers == {"thorough"} and get_folder(item.path) == "tests":
+            wrong.append(item.nodeid)
+    assert not wrong, "also mark these extended or story"
 
 
 @pytest.mark.parametrize("file", WHOLE_TASKS)

@@ -16,7 +16,6 @@ class PassedTests:
         self.earlier = set(path.read_text("utf-8").splitlines()) if path.exists() else set()
         self.awaiting_teardown: set[str] = set()
 
-    @pytest.hookimpl(trylast=True)  # pytest-xdist appends a test's group to its id
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         config.hook.pytest_deselected(items=[item for item in items if item.nodeid in self.earlier])
         items[:] = [item for item in items if item.nodeid not in self.earlier]
