@@ -299,17 +299,19 @@ CHANGES = [
 ]
 
 
-@pytest.mark.parametrize("trials", [50, pytest.param(500, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "seeds", [pytest.param(range(50), id="sample"), pytest.param(range(50, 500), id="rest", marks=pytest.mark.slow)]
+)
 @pytest.mark.parametrize("kind", TASKS)
 def test_a_changed_folder_that_is_verified_loads_as_the_untouched_one(
-    gallery: CertifiedFolders, tmp_path: Path, kind: str, trials: int
+    gallery: CertifiedFolders, tmp_path: Path, kind: str, seeds: range
 ) -> None:
     original = get_folder(gallery, kind)
     genesis = gallery.notebook.site.genesis
     assert verify_folder(original, genesis).ok
     expected = LOADERS[kind](original)
     verdicts = set()
-    for seed in range(trials):
+    for seed in seeds:
         random = Random(f"{kind} {seed}")
         folder = Path(shutil.copytree(original, tmp_path / str(seed)))
         for change in random.choices(CHANGES, k=random.randint(1, 2)):

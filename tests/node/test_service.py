@@ -17,7 +17,7 @@ from solvent.chain.ledger import WrongGenesis, open_ledger
 from solvent.chain.storage.db import Database, DatabaseLocked
 from solvent.client import Client
 from solvent.node.blobs.pins import find_pinned
-from solvent.node.config import DEVELOPMENT_ACCOUNTS, NodeConfig, development_genesis
+from solvent.node.config import NodeConfig, development_genesis
 from solvent.node.fast_forward import awaits_only_blocks, can_fast_forward
 from solvent.node.network_service import NetworkNode
 from solvent.node.networks import NetworkConfig
@@ -40,7 +40,6 @@ BOB_ACCOUNT = public_key(BOB)
 
 def test_the_built_in_genesis_is_the_file() -> None:
     assert development_genesis() == json.loads((ROOT / "genesis.json").read_text())
-    assert DEVELOPMENT_ACCOUNTS[0] == "Alice"
 
 
 def test_empty_blocks_come_regardless(tmp_path: Path) -> None:

@@ -242,12 +242,13 @@ def test_a_task_settles_while_a_stranger_fills_blocks_with_demands_that_fail() -
         market.play(lambda: False, 5)
         task = market.submit("//Submitter", TaskPlan())
         market.run(lambda: (board := proofs.AUDITS.get(market.state, task)) is not None and board.phase == "window")
-        began = market.clock
+        window_end = proofs.AUDITS.get(market.state, task).window
         demands = [("//Stranger", disputes.DemandState(task, 9_999, b""))] * 48
-        for _ in range(60):
+        for clock in range(market.clock, window_end + 1):
             assert all(not sent.ok and sent.fee for sent in market.step(demands))
-        assert market.clock - began == 60
+            assert market.clock == clock + 1
         assert market.task(task).status == "settled"
+        market.check()
 
 
 @pytest.mark.extended

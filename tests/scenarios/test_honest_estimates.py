@@ -338,20 +338,6 @@ def test_free_demands_for_wide_states_cost_an_honest_solver_nothing(has_proxy: b
         assert gains[SOLVER] > 0 > max(gains[SUBMITTER], gains[ACCOMPLICE])
 
 
-def test_a_task_settles_while_failing_demands_fill_the_blocks() -> None:
-    with open_market(DRAFT, VERIFIERS[:1], "mainnet", SMALL.limit, faster=50) as market:
-        market.solver(SOLVER)
-        task = send(market, estimate(market, SMALL)[0])
-        run_to_window(market, task)
-        board = proofs.AUDITS.get(market.state, task)
-        assert board is not None
-        for _ in range(board.window - market.clock + 1):
-            before = market.clock
-            market.step([(CHEAT, disputes.DemandState(task, 9_999, b""))] * 48)
-            assert market.clock == before + 1
-        assert market.task(task).status == "settled"
-
-
 def measure_cost(version: int, plan: TaskPlan, bond: int, by_client: bool, states_interval: bool = False) -> int:
     """Return all that leaves the submitter's account for an honest task, transaction fees and holders included."""
     with open_market(version, (), "mainnet", plan.limit) as market:

@@ -169,14 +169,13 @@ def test_a_vote_with_a_wrong_number_never_counts_but_still_convicts() -> None:
     assert view.equivocating == view.voted == 1
 
 
-@pytest.mark.parametrize(
-    "members",
-    [(), (Authority(key(0), 0),), (Authority(key(0), 1),) * 2, authorities(*[1] * 200) * 6],
-)
+TOO_MANY = tuple(Authority(number.to_bytes(32, "big"), 1) for number in range(MAX_VOTERS + 1))
+
+
+@pytest.mark.parametrize("members", [(), (Authority(key(0), 0),), (Authority(key(0), 1),) * 2, TOO_MANY])
 def test_sets_that_cannot_vote_are_refused(members: tuple[Authority, ...]) -> None:
     with pytest.raises(InvalidAuthorities):
         VoterSet(members)
-    assert MAX_VOTERS == 1024
 
 
 def test_primaries_take_turns() -> None:
