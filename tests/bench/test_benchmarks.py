@@ -88,12 +88,9 @@ def test_dispute_games_have_exactly_the_length_that_the_widths_say(monkeypatch: 
 
 @pytest.mark.extended
 def test_the_longest_game_of_every_model_is_within_the_target() -> None:
-    large = [shape for shape in solvent.bench.training.disputes.SHAPES if shape.parameters > 50_000_000]
-    assert large
-    for shape in large[-1:]:
-        assert (
-            solvent.bench.training.disputes.count_model(shape)["moves"] <= solvent.bench.training.disputes.TARGET_MOVES
-        )
+    for shape in solvent.bench.training.disputes.SHAPES:
+        moves = solvent.bench.training.disputes.count_model(shape)["moves"]
+        assert moves <= solvent.bench.training.disputes.TARGET_MOVES, shape.name
 
 
 @pytest.mark.extended

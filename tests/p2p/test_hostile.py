@@ -264,7 +264,7 @@ async def test_bad_gossip_is_held_against_its_sender() -> None:
 
 
 @pytest.mark.trio
-async def test_strange_but_readable_gossip_costs_nothing() -> None:
+async def test_strange_but_readable_gossip_costs_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     control = rpc_pb2.ControlMessage(
         ihave=[rpc_pb2.ControlIHave(topicID="unknown", messageIDs=[b"zz", b"00", b"\xe2\x82"])],
         iwant=[rpc_pb2.ControlIWant(messageIDs=[b"zz", b"00" * 20])],
@@ -273,12 +273,26 @@ async def test_strange_but_readable_gossip_costs_nothing() -> None:
     )
     subscriptions = [rpc_pb2.RPC.SubOpts(subscribe=True, topicid=f"topic {number}") for number in range(500)]
     async with victim() as host, attacking(host) as attacker:
+        assert host._engine is not None
+        pubsub = host._engine.pubsub
+        on_frame = pubsub._on_frame
+        handled = trio.Semaphore(0)
+
+        async def count_frame(peer: Any, data: bytes) -> None:
+            await on_frame(peer, data)
+            handled.release()
+
+        monkeypatch.setattr(pubsub, "_on_frame", count_frame)
         stream = await attacker.stream(GOSSIP)
         odd = rpc_pb2.RPC(control=control, subscriptions=subscriptions, senderRecord=b"junk").SerializeToString()
-        for _ in range(20):
-            await stream.write(encode_varint_prefixed(odd))
-        assert host._engine is not None
-        assert len(host._engine.pubsub.peer_topics) <= 3
+        with trio.fail_after(PATIENCE):
+            for _ in range(20):
+                await stream.write(encode_varint_prefixed(odd))
+                await handled.acquire()
+        sender = attacker.host.get_id().to_base58()
+        assert [peer.id for peer in host.peers()] == [sender]
+        assert host.score(sender) == 0
+        assert not any(topic.startswith("topic ") for topic in pubsub.peer_topics)
 
 
 @pytest.mark.trio

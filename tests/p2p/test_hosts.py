@@ -8,7 +8,9 @@ from itertools import pairwise
 
 import pytest
 import trio
+import trio.testing
 
+from solvent.p2p.base_host import BaseHost
 from solvent.p2p.interface import (
     AddressInvalid,
     AnswerInvalid,
@@ -34,6 +36,14 @@ pytestmark = pytest.mark.parametrize("kind", ["socket", "memory"])
 async def meet(host: Host, others: list[Host]) -> None:
     for other in others:
         await connect(host, other)
+
+
+async def until_queued(host: Host, topic: str, data: bytes) -> None:
+    """Wait until a message is in a host's inbox, and leave it there."""
+    assert isinstance(host, BaseHost)
+    with trio.fail_after(PATIENCE):
+        while not any(message.data == data for message in host.inbox._waiting[topic]):
+            await trio.testing.wait_all_tasks_blocked(0.01)
 
 
 @pytest.mark.trio
@@ -160,13 +170,13 @@ async def test_every_node_of_a_line_hears_and_topics_keep_their_order_of_precede
         async with trio.open_nursery() as nursery:
             for host in line[:3]:
                 nursery.start_soon(accept, host)
-            with trio.fail_after(PATIENCE):
-                line[0].publish("extrinsics", b"last")
-                line[0].publish("votes", b"first")
-                heard = {(await next_message(line[3])).data for _ in range(2)}
-                while not {b"last", b"first"} <= heard:
-                    heard.add((await next_message(line[3])).data)
+            for topic, data in (("extrinsics", b"extrinsic"), ("votes", b"vote")):
+                line[0].publish(topic, data)
+                await until_queued(line[3], topic, data)
             nursery.cancel_scope.cancel()
+        while (first_heard := (await next_message(line[3])).data).startswith(b"warm"):
+            pass
+        assert first_heard == b"vote", "it arrived later, and goes first"
 
 
 @pytest.mark.trio

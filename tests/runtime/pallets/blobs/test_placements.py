@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from solvent.runtime.pallets import balances, blobs, tasks
-from solvent.runtime.pallets.blobs.storage import CommitteeDrawn, Placed, PlacementFailed
+from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, Placed, PlacementFailed
 from tests.runtime.market.market import SUBMITTER, Market, submission
 from tests.runtime.pallets.blobs.holder_market import BOND, DATA, HOLDERS, LOCK, HolderMarket
 from tests.support.chain import account
@@ -184,14 +184,23 @@ def test_bonds_below_the_minimum_and_holders_beyond_the_bound_are_refused() -> N
     other.reject(HOLDERS[0], blobs.RegisterHolder(BOND - 1), "HolderBondTooSmall")
 
 
-def test_committees_follow_the_bond_however_it_is_split() -> None:
+def test_the_first_seat_of_a_committee_follows_the_bond_however_it_is_split() -> None:
+    keeping = HolderMarket(holders=6, solvers=0)
+    whole = HOLDERS[0]
+    keeping.submit(whole, blobs.RegisterHolder(4 * BOND))  # now as much as the other five together
+    stakes = POOL.committed(keeping.state, keeping.number)
+    firsts = [next(stakes.order(beacon.to_bytes(32, "big"))).account for beacon in range(400)]
+    assert 160 < firsts.count(account(whole)) < 240, "half, within four standard deviations"
+
+
+def test_another_beacon_draws_another_committee() -> None:
     drawn: list[Any] = []
     for salt in range(3):
         keeping = HolderMarket(committee=3)
         keeping.skip(salt)
         drawn.append(frozenset(keeping.to_asked().asked))
         assert len(drawn[-1]) == 3
-    assert len(set(drawn)) > 1, "another beacon, another committee"
+    assert len(set(drawn)) > 1
 
 
 def test_everything_that_happens_is_told(keeping: HolderMarket) -> None:
