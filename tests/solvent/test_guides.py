@@ -145,7 +145,6 @@ def test_the_installation_pages_commands_install_solvent(tmp_path: Path, monkeyp
         assert "loss" in terminals.run(check)
 
 
-@pytest.mark.thorough
 @pytest.mark.story
 def test_the_tutorials_commands_train_a_model(terminals: Terminals) -> None:
     """The page's two Python programs are run by the tests of ``ml/submitter``."""

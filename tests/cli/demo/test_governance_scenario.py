@@ -17,7 +17,6 @@ from solvent.runtime.releases.versions import newest_version
 BLOCK_SECONDS = 0.12
 
 
-@pytest.mark.thorough
 @pytest.mark.story
 def test_people_pay_for_work_change_the_rules_and_lower_a_fee(tmp_path: Path) -> None:
     said = io.StringIO()
