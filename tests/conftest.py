@@ -18,7 +18,7 @@ from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
-from tests.support.tiers import MARKERS, find_required_markers, read_markers
+from tests.support.tiers import find_marking_mistake, find_required_markers, read_markers
 
 # The same examples in every run, however fast the machine is.
 settings.register_profile(
@@ -64,13 +64,6 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return None
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """A mark that came from another file would leave its test in no CI step, because of the shortcut above."""
-    for mark in item.iter_markers():
-        if mark.name in MARKERS and mark.name not in read_markers(item.path):
-            raise pytest.UsageError(f"{item.nodeid} is marked {mark.name}: write pytest.mark.{mark.name} in its file")
-
-
 def pytest_collectstart(collector: pytest.Collector) -> None:
     """Seed what a module draws when it is imported."""
     seeds.seed_generators(collector.nodeid)
@@ -95,16 +88,19 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
-    """Take the marks ``extended`` and ``thorough`` off the cases that they except."""
+    """Take the marks ``extended`` and ``thorough`` off the cases that they except, and check the marks that remain."""
     made = yield
     cases = [item for item in made if isinstance(item, pytest.Function)] if isinstance(made, list) else []
-    marks = [mark for mark in cases[0].own_markers if "except_cases" in mark.kwargs] if cases else []
+    marks = [mark for mark in cases[0].iter_markers() if "except_cases" in mark.kwargs] if cases else []
     for mark in marks:
         for name in mark.kwargs["except_cases"]:
             found = [case for case in cases if case.name == f"{case.originalname}[{name}]"]
             if not found:
                 pytest.fail(f"{cases[0].originalname} has no case {name!r}: update its `except_cases`", pytrace=False)
             found[0].own_markers.remove(mark)
+    for case in cases:
+        if mistake := find_marking_mistake(case.path, {mark.name for mark in case.iter_markers()}):
+            pytest.fail(f"{case.name}: {mistake}", pytrace=False)
     return made
 
 

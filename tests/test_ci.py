@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.ci_steps import ROOT, SCRIPT, STEPS, find_steps, get_folder
-from tests.support.tiers import find_required_markers, read_markers
+from tests.support.ci_steps import SCRIPT, STEPS, find_steps
+from tests.support.tiers import ROOT, find_required_markers, get_folder, read_markers
 
 FAKE_STEPS = """
 install  ordinary  alone  sh step install
@@ -168,6 +168,7 @@ def test_named_steps_run_alone_and_an_unknown_name_is_refused(checkout: Checkout
     assert checkout.run("long second")[:2] == (0, ["install", "second", "long"])
     assert checkout.omissions == {"first": "not named", "s3": "not named"}
     assert checkout.run("third") == (2, [], {})
+    assert checkout.run("--full first") == (2, [], {})
     assert checkout.run("s3") == (1, ["install"], {"install": "passed", "s3": "not run"})
 
 

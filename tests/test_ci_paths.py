@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.ci_steps import ROOT, STEPS, find_steps
-from tests.support.tiers import read_markers
+from tests.support.ci_steps import STEPS, find_steps
+from tests.support.tiers import ROOT, read_markers
 
 THOROUGH_STEPS = {row.split()[0] for row in STEPS.strip().splitlines() if row.split()[1] == "thorough"}
 PAGES = sorted((ROOT / "docs").rglob("*.md"))

@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.ci_steps import get_folder
-from tests.support.tiers import MARKERS
+from tests.support.tiers import find_marking_mistake, get_folder
 from tests.test_architecture import ARROWS, ROOT, by_folder
 
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
@@ -66,14 +65,12 @@ def test_every_package_and_subpackage_has_a_fast_test() -> None:
     assert [package for package in packages if not is_tested(TESTED_THROUGH.get(package, package))] == []
 
 
-def test_no_fast_test_is_marked_thorough(request: pytest.FixtureRequest) -> None:
-    """`make test` does not look at that marker, so such a test would stay in the ordinary run."""
-    wrong = []
-    for item in request.session.items:
-        markers = {mark.name for mark in item.iter_markers()}.intersection(MARKERS)
-        if markers == {"thorough"} and get_folder(item.path) == "tests":
-            wrong.append(item.nodeid)
-    assert not wrong, "also mark these extended or story"
+def test_marks_that_would_put_a_test_into_the_wrong_step_are_found(tmp_path: Path) -> None:
+    path = tmp_path / "test_sample.py"
+    path.write_text("".join(f"@pytest.mark.{marker}\n" for marker in ("extended", "thorough")))
+    assert find_marking_mistake(path, {"extended", "thorough", "trio"}) is None
+    assert "story in this file" in find_marking_mistake(path, {"story"})
+    assert "extended or story too" in find_marking_mistake(path, {"thorough"})
 
 
 @pytest.mark.parametrize("file", WHOLE_TASKS)

@@ -6,19 +6,15 @@ import os
 import re
 import shlex
 import subprocess
-import tomllib
 from collections.abc import Collection
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.tiers import MARKERS
+from tests.support.tiers import MARKERS, ROOT, get_folder
 
-ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = (ROOT / ".ci" / "run").read_text("utf-8")
 STEPS = re.search(r"^STEPS='(.*?)'", SCRIPT, re.MULTILINE | re.DOTALL)[1]
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
-OWN_FOLDERS = [name for name in PROJECT["tool"]["pytest"]["ini_options"]["norecursedirs"] if name.startswith("tests/")]
 
 
 class Selection(NamedTuple):
@@ -46,11 +42,6 @@ def list_selections() -> list[Selection]:
             folders = [option for option in options if option.startswith("tests")] or ["tests"]
             selections += [Selection(step, ROOT / folder, expression) for folder in folders]
     return selections
-
-
-def get_folder(path: Path) -> str:
-    """Return the folder that pytest must be given to collect a file."""
-    return next((folder for folder in OWN_FOLDERS if str(path).startswith(f"{ROOT}/{folder}/")), "tests")
 
 
 def find_steps(path: Path, markers: Collection[str]) -> list[str]:

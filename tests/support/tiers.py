@@ -1,12 +1,21 @@
-"""The markers that assign a test to a CI step, and how to tell without an import which of them a file uses."""
+"""The folders and markers that assign a test to a CI step."""
 
 from __future__ import annotations
 
 import re
+import tomllib
 from functools import cache
 from pathlib import Path
 
+ROOT = Path(__file__).resolve().parents[2]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+OWN_FOLDERS = [name for name in PROJECT["tool"]["pytest"]["ini_options"]["norecursedirs"] if name.startswith("tests/")]
 MARKERS = ("extended", "story", "thorough", "slow")
+
+
+def get_folder(path: Path) -> str:
+    """Return the folder that pytest must be given to collect a file."""
+    return next((folder for folder in OWN_FOLDERS if str(path).startswith(f"{ROOT}/{folder}/")), "tests")
 
 
 @cache
@@ -22,3 +31,13 @@ def find_required_markers(expression: str) -> set[str]:
     if not all(re.fullmatch(r"(not )?\w+", term) for term in terms):
         return set()
     return set(MARKERS).intersection(terms)
+
+
+def find_marking_mistake(path: Path, markers: set[str]) -> str | None:
+    """Return why a test of this file with these markers would not run in the step that they name, if that is so."""
+    tiers = markers.intersection(MARKERS)
+    if unwritten := sorted(tiers - read_markers(path)):
+        return f"write pytest.mark.{unwritten[0]} in this file: its step imports only files that have this text"
+    if tiers == {"thorough"} and get_folder(path) == "tests":
+        return "mark it extended or story too: `make test` does not leave out thorough tests"
+    return None
