@@ -93,6 +93,8 @@ def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
     cases = [item for item in made if isinstance(item, pytest.Function)] if isinstance(made, list) else []
     marks = [mark for mark in cases[0].iter_markers() if "except_cases" in mark.kwargs] if cases else []
     for mark in marks:
+        if mark not in cases[0].own_markers:
+            pytest.fail("`except_cases` belongs on a test function, not on its module or class", pytrace=False)
         for name in mark.kwargs["except_cases"]:
             found = [case for case in cases if case.name == f"{case.originalname}[{name}]"]
             if not found:
