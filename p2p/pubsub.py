@@ -171,6 +171,11 @@ class GuardedRouter(GossipSub):
             )
             await super()._emit_control_msgs(*mine)
 
+    async def handle_prune(self, prune_msg: Any, sender_peer_id: ID) -> None:
+        """Ignore topics that this node has not joined: the library would store every such name for ever."""
+        if prune_msg.topicID in self.mesh:
+            await super().handle_prune(prune_msg, sender_peer_id)
+
     def _select_peers_for_pruning(self, topic: str, num_to_prune: int) -> list[ID]:
         """Prune peers at random: the library always prunes the newcomer, which would never join the mesh."""
         members = sorted(self.mesh[topic], key=ID.to_bytes)

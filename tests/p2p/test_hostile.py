@@ -293,6 +293,7 @@ async def test_strange_but_readable_gossip_costs_nothing(monkeypatch: pytest.Mon
         assert [peer.id for peer in host.peers()] == [sender]
         assert host.score(sender) == 0
         assert not any(topic.startswith("topic ") for topic in pubsub.peer_topics)
+        assert "unknown" not in pubsub.gossip.back_off
 
 
 @pytest.mark.trio
