@@ -172,9 +172,13 @@ class GuardedRouter(GossipSub):
             await super()._emit_control_msgs(*mine)
 
     async def handle_prune(self, prune_msg: Any, sender_peer_id: ID) -> None:
-        """Ignore topics that this node has not joined: the library would store every such name for ever."""
+        """Take only the topic from a PRUNE, and only one that this node has joined.
+
+        The library would store any topic name for ever, and wait for as long as the sender asks. It would also dial
+        the offered peers, whose records push this node's own key out of the peer store.
+        """
         if prune_msg.topicID in self.mesh:
-            await super().handle_prune(prune_msg, sender_peer_id)
+            await super().handle_prune(rpc_pb2.ControlPrune(topicID=prune_msg.topicID), sender_peer_id)
 
     def _select_peers_for_pruning(self, topic: str, num_to_prune: int) -> list[ID]:
         """Prune peers at random: the library always prunes the newcomer, which would never join the mesh."""

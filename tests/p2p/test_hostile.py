@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -11,10 +12,16 @@ from unittest.mock import Mock
 import pytest
 import trio
 import trio.testing
+from libp2p.crypto.ed25519 import create_new_key_pair
 from libp2p.exceptions import BaseLibp2pError
+from libp2p.peer.envelope import seal_record
+from libp2p.peer.id import ID
+from libp2p.peer.peer_record import PeerRecord
 from libp2p.pubsub.pb import rpc_pb2
 from libp2p.utils.varint import encode_varint_prefixed
+from multiaddr import Multiaddr
 
+from solvent.cli.ports import reserve_port
 from solvent.p2p.containment import _Inspector, _ThriftyStream
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.interface import Limits, PeerConnected, PeerDisconnected, PeerId, RequestFailed
@@ -294,6 +301,23 @@ async def test_strange_but_readable_gossip_costs_nothing(monkeypatch: pytest.Mon
         assert host.score(sender) == 0
         assert not any(topic.startswith("topic ") for topic in pubsub.peer_topics)
         assert "unknown" not in pubsub.gossip.back_off
+
+
+@pytest.mark.trio
+async def test_a_prune_brings_neither_peers_nor_its_own_back_off() -> None:
+    """A thousand offered peers would push the node's own key out of the library's store, and end its publishing."""
+    keys = create_new_key_pair(bytes(range(32)))
+    offered = ID.from_pubkey(keys.public_key)
+    record = seal_record(PeerRecord(offered, [Multiaddr(f"/ip4/127.0.0.1/tcp/{reserve_port()}")]), keys.private_key)
+    peers = [rpc_pb2.PeerInfo(peerID=offered.to_bytes(), signedPeerRecord=record.marshal_envelope())]
+    control = rpc_pb2.ControlMessage(prune=[rpc_pb2.ControlPrune(topicID=TOPIC, peers=peers, backoff=2**63)])
+    async with victim() as host, attacking(host) as attacker:
+        assert host._engine is not None
+        pubsub = host._engine.pubsub
+        sender = attacker.host.get_id()
+        await pubsub._on_frame(sender, rpc_pb2.RPC(control=control).SerializeToString())
+        assert offered not in host._engine.host.get_peerstore().peer_ids()
+        assert pubsub.gossip.back_off[TOPIC][sender] <= time.time() + QUICK.back_off_seconds
 
 
 @pytest.mark.trio
