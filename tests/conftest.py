@@ -18,7 +18,7 @@ from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
-from tests.support.tiers import find_marking_mistake, find_required_markers, read_markers
+from tests.support.tiers import MARKERS, except_cases, find_marking_mistake, find_required_markers, read_markers
 
 # The same examples in every run, however fast the machine is.
 settings.register_profile(
@@ -91,15 +91,9 @@ def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
     """Take the marks ``extended`` and ``thorough`` off the cases that they except, and check the marks that remain."""
     made = yield
     cases = [item for item in made if isinstance(item, pytest.Function)] if isinstance(made, list) else []
-    marks = [mark for mark in cases[0].iter_markers() if "except_cases" in mark.kwargs] if cases else []
-    for mark in marks:
-        if mark not in cases[0].own_markers:
-            pytest.fail("`except_cases` belongs on a test function, not on its module or class", pytrace=False)
-        for name in mark.kwargs["except_cases"]:
-            found = [case for case in cases if case.name == f"{case.originalname}[{name}]"]
-            if not found:
-                pytest.fail(f"{cases[0].originalname} has no case {name!r}: update its `except_cases`", pytrace=False)
-            found[0].own_markers.remove(mark)
+    for mark in list(cases[0].iter_markers()) if cases else ():
+        if mark.name in MARKERS and (mark.args or mark.kwargs):
+            except_cases(cases, mark)
     for case in cases:
         if mistake := find_marking_mistake(case.path, {mark.name for mark in case.iter_markers()}):
             pytest.fail(f"{case.name}: {mistake}", pytrace=False)

@@ -7,6 +7,8 @@ import tomllib
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 OWN_FOLDERS = [name for name in PROJECT["tool"]["pytest"]["ini_options"]["norecursedirs"] if name.startswith("tests/")]
@@ -31,6 +33,21 @@ def find_required_markers(expression: str) -> set[str]:
     if not all(re.fullmatch(r"(not )?\w+", term) for term in terms):
         return set()
     return set(MARKERS).intersection(terms)
+
+
+def except_cases(cases: list[pytest.Function], mark: pytest.Mark) -> None:
+    """Take a mark off those cases of one test function that it lists. Fails the collection if that is not possible."""
+    function = cases[0].originalname
+    ids = mark.kwargs.get("except_cases")
+    if mark.args or len(mark.kwargs) > 1 or not isinstance(ids, list | tuple):
+        pytest.fail(f"{function}: the only argument of {mark.name} is except_cases=[ID, ...]", pytrace=False)
+    if any(cases[0].parent.iter_markers(mark.name)):
+        pytest.fail(f"{function}: except_cases has no effect while its module or class is {mark.name}", pytrace=False)
+    by_id = {case.name.removeprefix(function)[1:-1]: case for case in cases}
+    if unknown := [name for name in ids if name not in by_id]:
+        pytest.fail(f"{function} has no cases {unknown}: choose its except_cases from {list(by_id)}", pytrace=False)
+    for name in set(ids):
+        by_id[name].own_markers.remove(mark)
 
 
 def find_marking_mistake(path: Path, markers: set[str]) -> str | None:
