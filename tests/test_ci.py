@@ -68,7 +68,7 @@ def test_every_test_belongs_to_exactly_one_step() -> None:
                 steps = find_steps(path, markers)
                 if len(steps) != 1:
                     wrong.append(f"{path.relative_to(ROOT)} with markers {markers} runs in {steps}")
-    assert not wrong, "\n".join(wrong)
+    assert not wrong, "change the markers, or the folders of a step in .ci/run:\n" + "\n".join(wrong)
 
 
 @pytest.mark.parametrize(

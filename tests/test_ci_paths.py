@@ -69,10 +69,12 @@ def test_a_change_to_what_a_thorough_test_uses_adds_its_step() -> None:
     for test in tests:
         tiers = read_markers(test) & {"extended", "story"} or {"none"}
         steps = {step for tier in tiers for step in find_steps(test, (tier, "thorough"))}
+        assert steps <= THOROUGH_STEPS, f"no thorough step has the folder of {test.relative_to(ROOT)}"
         for path in list_dependencies(test):
             for step in steps - find_added_steps(path):
-                missing[f"{path.relative_to(ROOT)} must add {step}"] = test.relative_to(ROOT)
-    assert not missing, "\n".join(f"{what}, for {test}" for what, test in sorted(missing.items()))
+                problem = f"the row of {path.relative_to(ROOT)} needs `{step.removeprefix('thorough-')}`"
+                missing[problem] = test.relative_to(ROOT)
+    assert not missing, "\n".join(f".ci/paths: {what}, for {test}" for what, test in sorted(missing.items()))
 
 
 def test_every_row_names_steps_that_exist() -> None:
