@@ -37,7 +37,7 @@ from typing import Any
 
 import trio
 from libp2p.crypto.ed25519 import create_new_key_pair
-from libp2p.crypto.keys import KeyPair
+from libp2p.crypto.keys import KeyPair, PrivateKey, PublicKey
 from libp2p.crypto.x25519 import create_new_key_pair as create_noise_key_pair
 from libp2p.custom_types import TProtocol
 from libp2p.host.basic_host import BasicHost
@@ -432,10 +432,19 @@ class GuardedHost(BasicHost):
     """The library's host without its background identification, which reads without a bound in a task of trio's own."""
 
     def __init__(self, keys: KeyPair, guard: Guard, announced: Sequence[str] = ()) -> None:
+        self._keys = keys
         self.swarm = GuardedSwarm(keys, guard)
         addresses = [Multiaddr(address) for address in announced] or None
         super().__init__(self.swarm, announce_addrs=addresses, disable_identify_address_discovery=True)
         self.remove_stream_handler(ID_PUSH)
+
+    def get_public_key(self) -> PublicKey:
+        """Return the node's key. The library reads it from the peer store, which evicts it after 1,000 other peers."""
+        return self._keys.public_key
+
+    def get_private_key(self) -> PrivateKey:
+        """Return the key that signs gossip, also without the peer store."""
+        return self._keys.private_key
 
     def _schedule_identify(self, peer_id: ID, *, reason: str) -> None:
         return None

@@ -175,7 +175,7 @@ class GuardedRouter(GossipSub):
         """Take only the topic from a PRUNE, and only one that this node has joined.
 
         The library would store any topic name for ever, and wait for as long as the sender asks. It would also dial
-        the offered peers, whose records push this node's own key out of the peer store.
+        the offered peers, whatever their addresses.
         """
         if prune_msg.topicID in self.mesh:
             await super().handle_prune(rpc_pb2.ControlPrune(topicID=prune_msg.topicID), sender_peer_id)

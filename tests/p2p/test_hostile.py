@@ -28,7 +28,7 @@ from solvent.p2p.interface import Limits, PeerConnected, PeerDisconnected, PeerI
 from tests.support.growth import measure
 
 from .attacker import DATA, FIN, PING, SYN, WINDOW, Attacker, attacking, frame
-from .conftest import PATIENCE, QUICK, connect, hosts, next_event
+from .conftest import PATIENCE, QUICK, connect, hosts, next_event, until_delivered
 
 TIGHT = Limits(
     handshake_seconds=5.0,
@@ -305,7 +305,6 @@ async def test_strange_but_readable_gossip_costs_nothing(monkeypatch: pytest.Mon
 
 @pytest.mark.trio
 async def test_a_prune_brings_neither_peers_nor_its_own_back_off() -> None:
-    """A thousand offered peers would push the node's own key out of the library's store, and end its publishing."""
     keys = create_new_key_pair(bytes(range(32)))
     offered = ID.from_pubkey(keys.public_key)
     record = seal_record(PeerRecord(offered, [Multiaddr(f"/ip4/127.0.0.1/tcp/{reserve_port()}")]), keys.private_key)
@@ -318,6 +317,20 @@ async def test_a_prune_brings_neither_peers_nor_its_own_back_off() -> None:
         await pubsub._on_frame(sender, rpc_pb2.RPC(control=control).SerializeToString())
         assert offered not in host._engine.host.get_peerstore().peer_ids()
         assert pubsub.gossip.back_off[TOPIC][sender] <= time.time() + QUICK.back_off_seconds
+
+
+@pytest.mark.trio
+async def test_a_node_still_publishes_when_its_peer_store_has_overflowed() -> None:
+    async with hosts("socket") as make:
+        sender, receiver = await make(1), await make(2)
+        assert isinstance(sender, SocketHost)
+        assert sender._engine is not None
+        store = sender._engine.host.get_peerstore()
+        for number in range(store.max_peers + 1):  # what each dial leaves behind, even a failed one
+            store.add_addrs(ID(number.to_bytes(2, "big")), [Multiaddr("/ip4/127.0.0.1/tcp/1")], 120)
+        await connect(sender, receiver)
+        with trio.fail_after(PATIENCE):
+            assert (await until_delivered(sender, receiver, "votes", b"vote")).data.startswith(b"vote")
 
 
 @pytest.mark.trio

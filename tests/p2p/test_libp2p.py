@@ -47,7 +47,7 @@ OVERRIDDEN = [
     (_GuardedMuxer, muxer_multistream.MuxerMultistream, ("new_conn",)),
     (_NoDialling, AutoConnector, ("run_background_task", "maybe_connect", "record_disconnect")),
     (GuardedSwarm, Swarm, ("_handle_inbound_connection", "upgrade_outbound_raw_conn", "add_conn")),
-    (GuardedHost, BasicHost, ("_schedule_identify", "_swarm_stream_handler")),
+    (GuardedHost, BasicHost, ("_schedule_identify", "_swarm_stream_handler", "get_public_key", "get_private_key")),
     (
         GuardedRouter,
         GossipSub,
