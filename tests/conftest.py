@@ -18,7 +18,7 @@ from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
-from tests.support.tiers import MARKERS, except_cases, find_marking_mistake, find_required_markers, read_markers
+from tests.support.tiers import except_cases, find_marking_mistake, find_required_markers, read_markers
 
 # The same examples in every run, however fast the machine is.
 settings.register_profile(
@@ -92,7 +92,7 @@ def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
     made = yield
     cases = [item for item in made if isinstance(item, pytest.Function)] if isinstance(made, list) else []
     for mark in list(cases[0].iter_markers()) if cases else ():
-        if mark.name in MARKERS and (mark.args or mark.kwargs):
+        if mark.name in ("extended", "thorough") and (mark.args or mark.kwargs):
             except_cases(cases, mark)
     for case in cases:
         if mistake := find_marking_mistake(case.path, {mark.name for mark in case.iter_markers()}):

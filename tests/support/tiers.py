@@ -39,7 +39,7 @@ def except_cases(cases: list[pytest.Function], mark: pytest.Mark) -> None:
     """Take a mark off those cases of one test function that it lists. Fails the collection if that is not possible."""
     function = cases[0].originalname
     ids = mark.kwargs.get("except_cases")
-    if mark.args or len(mark.kwargs) > 1 or not isinstance(ids, list | tuple):
+    if mark.args or len(mark.kwargs) > 1 or not ids or not isinstance(ids, list | tuple):
         pytest.fail(f"{function}: the only argument of {mark.name} is except_cases=[ID, ...]", pytrace=False)
     if any(cases[0].parent.iter_markers(mark.name)):
         pytest.fail(f"{function}: except_cases has no effect while its module or class is {mark.name}", pytrace=False)
