@@ -15,7 +15,7 @@ from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637", "0.4.0": "194f409"}
+COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637", "0.4.0": "194f409", "0.5.0": "a011290"}
 
 
 def unpack_release(name: str, folder: Path, *paths: str) -> Path:
