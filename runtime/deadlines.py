@@ -1,8 +1,8 @@
 """Deadline queues: items scheduled by block, of which a pallet's hook handles a bounded number per block.
 
 Items of one block come out in the order in which they were scheduled. Those that do not fit into a block come first in
-the next. Items are never cancelled: the hook checks whether an item still applies. An item that makes its hook fail is
-dropped (`solvent.runtime.executive`), so that it does not block the queue.
+the next. Items are never cancelled: the hook checks whether an item still applies. If the handling of an item fails,
+only that is undone, and the item is scheduled again `RETRY_BLOCKS` later (`solvent.runtime.executive`).
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ MAXIMUM_WALK = 4096
 """Blocks that one call walks over, after a long stop of finality."""
 AHEAD = 32
 """Blocks that a queue looks ahead where nothing is due, so that few blocks have to write that they found nothing."""
+RETRY_BLOCKS = 100
+"""Blocks until an item whose handling has failed is due again. Dropping it would freeze its task for ever."""
 
 
 class Cursor(Record):
@@ -56,7 +58,7 @@ class DeadlineQueue(Generic[T]):
         while cursor.block <= now and len(taken) < limit and walked < MAXIMUM_WALK:
             item = self.entries.get(state, (cursor.block, cursor.index))
             if item is None and cursor.index < (self.counts.get(state, cursor.block) or 0):
-                cursor = Cursor(cursor.block, cursor.index + 1)  # it was dropped
+                cursor = Cursor(cursor.block, cursor.index + 1)  # runtime versions up to 5 dropped failed items
                 continue
             if item is None:
                 self.counts.delete(state, cursor.block)
@@ -88,18 +90,16 @@ class DeadlineQueue(Generic[T]):
             items = self.take_due(ctx.state, ctx.clock, 1) if able else []
             if not items:
                 break
-            after = self.cursor.get(ctx.state)
-            ctx.drop_handled = partial(self._drop, place=(after.block, after.index - 1))
+            ctx.savepoint()
+            ctx.retry_deadline = partial(self.schedule, block=ctx.clock + RETRY_BLOCKS, item=items[0])
             yield items[0]
-        ctx.drop_handled = None
+            ctx.savepoint()
+            ctx.retry_deadline = None
 
     def lag(self, state: State, now: int) -> int:
         """Return how many blocks ago the items that the queue is working through fell due."""
         block = self.cursor.get(state).block
         return max(now - block, 0) if self.counts.contains(state, block) else 0
-
-    def _drop(self, state: State, place: tuple[int, int]) -> None:
-        self.entries.delete(state, place)
 
     def pending(self, state: State) -> list[tuple[int, T]]:
         """Return every item with its block, for checks and tests."""

@@ -49,6 +49,7 @@ from solvent.runtime.validity import (
     signature_of,
     validate_extrinsic,
 )
+from solvent.runtime.weights import CALLS
 
 __all__ = [
     "BlockExecution",
@@ -170,20 +171,34 @@ def finalize_block(ctx: Context) -> tuple[Receipt, ...]:
 
 
 def _run_hooks(ctx: Context, pallet: str, hooks: Sequence[Callable[[Context], None]]) -> None:
-    """Run a pallet's hooks. A mistake in one undoes that hook alone, and drops the deadline that it was at; the next
-    block handles the others. No bug in a market may halt the whole chain."""
     for hook in hooks:
-        ctx.drop_handled = None
+        _run_hook(ctx, pallet, hook)
+
+
+def _run_hook(ctx: Context, pallet: str, hook: Callable[[Context], None]) -> None:
+    """Run a hook, and undo it if it fails: no bug in a market may halt the whole chain.
+
+    If it fails at a deadline, only that deadline's handling is undone. The deadline is scheduled again, and the hook
+    continues with the next one, as far as the weight for deadlines reaches.
+    """
+    start = ctx.weight
+    while True:
+        ctx.retry_deadline = None
         try:
-            with ctx.transaction():
+            with ctx.transaction_with_savepoints():
                 hook(ctx)
+            return
         except DEFECTS as error:
-            if ctx.drop_handled is not None:
-                ctx.drop_handled(ctx.state)
             ctx.defects.append(Defect(pallet, hook.__name__, ctx.extrinsic, error))
             # Which of its own errors Python raises may differ from version to version, and events are consensus.
             name = type(error).__name__ if isinstance(error, SolventError) else "Defect"
             ctx.deposit(system.HookFailed(pallet, hook.__name__, name))
+        if ctx.retry_deadline is None:
+            return
+        ctx.retry_deadline(ctx.state)
+        ctx.consume(CALLS["system.stale"])
+        if ctx.weight - start >= system.parameters(ctx.state).market.deadline_weight:
+            return
 
 
 class BlockExecution:

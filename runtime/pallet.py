@@ -17,7 +17,7 @@ that object, so the executive, the RPC metadata and the tests all read the same 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar, get_type_hints
 
@@ -65,7 +65,8 @@ class Context:
     ``extrinsic`` is the index in the body of what runs now, -1 in hooks. ``weight`` and ``length`` are what the block
     has used so far; the ``normal_`` fields leave out operational calls. ``fees`` waits for `treasury` to pay it out
     when the block ends. ``programs`` are those whose check is counted already, and ``is_weighed`` says that a call runs
-    whose ``load`` has counted everything. ``drop_handled`` removes the deadline that a hook is at, should it fail.
+    whose ``load`` has counted everything. ``retry_deadline`` schedules the deadline that a hook is handling
+    again, should that fail. ``savepoint`` keeps what the running hook has done so far, even if it fails later.
     ``slot`` and ``output`` (the author's VRF output) come from the header's digest, and ``logs`` are the items that
     hooks add to it. ``defects`` are for the node that runs the executive, which should log them. ``lowest_asks`` are
     those of workers, by role, as far as a hook has looked for them in this block. ``unbacked`` are the accounts that
@@ -91,7 +92,7 @@ class Context:
     fees: int = 0
     programs: set[bytes] = field(default_factory=set)
     is_weighed: bool = False
-    drop_handled: Callable[[State], None] | None = None
+    retry_deadline: Callable[[State], None] | None = None
     slot: int = 0
     output: bytes = b""
     logs: list[DigestItem] = field(default_factory=list)
@@ -100,6 +101,7 @@ class Context:
     lowest_asks: dict[str, int] = field(default_factory=dict)
     proxy: tuple[bytes, bytes] | None = None
     waived: int = 0
+    savepoint: Callable[[], None] = lambda: None
 
     def deposit(self, event: Record) -> None:
         """Add an event, declared with ``@PALLET.event``, to the block."""
@@ -127,6 +129,23 @@ class Context:
             del self.events[event_count:]
             del self.logs[log_count:]
             raise
+
+    @contextmanager
+    def transaction_with_savepoints(self) -> Iterator[None]:
+        """Like `transaction`, but undo only what was done since the last call of ``savepoint``."""
+        outside = self.savepoint
+        with ExitStack() as current:
+
+            def savepoint() -> None:
+                current.close()
+                current.enter_context(self.transaction())
+
+            savepoint()
+            self.savepoint = savepoint
+            try:
+                yield
+            finally:
+                self.savepoint = outside
 
     @contextmanager
     def attempt(self) -> Iterator[None]:

@@ -110,7 +110,7 @@ class ExtrinsicFailed(Record):
 
 @PALLET.event
 class HookFailed(Record):
-    """A pallet's hook failed because of a bug in the runtime. Its writes in this block were reverted."""
+    """A pallet's hook failed because of a bug in the runtime. The failed work was reverted."""
 
     pallet: str
     hook: str

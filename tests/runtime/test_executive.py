@@ -23,6 +23,7 @@ from solvent.runtime.block import (
 )
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import verify
+from solvent.runtime.deadlines import RETRY_BLOCKS
 from solvent.runtime.errors import InvalidBlock, InvalidExtrinsic
 from solvent.runtime.executive import (
     BlockExecution,
@@ -37,6 +38,7 @@ from solvent.runtime.executive import (
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, system, timestamp
 from solvent.runtime.state import MemoryBackend, State
+from solvent.runtime.weights import CALLS
 from tests.support import probe
 from tests.support.chain import TestChain, account
 
@@ -70,17 +72,40 @@ def test_whoever_runs_the_executive_gets_the_mistake_itself_and_the_block_says_n
     assert failure_record.message == "'what nobody thought of'"
 
 
-def test_a_hook_that_fails_is_undone_and_holds_up_neither_the_chain_nor_what_else_is_due(probed: TestChain) -> None:
-    probed.submit("//Alice", probe.SetAlarms((b"a", probe.BOMB, b"b")))
+def test_a_deadline_that_fails_is_undone_and_holds_up_neither_the_chain_nor_other_deadlines(probed: TestChain) -> None:
+    probed.submit("//Alice", probe.SetAlarms((b"a", probe.BOMB, probe.BOMB, b"b")))
     probed.is_defective = True
     probed.submit("//Alice", TRANSFER)
-    assert probed.events(system.HookFailed) == [system.HookFailed("probe", "ring", "Defect")]
-    assert probed.events(probe.Probed) == []
-    assert list(probe.ENTRIES.items(probed.state)) == []
-    probed.skip(1)
-    assert probed.events(system.HookFailed) == []
+    assert probed.events(system.HookFailed) == [system.HookFailed("probe", "ring", "Defect")] * 2
     assert [event.key for event in probed.events(probe.Probed)] == [b"a", b"b"]
+    assert sorted(probe.ENTRIES.keys(probed.state)) == [b"a", b"b"]
+    retry = (system.CLOCK.get(probed.state) + RETRY_BLOCKS, probe.Alarm(probe.BOMB))
+    assert probe.ALARMS.pending(probed.state) == [retry] * 2
+
+
+def test_a_deadline_that_failed_is_handled_a_fixed_time_later(
+    probed: TestChain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key = probe.BOMB
+    probed.submit("//Alice", probe.SetAlarms((key,)))
+    probed.is_defective = True
+    probed.skip(1)
+    failed = probed.number
+    monkeypatch.setattr(probe, "BOMB", None)
+    probed.skip(RETRY_BLOCKS)
+    assert probe.ENTRIES.get(probed.state, key) == failed + RETRY_BLOCKS
     assert probe.ALARMS.pending(probed.state) == []
+
+
+def test_failing_deadlines_take_no_more_of_a_block_than_others_may(probed: TestChain) -> None:
+    per_block = system.parameters(probed.state).market.deadline_weight // CALLS["system.stale"]
+    probed.submit("//Alice", probe.SetAlarms((*[probe.BOMB] * (per_block + 3), b"last")))
+    probed.is_defective = True
+    probed.skip(1)
+    assert len(probed.events(system.HookFailed)) == per_block
+    probed.skip(1)
+    assert len(probed.events(system.HookFailed)) == 3
+    assert probed.events(probe.Probed) == [probe.Probed(b"last")]
 
 
 def test_what_fails_on_this_machine_alone_is_no_outcome_of_a_block(
