@@ -255,6 +255,10 @@ def opening(world: World) -> Iterator[Case]:
     yield Case("disputes.commit", call(fat.CHALLENGER, disputes.Commit(open_name, committed)))
     failing = fat.put_audited(world, 61, "auditing", ("passed",) * 7 + ("failed",))
     yield Case("disputes.open", call(fat.verifier(fat.BOARD - 1), disputes.Open(failing, 1)))
+    short = fat.verifier(fat.BOARD - 1)
+    world.write(lambda state: give_held(state, short, TOKEN, {}))
+    yield Case("disputes.open.from_reserve", call(short, disputes.Open(failing, 1)))
+    world.write(lambda state: give_held(state, short, 10**6 * TOKEN, {}))
 
     world.write(lambda state: proofs.DISPUTES.put(state, proofs.DisputeKey(name, 6, fat.CHALLENGER, False), 1))
     yield Case("jackpot.contest_pass", call(fat.CHALLENGER, jackpot.ContestPass(name, fat.verifier(fat.BOARD - 1), 6)))

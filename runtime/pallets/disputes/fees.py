@@ -11,7 +11,7 @@ from solvent.runtime.dispute.moves import MAX_MOVE_BYTES
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, blobs, treasury, workers
 from solvent.runtime.pallets.blobs.validators import list_validators
-from solvent.runtime.pallets.disputes.storage import Dispute, bond_reason
+from solvent.runtime.pallets.disputes.storage import FROM_RESERVE, Dispute, bond_reason
 from solvent.runtime.pallets.transaction_payment import compute_duty_fee
 from solvent.runtime.pallets.workers.bonds import owe
 from solvent.runtime.state import State
@@ -31,9 +31,11 @@ def compute_receipt_fees(state: State) -> int:
 
 def bill_challenger(ctx: Context, number: int, dispute: Dispute) -> None:
     """Take the fee that the running call was spared from the bond of dispute ``number``, and the rest on the tab of the
-    challenger's job. One unit of the bond stays, since an empty hold means that none was posted."""
+    challenger's job. A bond from the job's reserve pays nothing, so that a winner has the reserve for its next duty."""
     reason = bond_reason(number)
-    available = max(balances.held(ctx.state, dispute.challenger, reason) - 1, 0)
+    held = balances.held(ctx.state, dispute.challenger, reason)
+    # One unit stays, since an empty hold means that no bond was posted.
+    available = 0 if FROM_RESERVE.contains(ctx.state, number) else max(held - 1, 0)
     paid = min(ctx.waived, available)
     balances.move_held(ctx, dispute.challenger, reason, treasury.ACCOUNT, paid)
     owe(ctx.state, dispute.challenger, dispute.task, moves=ctx.waived - paid)

@@ -22,6 +22,7 @@ from solvent.runtime.pallets.disputes.outcome import STALE_AT_ONCE
 from solvent.runtime.pallets.disputes.storage import (
     BEFORE_ANY,
     COMMITMENTS,
+    FROM_RESERVE,
     NEXT,
     NEXT_COMMITMENT,
     OPEN,
@@ -42,7 +43,7 @@ from solvent.runtime.pallets.disputes.storage import (
 )
 from solvent.runtime.pallets.proofs.board import owes
 from solvent.runtime.pallets.proofs.storage import FAILED
-from solvent.runtime.pallets.tasks.money import is_short
+from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Claim
@@ -210,14 +211,17 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
 ) -> int:
     """Start a dispute of any kind of claim: hold the bond, start the defender's clock. Returns its number.
 
-    If the dispute ``is_duty`` of a worker that lacks free tokens, nothing is held, and its job's reserve pays if it
-    loses. Otherwise a false claim would stand against a worker whose whole balance is bonded. Nobody has two such
-    duties against one opponent at a time, so bonds still limit the number of disputes.
+    If the dispute ``is_duty`` of a worker that lacks free tokens, the bond is what its job's reserve and its spare bond
+    allow, even if that is nothing. Otherwise a false claim would stand against a worker whose whole balance is bonded.
+    Nobody has two such duties against one opponent at a time, so bonds still limit the number of disputes.
     """
     task, limits, game = tasks.require_task(ctx.state, name), parameters(ctx.state), open_game(claim)
     number = NEXT.get(ctx.state)
     bond = compute_bond(ctx.state, task.price * due_gas(ctx, game))
-    if not (is_duty and is_short(ctx.state, challenger, bond)):
+    if is_duty and is_short(ctx.state, challenger, bond):
+        hold_of_bond(ctx, task, challenger, bond_reason(number), bond)
+        FROM_RESERVE.put(ctx.state, number, True)
+    else:
         balances.hold(ctx, challenger, bond_reason(number), bond)
     dispute = Dispute(
         task=name,

@@ -10,13 +10,14 @@ from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Evidence, Game, Reason, Verdict
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, caps, proofs, tasks, treasury
+from solvent.runtime.pallets import balances, caps, proofs, treasury
 from solvent.runtime.pallets.disputes.clocks import forget_replays, stop_clock
 from solvent.runtime.pallets.disputes.lines import leave, walk
 from solvent.runtime.pallets.disputes.storage import (
     CHALLENGER_WON,
     DEFENDER_WON,
     DISPUTES,
+    FROM_RESERVE,
     GAMES,
     LINES,
     LINKS,
@@ -34,7 +35,7 @@ from solvent.runtime.pallets.disputes.storage import (
     bond_reason,
     parameters,
 )
-from solvent.runtime.pallets.tasks.money import hold_of_bond
+from solvent.runtime.pallets.workers.bonds import return_to_reserve
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -87,7 +88,8 @@ def silence(game: Game, silent: Party) -> Verdict:
 def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> None:
     """End a dispute: move the bond, and notify the pallet that owns the claim.
 
-    That pallet slashes and rewards once all disputes about the same proof have ended.
+    That pallet slashes and rewards once all disputes about the same proof have ended. Nothing here may fail, whatever
+    the parties have done since the dispute opened, so a loser pays only what is held.
     """
     GAMES.delete(ctx.state, number)
     leave(ctx.state, dispute.task, number)
@@ -95,16 +97,17 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     VERDICTS.put(ctx.state, number, verdict)
     won, reason = verdict.winner is Party.CHALLENGER, bond_reason(number)
     bond = balances.held(ctx.state, dispute.challenger, reason)
-    if not won and not bond:
-        bond = hold_of_bond(ctx, tasks.require_task(ctx.state, dispute.task), dispute.challenger, reason, dispute.bond)
     # What the bond lacks, or has paid in fees, the treasury goes without before the defender does.
     to_treasury = 0 if won else max(min(parameters(ctx.state).bond // 2, dispute.bond) - (dispute.bond - bond), 0)
-    if won:
+    if won and FROM_RESERVE.contains(ctx.state, number):
+        return_to_reserve(ctx, dispute.challenger, dispute.task, reason)
+    elif won:
         balances.release(ctx, dispute.challenger, reason, bond)
     else:
         balances.move_held(ctx, dispute.challenger, reason, treasury.ACCOUNT, to_treasury)
         balances.move_held(ctx, dispute.challenger, reason, dispute.defender, bond - to_treasury)
         caps.on_earned(ctx.state, dispute.defender, bond - to_treasury)
+    FROM_RESERVE.delete(ctx.state, number)
     status = CHALLENGER_WON if won else DEFENDER_WON
     DISPUTES.put(ctx.state, number, replace(dispute, status=status, waits_for="", ended=ctx.number))
     ctx.deposit(
@@ -149,7 +152,7 @@ def require_open(state: State, number: int) -> tuple[Dispute, Game]:
 
 
 def _is_of_worker(state: State, dispute: Dispute) -> bool:
-    """Return whether the proof's solver or one of its verifiers opened a dispute, so that its worker bond may pay."""
+    """Return whether the proof's solver or one of its verifiers opened a dispute, which may then hold no bond."""
     task, _, board = proofs.require_board(state, dispute.task)
     return dispute.challenger == task.solver or proofs.find_audit(board, dispute.challenger) is not None
 
@@ -160,6 +163,8 @@ def check(state: State) -> None:
     listed = {number for _, line in LINES.items(state) for number in walk(line, partial(LINKS.get, state))}
     if {number for number, _ in LINKS.items(state)} != listed:
         raise InvariantBroken("a dispute stands in no line, or in one without having joined it")
+    if not listed.issuperset(FROM_RESERVE.keys(state)):
+        raise InvariantBroken("a dispute that has ended still has a bond from a reserve")
     running = {(item.dispute, item.moves) for _, item in TIMEOUTS.pending(state)}
     for number, dispute in DISPUTES.items(state):
         is_open = dispute.status == OPEN

@@ -187,8 +187,12 @@ LINES: Map[bytes, Line] = PALLET.map("lines", Hash, Line)
 LINKS: Map[int, Link] = PALLET.map("links", U63, Link)
 """Dispute -> its neighbours, while it is open."""
 TIMEOUTS: DeadlineQueue[Timeout] = DeadlineQueue(PALLET, "timeouts", Timeout)
+FROM_RESERVE: Map[int, bool] = PALLET.map("from_reserve", U63, bool)
+"""The open disputes whose bond was taken from the challenger's worker bond, and returns there if it wins."""
+TASK_REPLAYS: Map[tuple[bytes, bytes], int] = PALLET.map("task_replays", tuple[Hash, AccountId], U63)
+"""(task, party) -> the clock height by which the party can have done the replays that it owes in this task."""
 REPLAYS: Map[bytes, int] = PALLET.map("replays", AccountId, U63)
-"""Party -> the clock height until which the replays take that disputes have asked of it, one after the other."""
+"""Party -> that clock height for all tasks together, up to runtime version 5. Empty in later versions."""
 DEMANDS: Map[DemandKey, Demand] = PALLET.map("demands", DemandKey, Demand)
 """The last demand of each segment."""
 SEALED: Map[bytes, Sealed] = PALLET.map("sealed", Hash, Sealed)

@@ -21,6 +21,7 @@ from solvent.runtime.pallets.workers.storage import (
     TABS,
     UNBONDING,
     WORKERS,
+    Bonded,
     BondInUse,
     BondLocked,
     BondUnlocked,
@@ -117,8 +118,13 @@ def fee_reserve(state: State, who: bytes, more: int = 0) -> int:
     for programs that read a chain of `RESERVING_VERSION`; no rule here uses it."""
     if system.RUNTIME_VERSION.get(state) != RESERVING_VERSION:
         return 0
-    jobs = sum(len(worker.jobs) for role in ROLES if (worker := WORKERS.get(state, (who, role))) is not None)
-    return (jobs + more) * RESERVED_CALLS * transaction_payment.compute_fee(state, CALL_BYTES, CALL_WEIGHT, 0)
+    fee = transaction_payment.compute_fee(state, CALL_BYTES, CALL_WEIGHT, 0)
+    return (count_jobs(state, who) + more) * RESERVED_CALLS * fee
+
+
+def count_jobs(state: State, who: bytes) -> int:
+    """Return the number of jobs that an account holds, in both roles."""
+    return sum(len(worker.jobs) for role in ROLES if (worker := WORKERS.get(state, (who, role))) is not None)
 
 
 def _lockable(state: State, worker: Worker) -> int:
@@ -234,6 +240,23 @@ def unlock_reserve(ctx: Context, who: bytes, job: bytes, most: int) -> None:
     worker, amount = require_worker(ctx.state, who, found.role), min(most, reserve)
     RESERVED.put(ctx.state, (who, job), reserve - amount)
     put_worker(ctx.state, replace(worker, locked=worker.locked - amount))
+
+
+def return_to_reserve(ctx: Context, who: bytes, job: bytes, reason: bytes) -> None:
+    """Move what a duty has held under ``reason`` back into the bond, as the job's reserve. Release it if the job has
+    ended. A proxy's cap counts both alike."""
+    amount = balances.held(ctx.state, who, reason)
+    job_lock = LOCKS.get(ctx.state, (who, job))
+    if job_lock is None or amount == 0:
+        balances.release(ctx, who, reason, amount)
+        return
+    worker = require_worker(ctx.state, who, job_lock.role)
+    ctx.consume(change_weight(ctx.state, worker.role))
+    balances.move_hold(ctx, who, reason, bond_reason(worker.role), amount)
+    reserve = RESERVED.get(ctx.state, (who, job)) or 0
+    RESERVED.put(ctx.state, (who, job), reserve + amount)
+    put_worker(ctx.state, replace(worker, bond=worker.bond + amount, locked=worker.locked + amount, since=ctx.number))
+    ctx.deposit(Bonded(who, worker.role, amount, worker.bond + amount))
 
 
 def locked(state: State, who: bytes, job: bytes) -> int:

@@ -9,6 +9,7 @@ import pytest
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, blobs, disputes, workers
 from solvent.runtime.pallets.disputes.storage import DisputeDecided, StateDelivered
+from solvent.runtime.pallets.workers.storage import RESERVED
 from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, SUBMITTER, TOKEN, Market
 from tests.runtime.market.tolerant import Tolerant
@@ -62,6 +63,18 @@ def test_a_verifier_that_is_right_needs_no_money_to_prove_it() -> None:
     assert market.owned(verifier) >= before + stake // 2
 
 
+def test_its_bond_is_held_when_the_dispute_opens_and_a_winner_has_its_reserve_again() -> None:
+    market, verifier = disputing()
+    job = (account(verifier), market.task)
+    bond = disputes.require_open(market.state, 0)[0].bond
+    assert balances.held(market.state, account(verifier), disputes.bond_reason(0)) == bond
+    assert market.worker(verifier).bond == BOND - bond
+    reserve_left = RESERVED.get(market.state, job)
+    market.submit(SUBMITTER, referee.Decide(0, "challenger", "silence"))
+    assert RESERVED.get(market.state, job) == reserve_left + bond
+    assert market.worker(verifier).bond == BOND
+
+
 def test_one_that_is_wrong_pays_the_whole_dispute_though_other_jobs_lock_the_rest_of_its_bond() -> None:
     market, verifier = disputing()
     commit_bond(market, verifier)
@@ -89,11 +102,16 @@ def test_so_does_one_that_wrongly_fails_the_initialisation_of_a_tolerant_task() 
 @pytest.mark.parametrize("spare", [50 * TOKEN, 1_000, 0])
 def test_in_a_job_without_a_reserve_it_pays_as_far_as_its_bond_backs_no_job(spare: int) -> None:
     """As in jobs that were given under version 1 of the rules."""
-    market, verifier = disputing()
+    market = Market(verdict_blocks=40).to_opened()
+    verifier = market.auditors()[0]
+    segment = market.segments(verifier)[-1]
+    spend(market, verifier)
     ctx = context(market)
     workers.unlock_reserve(ctx, account(verifier), market.task, BOND)
     market._commit(ctx.state.changes())
     commit_bond(market, verifier, spare)
+    market.give_verdict(verifier, segment)
+    market.submit(verifier, disputes.Open(market.task, segment))
     bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
     market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
     (decided,) = market.events(DisputeDecided)
