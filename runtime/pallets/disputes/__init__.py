@@ -9,8 +9,8 @@ the segment.
 A *demand* makes a solver place a withheld state with holders, or go unpaid.
 
 `storage` has the records, and `lines` lists the open disputes. `opening` starts a dispute, `calls` plays it, `clocks`
-keeps time, and `outcome` ends it. `demands` handles withheld states, `sealed` those of private tasks, and `forgetting`
-prunes.
+keeps time, and `outcome` ends it. `demands` handles withheld states, `sealed` those of private tasks, `forgetting`
+prunes, and `migration` takes over the disputes of runtime version 5.
 """
 
 # Every import is a re-export.
@@ -22,6 +22,7 @@ from solvent.runtime.pallets.disputes.demands import (
 )
 from solvent.runtime.pallets.disputes.forgetting import forget_disputes
 from solvent.runtime.pallets.disputes.lines import walk
+from solvent.runtime.pallets.disputes.migration import reschedule_disputes
 from solvent.runtime.pallets.disputes.opening import (
     HEARINGS, Commit, Open, Reveal, commitment_of, compute_bond, end_commitment, hold_commitment, may_reveal,
     process_commitments, require_commitment, start,

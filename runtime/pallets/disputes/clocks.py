@@ -2,8 +2,12 @@
 
 Each party has a budget of blocks on the chain's clock, which runs slower while blocks are full (`system.CLOCK`). Time
 for replays comes on top. Each root that is due costs both parties a replay: the defender to answer, and the challenger
-to compare. A party replays sequentially, and none of its clocks runs until it has had time for all that it owes.
-Otherwise a few dozen sham disputes about different segments would overload an honest worker.
+to compare. A party does a task's replays one after the other, and none of its clocks in that task runs until it has had
+time for all of them. Otherwise a few dozen sham disputes about different segments would overload an honest worker.
+
+Replays in other tasks add no time: a party could choose those tasks, and make them as large as it likes. Instead, a
+worker of the task shares its machine equally among its jobs, so its replay time is multiplied by their number. Anybody
+else has chosen to challenge, and gets the plain time.
 """
 
 from __future__ import annotations
@@ -14,9 +18,19 @@ from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.disputes.storage import DISPUTES, GAMES, REPLAYS, TIMEOUTS, Dispute, Timeout, parameters
+from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.disputes.storage import (
+    DISPUTES,
+    GAMES,
+    LINES,
+    TASK_REPLAYS,
+    TIMEOUTS,
+    Dispute,
+    Timeout,
+    parameters,
+)
 from solvent.runtime.pallets.tasks.storage import RECOMPUTATION
+from solvent.runtime.pallets.workers.bonds import count_jobs
 from solvent.runtime.state import State
 from solvent.runtime.vm.gas import gas_units
 
@@ -53,30 +67,34 @@ def start_clock(ctx: Context, dispute: Dispute, game: Game, before: Game | None 
 
     The defender gets replay time for a root that is due, and the challenger for one that was posted.
     """
-    speed = tasks.options_of(ctx.state, dispute.task).minimum_speed
-    _owe_replay(ctx, dispute.defender, game, speed)
+    owe_replay(ctx, dispute.task, dispute.defender, game)
     if before is not None:
-        _owe_replay(ctx, dispute.challenger, before, speed)
+        owe_replay(ctx, dispute.task, dispute.challenger, before)
     who, left = dispute.challenger, dispute.challenger_blocks
     if (mover := turn(game)) is Party.DEFENDER:
         who, left = dispute.defender, dispute.defender_blocks
-    since = _free_from(ctx, who)
+    since = replays_done(ctx, dispute.task, who)
     return replace(dispute, waits_for=mover, since=since, deadline=since + left)
 
 
-def _free_from(ctx: Context, who: bytes) -> int:
-    """Return the clock height at which a party can have finished all replays that it owes."""
-    return max(REPLAYS.get(ctx.state, who) or 0, ctx.clock)
+def replays_done(ctx: Context, task_id: bytes, who: bytes) -> int:
+    """Return the clock height at which a party can have finished the replays that it owes in a task."""
+    return max(TASK_REPLAYS.get(ctx.state, (task_id, who)) or 0, ctx.clock)
 
 
-def _owe_replay(ctx: Context, who: bytes, game: Game, speed: int) -> None:
-    """Queue the replay for a root behind those that the party already owes."""
-    if blocks := replay_blocks(ctx, game, speed):
-        REPLAYS.put(ctx.state, who, _free_from(ctx, who) + blocks)
+def owe_replay(ctx: Context, task_id: bytes, who: bytes, game: Game) -> None:
+    """Queue the replay that the due move needs behind those that the party already owes in this task."""
+    blocks = replay_blocks(ctx, game, tasks.options_of(ctx.state, task_id).minimum_speed)
+    if blocks == 0:
+        return
+    if workers.LOCKS.contains(ctx.state, (who, task_id)):
+        blocks *= count_jobs(ctx.state, who)
+    TASK_REPLAYS.put(ctx.state, (task_id, who), replays_done(ctx, task_id, who) + blocks)
 
 
 def forget_replays(ctx: Context, dispute: Dispute) -> None:
-    """Prune the records of finished replays."""
+    """Prune the replay queues of an ended dispute's parties, unless another dispute about the task may need them."""
+    is_disputed = LINES.contains(ctx.state, dispute.task)
     for who in (dispute.defender, dispute.challenger):
-        if (REPLAYS.get(ctx.state, who) or ctx.clock) < ctx.clock:
-            REPLAYS.delete(ctx.state, who)
+        if not is_disputed or replays_done(ctx, dispute.task, who) == ctx.clock:
+            TASK_REPLAYS.delete(ctx.state, (dispute.task, who))

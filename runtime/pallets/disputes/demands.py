@@ -2,7 +2,7 @@
 
 Any segment's start may be *demanded* while its proof is at stake. The solver answers with the roots of the state's
 tensors, which must hash to the registered checkpoint. A committee of holders or validators then fetches the tensors and
-signs (`solvent.runtime.pallets.blobs`). A solver delivers one state after the other, and has time for all.
+signs (`solvent.runtime.pallets.blobs`). A solver delivers one state after the other (`compute_queue_wait`).
 
 **A solver that fails a demand is not paid** (`_fail`). It fails, and loses its stake, if it does not answer or if the
 validators report that it served no bytes. A committee that is full or silent decides nothing: the validators are asked
@@ -66,6 +66,7 @@ from solvent.runtime.pallets.disputes.storage import (
     WrongState,
 )
 from solvent.runtime.pallets.proofs.board import is_doomed
+from solvent.runtime.pallets.proofs.demands import compute_queue_wait
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
@@ -205,7 +206,9 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
             return
         raise AlreadyDemanded(f"segment {args.segment} was demanded, by {earlier.demander.hex()}")
     answering = PLACE_STATE.blocks(system.parameters(ctx.state))
-    deadline = ctx.clock + proofs.delivery_wait(ctx, task.solver) + answering
+    transfer = blobs.transfer_time(ctx.state, sizes)
+    wait = compute_queue_wait(ctx, args.task, task.solver, transfer)
+    deadline = ctx.clock + wait + answering
     until = deadline + committees
     _, _, is_audit = proofs.on_state_demanded(ctx, args.task, args.segment, origin, args.secret, until)
     number = before.number + 1 if before is not None else 0
@@ -220,8 +223,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         _hold_costs(ctx, task, args.segment, origin, name, blobs.compute_pot(ctx.state, sizes))
     if is_appeal:
         APPEALS.put(ctx.state, name, True)
-    allowance = (answering + committees) * (1 if earlier is None else 2)
-    blocks = BEACON_BLOCKS + blobs.transfer_time(ctx.state, sizes)
+    blocks = BEACON_BLOCKS + transfer
+    allowance = wait + blocks + (answering + committees) * (1 if earlier is None else 2)
     proofs.queue_delivery(ctx, args.task, blocks, args.segment, allowance)
     if _is_final(task, args.segment):
         proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, sizes))

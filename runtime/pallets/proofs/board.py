@@ -64,8 +64,8 @@ LIVE_STATUSES = (PROVED, AUDITING, DISPUTED)
 
 class Awaited(Record):
     """The open demands on a proof: for the states before ``segments``, each of which takes ``blocks`` of its solver's
-    queue. A demander may have to wait for ``allowance`` blocks after its turn. The first was made at clock height
-    ``since``, when the challenge window was to end at ``window``; that is 0 if none was open."""
+    queue. A demander may have to wait for ``allowance`` blocks. The first was made at clock height ``since``, when the
+    challenge window was to end at ``window``; that is 0 if none was open."""
 
     segments: tuple[U32, ...]
     blocks: U63
@@ -301,11 +301,10 @@ def delivery_wait(ctx: Context, solver: bytes) -> int:
 
 
 def lengthen_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
-    """Let a challenge window outlast the latest delivery of the open demands. That includes those on the solver's other
-    tasks: else a cheat could have its friends demand those first, and deliver when nobody can commit any more."""
+    """Let a challenge window outlast the latest delivery of the open demands. Else a cheat could have its friends
+    demand other states first, and deliver when nobody can commit any more."""
     awaited = AWAITED.get(ctx.state, name)
     end = shortest_window(ctx.state, task, board) + (awaited.allowance if awaited else 0)
-    end += delivery_wait(ctx, task.solver) if board.disputes else 0
     return move_window(ctx, name, board, end) if end > board.window else board
 
 

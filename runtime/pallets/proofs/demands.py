@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from solvent.runtime.codec import U63, AccountId, Hash, replace
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.proofs.board import (
     AWAITED,
     Awaited,
@@ -53,7 +53,8 @@ from solvent.runtime.pallets.proofs.storage import (
     WrongSecret,
 )
 from solvent.runtime.pallets.tasks import Task
-from solvent.runtime.state import Map
+from solvent.runtime.pallets.workers.bonds import count_jobs
+from solvent.runtime.state import Map, State
 
 BACKLOG: Map[bytes, int] = PALLET.map("backlog", AccountId, U63)
 """Solver -> the blocks that its open demands take to deliver."""
@@ -135,9 +136,24 @@ def _extend_audit(ctx: Context, name: bytes, task: Task, board: Board, place: in
     return put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
 
 
+def compute_queue_wait(ctx: Context, name: bytes, solver: bytes, transfer: int) -> int:
+    """Return the blocks until a solver must begin to deliver a newly demanded state, whose ``transfer`` takes so many.
+
+    The solver can choose its other tasks, so their deliveries count only as far as one that is under way can take.
+    Beyond that, it shares its bandwidth equally among its jobs.
+    """
+    awaited = AWAITED.get(ctx.state, name) or Awaited((), 0, 0, 0, 0)
+    ahead = len(awaited.segments)
+    network = blobs.parameters(ctx.state)
+    longest_transfer = network.maximum_bytes // network.bytes_per_block
+    queued = min(delivery_wait(ctx, solver), ahead * awaited.blocks + longest_transfer)
+    other_jobs = max(count_jobs(ctx.state, solver) - 1, 0)
+    return queued + other_jobs * (ahead + 1) * transfer
+
+
 def queue_delivery(ctx: Context, name: bytes, blocks: int, segment: int = 0, allowance: int = 0) -> None:
     """Put a delivery of ``blocks`` behind the others that the task's solver owes, and extend an open challenge window
-    until the demander can have the state: ``allowance`` blocks after its turn."""
+    until the demander can have the state: ``allowance`` blocks from now."""
     task, _, board = require_board(ctx.state, name)
     window = board.window if board.phase == WINDOW else 0
     before = AWAITED.get(ctx.state, name) or Awaited((), blocks, 0, ctx.clock, window)
@@ -147,6 +163,15 @@ def queue_delivery(ctx: Context, name: bytes, blocks: int, segment: int = 0, all
     DELIVERIES.put(ctx.state, task.solver, ctx.clock + delivery_wait(ctx, task.solver) + awaited.blocks)
     if board.phase == WINDOW:
         lengthen_window(ctx, name, task, board)
+
+
+@PALLET.on_upgrade(6)
+def add_queue_waits(state: State) -> None:
+    """Add the solver's queue to the allowance of open demands. Version 5 added it when it opened the window."""
+    for name, awaited in list(AWAITED.items(state)):
+        solver = tasks.require_task(state, name).solver
+        wait = max((DELIVERIES.get(state, solver) or 0) - system.CLOCK.get(state), 0)
+        AWAITED.put(state, name, replace(awaited, allowance=awaited.allowance + wait))
 
 
 def prolong_wait(ctx: Context, name: bytes, until: int) -> None:

@@ -10,7 +10,7 @@ import pytest
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, blobs, disputes, proofs, tasks, workers
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.pallets.blobs.placements import process_releases
 from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
@@ -333,6 +333,42 @@ def test_no_window_closes_while_its_solver_delivers_states_of_other_tasks(market
     outsider = next(suri for suri in WHISTLEBLOWERS if suri not in market.auditors("passed"))
     market.submit(outsider, disputes.DemandState(market.task, 1, b""))
     assert market.board.window - market.record_of(1).deadline >= whole - blobs.parameters(market.state).answer_blocks
+
+
+def take_other_jobs(market: WithholdingMarket, count: int) -> None:
+    ctx = Context(market.state, market.number, market.number, bytes(32), bytes(32))
+    for number in range(count):
+        workers.lock(ctx, account(market.solver), workers.SOLVER, bytes([number]) * 32, 1)
+    market._commit(ctx.state.changes())
+
+
+@pytest.mark.parametrize("other_jobs", [0, 5])
+def test_other_tasks_delay_a_delivery_by_one_largest_transfer_and_a_share_for_each_job(other_jobs: int) -> None:
+    market = WithholdingMarket(bytes_per_block=2, maximum_bytes=2_000_000)
+    market.to_placed()
+    market.to_window()
+    take_other_jobs(market, other_jobs)
+    owe_deliveries(market, 10**9)
+    outsiders = [suri for suri in WHISTLEBLOWERS if suri not in market.auditors("passed")]
+    largest, transfer = 1_000_000, len(tensor(0)) // 2
+    for ahead, outsider in enumerate(outsiders[:2]):
+        market.submit(outsider, disputes.DemandState(market.task, ahead + 1, b""))
+        deadline = market.record_of(ahead + 1).deadline
+        wait = deadline - system.CLOCK.get(market.state) - blobs.parameters(market.state).answer_blocks
+        assert wait == largest + ahead * (BEACON_BLOCKS + transfer) + other_jobs * (ahead + 1) * transfer
+        assert deadline < market.board.window < deadline + 10_000
+
+
+def test_a_window_outlasts_an_earlier_demand_although_the_solvers_queue_has_emptied(market: WithholdingMarket) -> None:
+    """Else a cheat could have a friend demand a state behind a long queue, and deliver it after the window."""
+    market.to_drawn()
+    owe_deliveries(market, 1_000)
+    market.submit(OUTSIDER, disputes.DemandState(market.task, 1, b""))
+    owe_deliveries(market, 0)
+    for verifier in market.auditors("opened"):
+        market.give_verdict(verifier)
+    market.until_event(proofs.WindowOpened)
+    assert market.board.window > market.record_of(1).deadline
 
 
 def test_a_verifier_that_waits_for_one_state_may_wait_for_a_later_one_too(market: WithholdingMarket) -> None:

@@ -1,0 +1,43 @@
+"""The migration of open disputes to runtime version 6.
+
+Version 5 dropped a deadline whose handling failed, and let a party's other tasks postpone its deadlines without bound.
+"""
+
+from __future__ import annotations
+
+from solvent.runtime.codec import replace
+from solvent.runtime.dispute.moves import Party, Phase
+from solvent.runtime.dispute.records import Game
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.disputes.clocks import owe_replay, put_waiting, replays_done
+from solvent.runtime.pallets.disputes.outcome import require_open
+from solvent.runtime.pallets.disputes.storage import GAMES, PALLET, REPLAYS, Dispute
+from solvent.runtime.state import State
+
+ROOT_PHASES = (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT)
+
+
+@PALLET.on_upgrade(6)
+def reschedule_disputes(state: State) -> None:
+    """Schedule the deadline of every open dispute again, and no later than this version would set it."""
+    # A migration runs between two blocks, so the weight that this context counts is discarded.
+    ctx = Context(state, system.NUMBER.get(state), system.CLOCK.get(state), author=b"", parent_hash=b"")
+    open_disputes = {number: require_open(state, number) for number in sorted(GAMES.keys(state))}
+    for dispute, game in open_disputes.values():
+        _queue_replays(ctx, dispute, game)
+    for number, (dispute, game) in open_disputes.items():
+        mover = dispute.defender if dispute.waits_for == Party.DEFENDER else dispute.challenger
+        excess = max(dispute.since - replays_done(ctx, dispute.task, mover), 0)
+        shortened = replace(dispute, since=dispute.since - excess, deadline=dispute.deadline - excess)
+        put_waiting(state, number, shortened, game)
+    for who in list(REPLAYS.keys(state)):
+        REPLAYS.delete(state, who)
+
+
+def _queue_replays(ctx: Context, dispute: Dispute, game: Game) -> None:
+    """Give each party that still owes replays the time for all of this game's: version 5 did not record which."""
+    for who in (dispute.defender, dispute.challenger):
+        if (REPLAYS.get(ctx.state, who) or 0) > ctx.clock:
+            for phase in ROOT_PHASES:
+                owe_replay(ctx, dispute.task, who, replace(game, phase=phase))

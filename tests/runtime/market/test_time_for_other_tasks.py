@@ -1,0 +1,128 @@
+"""A party's other tasks add a bounded time to its deadlines in a dispute, and that is enough for an honest one."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.runtime.pallets import disputes, proofs, workers
+from solvent.runtime.pallets.disputes.storage import REPLAYS, TASK_REPLAYS
+from tests.runtime.market.shams import (
+    BOND,
+    MADE_UP,
+    SEGMENTS,
+    SOLVER,
+    STRANGER,
+    VERIFIER,
+    ShamMarket,
+    with_matmul,
+)
+from tests.runtime.pallets.blobs.test_markets import upgraded
+
+HUGE = with_matmul(2**14)
+"""A segment of it takes over 8,000 blocks to replay."""
+
+
+def dispute_all_segments(market: ShamMarket, task: bytes) -> list[int]:
+    segments = range(1, SEGMENTS + 1)
+    market.fail(task, *segments)
+    return [market.open(task, segment) for segment in segments]
+
+
+def time_for_replays(market: ShamMarket, number: int) -> int:
+    """Return the blocks until the clock of the party whose turn it is starts."""
+    return max(market.dispute(number).since - market.clock, 0)
+
+
+def dispute_a_small_task_beside_a_huge_one(market: ShamMarket) -> int:
+    huge = market.prove(HUGE)
+    for number in dispute_all_segments(market, huge):
+        market.post_root(number)
+    small = market.prove()
+    market.fail(small, 1)
+    return market.open(small, 1)
+
+
+def test_a_huge_task_postpones_neither_side_of_another_tasks_dispute() -> None:
+    with ShamMarket() as market:
+        number = dispute_a_small_task_beside_a_huge_one(market)
+        assert time_for_replays(market, number) <= 2
+        market.post_root(number)
+        assert time_for_replays(market, number) <= 2
+        market.check()
+
+
+@pytest.mark.parametrize("waits_for", ["defender", "challenger"])
+def test_the_upgrade_shortens_a_deadline_that_another_task_has_postponed(waits_for: str) -> None:
+    with ShamMarket(5) as market:
+        number = dispute_a_small_task_beside_a_huge_one(market)
+        if waits_for == "challenger":
+            market.post_root(number)
+        assert time_for_replays(market, number) > 30_000
+        in_huge_task = [market.dispute(earlier).deadline for earlier in range(number)]
+        upgraded(market)
+        assert 0 < time_for_replays(market, number) <= 6
+        assert [market.dispute(earlier).deadline for earlier in range(number)] == in_huge_task
+        assert not list(REPLAYS.items(market.state))
+        clock_blocks = disputes.parameters(market.state).clock_blocks
+        market.run(lambda: market.dispute(number).status != disputes.OPEN, clock_blocks + 10)
+        market.check()
+
+
+def test_a_challenger_without_a_job_in_the_task_gets_no_time_for_its_other_jobs() -> None:
+    with ShamMarket(verifier_search_blocks=10) as market:
+        task = market.prove(with_matmul(2**12))
+        market.send(VERIFIER, workers.SetAsk(workers.VERIFIER, 1, 0))
+        market.run(lambda: proofs.AUDITS.get(market.state, task).phase == "window")
+        market.send(STRANGER, disputes.Commit(task, disputes.commitment_of(task, 1, MADE_UP, account(STRANGER))))
+        market.run(lambda: proofs.AUDITS.get(market.state, task).phase == "hearing")
+        market.run(lambda: market.clock >= proofs.AUDITS.get(market.state, task).window)
+        market.send(STRANGER, disputes.Reveal(0, 1, MADE_UP))
+        one_replay = time_for_replays(market, 0)
+
+        market.send(SOLVER, workers.SetAsk(workers.SOLVER, 1, 0))
+        market.register(STRANGER, workers.SOLVER, BOND)
+        market.send(VERIFIER, workers.SetAsk(workers.VERIFIER, 1, 64))
+        for _ in range(3):
+            market.assign()
+        assert len(workers.require_worker(market.state, account(STRANGER), workers.SOLVER).jobs) == 3
+        market.post_root(0)
+        assert one_replay > 100
+        assert time_for_replays(market, 0) == one_replay
+
+
+def finish_with_shared_machine(queues: list[list[int]]) -> list[list[int]]:
+    """Return when each replay ends, if a worker runs one thread for each task and all threads are equally fast."""
+    totals = [sum(queue) for queue in queues]
+    finished = []
+    for queue in queues:
+        done_in_task = [sum(queue[: index + 1]) for index in range(len(queue))]
+        finished.append([sum(min(total, done) for total in totals) for done in done_in_task])
+    return finished
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_solver_of_the_minimum_speed_meets_all_deadlines_of_simultaneous_disputes_in_many_tasks(seed: int) -> None:
+    chance = random.Random(seed)
+    sides = [chance.randrange(6_000, 14_000) for _ in range(chance.randint(4, 8))]
+    with ShamMarket() as market:
+        task_ids = [market.prove(with_matmul(side)) for side in sides]
+        numbers = [dispute_all_segments(market, task) for task in task_ids]
+        speed = disputes.parameters(market.state).gas_per_block
+        replays = [market.task(task).estimate.gas // SEGMENTS // speed for task in task_ids]
+        finished = finish_with_shared_machine([[replay] * SEGMENTS for replay in replays])
+        for task_numbers, task_finished in zip(numbers, finished, strict=True):
+            for number, blocks in zip(task_numbers, task_finished, strict=True):
+                assert market.clock + blocks < market.dispute(number).deadline
+        assert min(replays) * len(replays) > disputes.parameters(market.state).clock_blocks / 2
+
+
+def test_the_replay_queues_of_a_task_are_pruned_with_its_last_dispute() -> None:
+    with ShamMarket() as market:
+        task = market.prove(with_matmul(2**12))
+        dispute_all_segments(market, task)
+        assert list(TASK_REPLAYS.keys(market.state)) == [(task, account(SOLVER))]
+        market.run_to_status(task, "pooled")
+        assert not list(TASK_REPLAYS.keys(market.state))
