@@ -1,11 +1,16 @@
 """Block authoring: fill a block from the pool incrementally, then compute its state root and seal it.
 
 The author runs the same executive as an importer. It relies on the pool for signatures, which checked each one once.
+
+An extrinsic that does not fit never pays, so it must keep no other out, and cost the author next to nothing. The author
+therefore goes through the whole pool, and compares the weight and length that the pool knows with the room that is
+left. It decodes only what seems to fit. If that proves wrong, it corrects the pool, and makes the mistake only once.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Protocol
 
 from solvent.chain.ledger import Ledger
@@ -29,9 +34,7 @@ from solvent.runtime.errors import InvalidBlock, InvalidExtrinsic
 from solvent.runtime.pallet import Defect
 from solvent.runtime.pallets import session, system, timestamp
 from solvent.runtime.state import State
-
-MAX_MISFITS = 16
-"""After so many extrinsics that found no room, a block counts as full."""
+from solvent.runtime.validity import Validity, class_limits
 
 
 class Signer(Protocol):
@@ -79,7 +82,10 @@ class BlockBuilder:
                 self._rules.apply_extrinsic(self._context, inherent)
         self._candidates: Iterator[PoolEntry | None] = self._order_candidates()
         self._skipped: set[bytes] = set()
-        self._misfits = 0
+        self._demoted: set[bytes] = set()
+        """Hashes of the operational extrinsics whose dry run has failed in this block."""
+        self._block_limits = class_limits(self._state, operational=True)
+        self._ordinary_limits = class_limits(self._state, operational=False)
 
     def _noted_final(self, ledger: Ledger) -> int:
         """Return the finalized height to note: this node's, or the chain's if that is higher."""
@@ -110,41 +116,74 @@ class BlockBuilder:
     def _has_lost_class(self, entry: PoolEntry) -> bool:
         """Return whether an operational extrinsic is an ordinary one at this point of the block. If so the pool is
         told, so that it is not tried for free in every block."""
+        if not self._is_worth_trying(entry):
+            return False
+        with suppress(InvalidExtrinsic):
+            self._revalidate(entry)
+            if entry.validity.operational:
+                return False
+        self._demoted.add(entry.hash)
+        return True
+
+    def _revalidate(self, entry: PoolEntry) -> None:
+        """Tell the pool an extrinsic's weight and class at this point of the block. Raises `InvalidExtrinsic`."""
+        validity = self._rules.validate_extrinsic(self._state, self._parent, entry.raw, verified=True)
+        self._pool.reclassify(entry, validity)
+
+    def _is_worth_trying(self, entry: PoolEntry) -> bool:
+        """Return whether an extrinsic's predecessor is included, and it fits or the pool may be wrong about that."""
         if not self._skipped.isdisjoint(entry.validity.requires):
             return False
-        try:
-            validity = self._rules.validate_extrinsic(self._state, self._parent, entry.raw, verified=True)
-        except InvalidExtrinsic:
+        # A dry run within a block is not exact, so the executive has the last word on a move that has failed one.
+        return entry.is_provisional or entry.hash in self._demoted or self._has_room(entry.validity)
+
+    def _has_room(self, validity: Validity) -> bool:
+        """Return whether the block has room for this weight and length, by the rule that all runtime versions have."""
+        used = self._context
+        weight_limit, length_limit = self._block_limits
+        if used.weight + validity.weight > weight_limit or used.length + validity.length > length_limit:
+            return False
+        if validity.operational:
             return True
-        if not validity.operational:
-            self._pool.reclassify(entry, validity)
-        return not validity.operational
+        weight_limit, length_limit = self._ordinary_limits
+        has_weight = used.normal_weight + validity.weight <= weight_limit
+        return has_weight and used.normal_length + validity.length <= length_limit
 
     def step(self) -> bool:
-        """Apply the pool's next extrinsic. Return False once no more can be added."""
-        if self._misfits >= MAX_MISFITS:
-            return False
+        """Apply the pool's next extrinsic, or pass over it. Return False once none is left."""
         try:
             entry = next(self._candidates)
         except StopIteration:
             return False
         if entry is None:
             return True
-        if not self._skipped.isdisjoint(entry.validity.requires):
+        is_included = self._is_worth_trying(entry) and self._try(entry)
+        if not is_included:
             self._skipped.update(entry.validity.provides)
-            return True
+        return True
+
+    def _try(self, entry: PoolEntry) -> bool:
+        """Apply an extrinsic, and return whether it is included. If it is not, tell the pool why."""
         try:
             self._rules.apply_extrinsic(self._context, entry.raw, verified=True)
         except InvalidExtrinsic as error:
-            self._skipped.update(entry.validity.provides)
             if error.code == "block_full":
-                self._misfits += 1
+                self._on_misfit(entry)
             elif error.code != "future_nonce":
                 self._pool.on_invalid(entry.hash, self._now, error.code)
+            return False
         except InvalidBlock:
             # Only inherents raise this, and a pool holds none; dropping the entry keeps authoring alive regardless.
             self._pool.on_invalid(entry.hash, self._now)
+            return False
         return True
+
+    def _on_misfit(self, entry: PoolEntry) -> None:
+        """Correct what the pool knows of an extrinsic that was tried and did not fit, or drop it if it is invalid."""
+        try:
+            self._revalidate(entry)
+        except InvalidExtrinsic as error:
+            self._pool.on_invalid(entry.hash, self._now, error.code)
 
     def finish(self, signer: Signer) -> Layer:
         """Finalize the block's state and seal its header."""
@@ -159,3 +198,7 @@ class BlockBuilder:
         sealed = Header(header.parent, header.number, update.root, header.extrinsics_root, (*digest, seal))
         outcome, defects = read_outcome(receipts, context, self._defects)
         return Layer(header_hash(sealed), Block(sealed, body), outcome, changes, update.nodes, defects)
+
+
+MAX_MISFITS = 16
+"""For programs of releases up to 0.5.0, whose authors gave up after so many extrinsics that did not fit."""

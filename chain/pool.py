@@ -22,11 +22,14 @@ from dataclasses import dataclass, field, replace
 
 from solvent.runtime.block import Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.errors import InvalidExtrinsic, SolventError
+from solvent.runtime.releases.versions import UnknownRules
 from solvent.runtime.validity import Validity
 
 Rank = tuple[bool, int, int, int]
 RECHECKS = 16
-"""How many extrinsics are validated again after each block."""
+"""How many extrinsics of senders with a waiting move are validated again after each block, and how many of others."""
+RECHECK_BLOCKS = 8
+"""The blocks for which the validity of those others is trusted."""
 UNPAYABLE = ("unaffordable", "cap_exceeded")
 """Codes of `InvalidExtrinsic` for a fee that cannot be paid."""
 
@@ -77,6 +80,8 @@ class PoolEntry:
     missing: set[bytes] = field(default_factory=set)
     validated_at: int = 0
     """The height of the best block when it was last validated."""
+    is_provisional: bool = False
+    """Whether it was validated only before its predecessor ran, which may change its weight and class."""
 
     def rank(self) -> Rank:
         """Return the sort key for inclusion: operational first, then by priority, nearest expiry and age."""
@@ -144,6 +149,7 @@ class Pool:
         valid_until = number + validity.longevity
         entry = PoolEntry(raw, hash_, extrinsic.signer, extrinsic.nonce, validity, valid_until, self._order)
         entry.validated_at = number
+        entry.is_provisional = bool(validity.requires)
         replaced = self._find_replaced(entry)
         entry.missing = self._missing_tags(entry)
         self._check_limits(entry, replaced)
@@ -307,8 +313,11 @@ class Pool:
         self._banned[hash_] = now + self.limits.ban_seconds
 
     def reclassify(self, entry: PoolEntry, validity: Validity) -> None:
-        """Rank a waiting extrinsic by the class and priority that it has in a later state."""
-        entry.validity = replace(entry.validity, operational=validity.operational, priority=validity.priority)
+        """Give a waiting extrinsic the class, priority and weight that it has in a later state."""
+        entry.validity = replace(
+            entry.validity, operational=validity.operational, priority=validity.priority, weight=validity.weight
+        )
+        entry.is_provisional = False
 
     def on_invalid(self, hash_: bytes, now: float, code: str = "") -> None:
         """Drop and ban an extrinsic that the author could not include, for the reason with this ``code`` of
@@ -350,20 +359,32 @@ class Pool:
         self._recheck_first_extrinsics(number)
 
     def _recheck_first_extrinsics(self, number: int) -> None:
-        """Drop the first extrinsic of senders with a waiting move, if it has become invalid. No author includes it, and
-        while it waits here, its sender signs all further moves with nonces that depend on it."""
+        """Validate some senders' first extrinsics again, in turns.
+
+        Senders with a waiting move get a turn after every block. No author includes an extrinsic that has become
+        invalid, and while it waits here, its sender signs all further moves with nonces that depend on it.
+        The others get one now and then, because an author passes over what was too large when it was last validated.
+        """
         ready = [entry for entry in self._entries.values() if not entry.missing]
         movers = {entry.sender for entry in ready if entry.validity.operational}
-        firsts = (
-            entry for entry in ready if entry.sender in movers and self.by_nonce(entry.sender, entry.nonce - 1) is None
-        )
-        for entry in heapq.nsmallest(RECHECKS, firsts, key=lambda entry: (entry.validated_at, entry.order)):
-            entry.validated_at = number
-            try:
-                self._validate(entry.raw)
-            except InvalidExtrinsic as error:
-                if error.code != "stale_nonce":  # the next block that is reported includes it
-                    self._drop(entry, error.code)
+        firsts = [entry for entry in ready if self.by_nonce(entry.sender, entry.nonce - 1) is None]
+        urgent = [entry for entry in firsts if entry.sender in movers]
+        outdated = [
+            entry for entry in firsts if entry.sender not in movers and entry.validated_at + RECHECK_BLOCKS <= number
+        ]
+        for entries in (urgent, outdated):
+            for entry in heapq.nsmallest(RECHECKS, entries, key=lambda entry: (entry.validated_at, entry.order)):
+                self._recheck(entry, number)
+
+    def _recheck(self, entry: PoolEntry, number: int) -> None:
+        entry.validated_at = number
+        try:
+            self.reclassify(entry, self._validate(entry.raw))
+        except InvalidExtrinsic as error:
+            if error.code != "stale_nonce":  # the next block that is reported includes it
+                self._drop(entry, error.code)
+        except UnknownRules:
+            pass  # the next block needs a later release, which the node reports when it meets that block
 
     def _on_unknown_nonce(self, extrinsic: Extrinsic) -> None:
         """Promote an account's next extrinsic, after one from another node has used this nonce."""
