@@ -7,6 +7,10 @@ what they depend on. One that provides a tag that another provides too replaces 
 proves invalid is *banned* for a while, so that it is not checked again each time somebody sends it. All sets are
 bounded by `PoolLimits`.
 
+A tip is paid only in a block, and some extrinsics may never get into one though blocks have room. These are *doubtful*:
+future ones, large ones, and those behind a large one of their sender. Whatever their tips, a full pool evicts them
+first while they take more than half of it. So filling the pool takes extrinsics that a block with room includes.
+
 A worker needs no money for its duties, but a move that loses a race is no duty. If it cannot pay for that one, the
 nonce stays unused. So an unpayable extrinsic is dropped with its sender's later moves, and is not banned: the sender
 learns the reason when it submits it again, and signs the others anew.
@@ -19,9 +23,11 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from math import inf
 
 from solvent.runtime.block import Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.errors import InvalidExtrinsic, SolventError
+from solvent.runtime.parameters import DEV
 from solvent.runtime.releases.versions import UnknownRules
 from solvent.runtime.validity import Validity
 
@@ -30,6 +36,10 @@ RECHECKS = 16
 """How many extrinsics of senders with a waiting move are validated again after each block, and how many of others."""
 RECHECK_BLOCKS = 8
 """The blocks for which the validity of those others is trusted."""
+LARGE_WEIGHT = DEV.block.weight_limit // 8
+"""An extrinsic is large above this weight: an eighth of the smallest block of any preset."""
+LARGE_LENGTH = DEV.block.length_limit // 8
+"""It is also large above this length."""
 UNPAYABLE = ("unaffordable", "cap_exceeded")
 """Codes of `InvalidExtrinsic` for a fee that cannot be paid."""
 
@@ -86,6 +96,20 @@ class PoolEntry:
     def rank(self) -> Rank:
         """Return the sort key for inclusion: operational first, then by priority, nearest expiry and age."""
         return (not self.validity.operational, -self.validity.priority, self.valid_until, self.order)
+
+
+def _count_bytes(entries: Iterable[PoolEntry]) -> int:
+    return sum(len(entry.raw) for entry in entries)
+
+
+def _find_doubtful(entries: list[PoolEntry]) -> list[PoolEntry]:
+    """Return the extrinsics that a block with room may leave out: future ones, and each sender's from its first large
+    one on."""
+    first_large: dict[bytes, int] = {}
+    for entry in entries:
+        if entry.validity.weight > LARGE_WEIGHT or len(entry.raw) > LARGE_LENGTH:
+            first_large[entry.sender] = min(entry.nonce, first_large.get(entry.sender, entry.nonce))
+    return [entry for entry in entries if entry.missing or entry.nonce >= first_large.get(entry.sender, inf)]
 
 
 class Pool:
@@ -203,16 +227,45 @@ class Pool:
             raise PoolFull(
                 f"nonce {entry.nonce} is ahead of the account's next nonce, and the queue of future extrinsics is full"
             )
-        freed = sum(len(other.raw) for other in replaced)
-        while (
-            len(self._entries) - len(replaced) >= self.limits.count
-            or self._bytes - freed + len(entry.raw) > self.limits.byte_count
-        ):
-            worst = max((other for other in self._entries.values() if other not in replaced), key=PoolEntry.rank)
-            if worst.rank() <= entry.rank():
-                raise PoolFull(f"the pool is full; offer a higher tip, for a priority above {worst.validity.priority}")
-            self._remove(worst)
-            self._demote(worst)
+        for evicted in self._choose_evicted(entry, replaced):
+            self._remove(evicted)
+            self._demote(evicted)
+
+    def _choose_evicted(self, entry: PoolEntry, replaced: list[PoolEntry]) -> list[PoolEntry]:
+        """Return the extrinsics that must leave to make room for ``entry``. Raises `PoolFull`, and then none leaves."""
+        excess_count = len(self._entries) + 1 - len(replaced) - self.limits.count
+        excess_bytes = self._bytes + len(entry.raw) - _count_bytes(replaced) - self.limits.byte_count
+        if excess_count <= 0 and excess_bytes <= 0:
+            return []
+        evicted: list[PoolEntry] = []
+        candidates = [other for other in (*self._entries.values(), entry) if other not in replaced]
+        for worst, rival in self._order_for_eviction(candidates):
+            if worst is entry and entry.missing:
+                raise PoolFull(f"the pool is full, and nonce {entry.nonce} is ahead of the account's next nonce")
+            if worst is entry:
+                raise PoolFull(f"the pool is full; offer a higher tip, for a priority above {rival.validity.priority}")
+            evicted.append(worst)
+            excess_count -= 1
+            excess_bytes -= len(worst.raw)
+            if excess_count <= 0 and excess_bytes <= 0:
+                break
+        return evicted
+
+    def _order_for_eviction(self, entries: list[PoolEntry]) -> Iterator[tuple[PoolEntry, PoolEntry]]:
+        """Yield the extrinsics in the order in which a full pool gives them up, each with the one that it had to
+        outrank to stay."""
+        doubtful = sorted(_find_doubtful(entries), key=lambda entry: (bool(entry.missing), entry.rank()))
+        doubtful_bytes = _count_bytes(doubtful)
+        gone: set[PoolEntry] = set()
+        while 2 * len(doubtful) > self.limits.count or 2 * doubtful_bytes > self.limits.byte_count:
+            worst = doubtful.pop()
+            doubtful_bytes -= len(worst.raw)
+            gone.add(worst)
+            yield worst, doubtful[-1] if doubtful else worst
+        rest = sorted((entry for entry in entries if entry not in gone), key=PoolEntry.rank)
+        while rest:
+            worst = rest.pop()
+            yield worst, rest[-1] if rest else worst
 
     def _insert(self, entry: PoolEntry) -> None:
         self._entries[entry.hash] = entry

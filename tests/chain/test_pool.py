@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from solvent.chain.pool import AlreadyImported, Banned, Pool, PoolError, PoolFull, PoolLimits, TooLowPriority
+from solvent.chain.pool import (
+    LARGE_LENGTH,
+    LARGE_WEIGHT,
+    AlreadyImported,
+    Banned,
+    Pool,
+    PoolError,
+    PoolFull,
+    PoolLimits,
+    TooLowPriority,
+)
 from solvent.runtime.block import Call, Extrinsic, Inherent, decode_extrinsic, mortal_era
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import public_key
@@ -46,7 +57,8 @@ class World:
         requires = (nonce_tag(item.signer, item.nonce - 1),) if item.nonce > expected else ()
         operational = item.call.arguments == b"operational"
         provides = (nonce_tag(item.signer, item.nonce),)
-        return Validity(item.tip, requires, provides, self.longevity, operational, len(raw), 1, 1)
+        weight = LARGE_WEIGHT + 1 if item.call.arguments == b"heavy" else 1
+        return Validity(item.tip, requires, provides, self.longevity, operational, len(raw), weight, 1)
 
 
 def order(pool: Pool) -> list[tuple[str, int]]:
@@ -161,6 +173,57 @@ def test_the_pool_is_bounded_by_bytes() -> None:
     pool.submit(extrinsic("a", 0, 2, bytes(500)), 0, 0.0)
     with pytest.raises(PoolFull):
         pool.submit(extrinsic("b", 0, 1, bytes(500)), 0, 0.0)
+
+
+def test_an_extrinsic_that_is_refused_evicts_nothing() -> None:
+    pool = Pool(World().validate, PoolLimits(byte_count=1000))
+    pool.submit(extrinsic("a", 0, 9, bytes(500)), 0, 0.0)
+    pool.submit(extrinsic("b", 0, 0), 0, 0.0)
+    with pytest.raises(PoolFull, match="above 9"):
+        pool.submit(extrinsic("c", 0, 5, bytes(500)), 0, 0.0)
+    assert order(pool) == [("a", 0), ("b", 0)]
+
+
+FLOODS = {
+    "heavy": lambda n: extrinsic(f"{n}", 0, 100 + n, b"heavy"),
+    "long": lambda n: extrinsic(f"{n}", 0, 100 + n, bytes(LARGE_LENGTH)),
+    "behind a heavy one": lambda n: extrinsic(f"{n // 8}", n % 8, 100 + n, b"" if n % 8 else b"heavy"),
+    "moves behind a heavy one": lambda n: extrinsic(f"{n // 8}", n % 8, 100 + n, b"operational" if n % 8 else b"heavy"),
+    "future": lambda n: extrinsic(f"{n}", 1, 100 + n),
+    "future and long": lambda n: extrinsic(f"{n}", 1, 100 + n, bytes(LARGE_LENGTH // 2)),
+}
+
+
+@pytest.mark.parametrize("kind", FLOODS)
+def test_tips_that_may_never_be_paid_neither_refuse_nor_evict_a_small_extrinsic(kind: str) -> None:
+    pool = Pool(World().validate, PoolLimits(count=16, byte_count=4 * len(FLOODS["long"](0))))
+    honest = []
+    for number in range(64):
+        with suppress(PoolFull):
+            pool.submit(FLOODS[kind](number), 0, 0.0)
+        if number % 8 == 7:
+            honest.append(pool.submit(extrinsic("honest", len(honest)), 0, 0.0))
+    assert all(hash_ in pool for hash_ in honest)
+    assert len(honest) < len(pool) <= 16
+
+
+def test_small_extrinsics_without_tips_do_not_evict_a_large_one_with_a_tip() -> None:
+    pool = Pool(World().validate, PoolLimits(count=4))
+    large = pool.submit(extrinsic("large", 0, 5, b"heavy"), 0, 0.0)
+    for name in "abc":
+        pool.submit(extrinsic(name, 0), 0, 0.0)
+    pool.submit(extrinsic("d", 0, 1), 0, 0.0)
+    assert large in pool
+
+
+def test_a_pool_that_is_full_of_future_extrinsics_takes_a_large_one_that_is_ready() -> None:
+    pool = Pool(World().validate, PoolLimits(count=4))
+    for name in "abcd":
+        pool.submit(extrinsic(name, 1, 100), 0, 0.0)
+    pool.submit(extrinsic("large", 0, 0, b"heavy"), 0, 0.0)
+    with pytest.raises(PoolFull, match="nonce 1 is ahead"):
+        pool.submit(extrinsic("e", 1, 1), 0, 0.0)
+    assert order(pool) == [("large", 0)]
 
 
 def test_future_extrinsics_have_a_limit_of_their_own() -> None:
