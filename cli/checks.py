@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,6 +22,8 @@ class Check:
     is_known: bool = True
     is_running: bool = False
     """Whether the check found that the program is already running."""
+    note: Mapping[str, object] | None = None
+    """The details of a line that informs and does not judge. JSON has them at the top, under the check's name."""
 
     @property
     def is_good(self) -> bool:
@@ -30,6 +32,8 @@ class Check:
     @property
     def verdict(self) -> str:
         """The result in one word."""
+        if self.note is not None:
+            return "note"
         return "wrong" if self.advice else "ok" if self.is_known else "?"
 
     def document(self) -> dict[str, str | bool | None]:
@@ -58,12 +62,13 @@ def print_checks(checks: Iterable[Check], command: str, as_json: bool) -> None:
     for check in checks:
         results.append(check)
         if not as_json:
-            colour = {"ok": "green", "wrong": "red"}.get(check.verdict, "dim")
+            colour = {"ok": "green", "wrong": "red", "note": "yellow"}.get(check.verdict, "dim")
             text = f"{check.found}: {check.advice}" if check.advice else check.found
             say((Styled(f"{check.verdict:<6}", colour), f"{check.name:<9}{text}"))
     is_good = all(check.is_good for check in results)
     if as_json:
-        print_json({"ok": is_good, "checks": [check.document() for check in results]})
+        notes = {check.name: check.note for check in results if check.note is not None}
+        print_json({"ok": is_good, "checks": [check.document() for check in results], **notes})
     elif is_good and any(check.is_running for check in results):
         say("No problems found.")
     elif is_good:

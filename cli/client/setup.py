@@ -21,6 +21,7 @@ from solvent.cli.options import JSON, NODE_URL, combine, option_with_default
 from solvent.cli.output import AMOUNT, fail, format_amount, print_json, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret, signer_option
+from solvent.cli.worker.risk import Risk, assess_risk
 from solvent.client import Client, NodeUnreachable
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
@@ -98,12 +99,16 @@ class AccountSetup:
                 f"the account's worker proxy is {to_ss58(current)}, not in {path}; revoke it with solvent proxy remove"
             )
 
-    def finish(self, as_json: bool, advice: str) -> None:
-        """Print the account's address, and what to do next."""
+    def finish(self, as_json: bool, advice: str, risk: Risk | None = None) -> None:
+        """Print the account's address, a worker's risk, and what to do next."""
+        address = to_ss58(self.account)
         if as_json:
-            print_json({"account": to_ss58(self.account)})
-        else:
-            say(f"Account  {to_ss58(self.account)}", f"Next     {advice}")
+            print_json({"account": address} | ({} if risk is None else {"risk": risk.document()}))
+            return
+        say(f"Account  {address}")
+        if risk is not None:
+            say(f"Risk     {risk.describe()}")
+        say(f"Next     {advice}")
 
 
 def _report(text: str) -> None:
@@ -183,7 +188,7 @@ def account(key: Path, url: str, as_json: bool) -> None:
 )
 @option_with_default("--bond", "1000", AMOUNT, "Fund a bond of this many SOLV, and cap the proxy there.")
 def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: bool, out: Path, bond: int) -> None:
-    """Set up a worker's account, and write the key that the worker needs.
+    """Set up a worker's account, write the key that the worker needs, and state what it can lose.
 
     That key is a proxy, so KEY can stay on another machine. On a chain without proxies, it is a copy of KEY.
     """
@@ -196,7 +201,9 @@ def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: boo
             setup.fund(bond, "the bond")
         setup.write_worker_key(out, bond)
         option = "" if role == "whistleblower" else f" --bond {Decimal(bond) / TOKEN:f}"
-        setup.finish(as_json, f"solvent worker {role} --from @{out}{option}")
+        is_proxy = isinstance(read_secret(f"@{out}"), ProxySeed)
+        risk = assess_risk(client, setup.account, is_proxy, role, bond)
+        setup.finish(as_json, f"solvent worker {role} --from @{out}{option}", risk)
 
 
 @command.command()

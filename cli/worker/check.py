@@ -31,8 +31,9 @@ def build_check(roles: Iterable[click.Command], work_dir: Callable[[], Path]) ->
         """Check that a worker can earn here, before it pays anything.
 
         Checks the key, balance, price, node, clock, disk and memory, and that the kernels are bit-exact and fast
-        enough. Takes the worker's own options, as in `solvent worker check verifier --config verifier.toml`; the
-        default role is solver. Changes nothing. Exits with 1 if it finds a problem.
+        enough. States what an outage or a bug can cost. Takes the worker's own options, as in `solvent worker check
+        verifier --config verifier.toml`; the default role is solver. Changes nothing. Exits with 1 if it finds a
+        problem.
         """
 
     for role in roles:

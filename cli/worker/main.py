@@ -356,7 +356,7 @@ def verifier(friend: bytes | None, **options: Any) -> None:
 def whistleblower(extra_segments: int, price: int, private_tasks: bool, **options: Any) -> None:
     """Run a whistleblower: recheck passed proofs, and challenge wrong ones.
 
-    It does not register. It risks only the bond of each dispute, and can win half of the solver's stake.
+    It does not register. It risks its fees and the bond of each dispute, and can win half of the solver's stake.
     """
     from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
     from solvent.ml.workers.whistleblower import Whistleblower

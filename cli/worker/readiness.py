@@ -1,4 +1,4 @@
-"""The checks of ``solvent worker check``: key, balance, market, node, clock, disk, memory and kernels."""
+"""The checks of ``solvent worker check``: key, balance, risk, market, node, clock, disk, memory and kernels."""
 
 from __future__ import annotations
 
@@ -16,15 +16,16 @@ from solvent.cli.output import format_amount, show_amount
 from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
+from solvent.cli.worker.risk import assess_risk
 from solvent.client import Client, ClientError, NodeUnreachable
 from solvent.errors import BadArgument, InsufficientBalance, ProxyFailed
 from solvent.extrinsics.balance_checks import require_balance
-from solvent.keys import account_of
+from solvent.keys import ProxySeed, account_of
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import measure_size
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
-from solvent.proxies import find_proxy
-from solvent.runtime.crypto import from_ss58, to_ss58
+from solvent.proxies import find_proxy, find_worker_key
+from solvent.runtime.crypto import from_ss58, public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, system, timestamp, workers
 from solvent.runtime.releases.versions import advise, describe_version, draft_version, is_released
@@ -58,6 +59,7 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
             if account is not None:
                 yield from _check_proxy(client, seed)
                 yield _check_money(client, role, account, options.get("bond", 0))
+                yield from _note_risk(client, role, account, seed, options)
             if role in workers.ROLES:
                 yield from _check_place(client, role, account, options)
                 yield from _check_price(client, options["price"])
@@ -158,6 +160,15 @@ def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
     except InsufficientBalance as error:
         return refused("money", error)
     return Check("money", f"the balance covers {what} and fees")
+
+
+def _note_risk(client: Client, role: str, account: bytes, seed: bytes, options: dict[str, Any]) -> Iterator[Check]:
+    """State what the worker can lose, unless its key is a proxy that cannot work."""
+    is_proxy = isinstance(seed, ProxySeed)
+    if is_proxy and find_worker_key(client, account) != public_key(seed):
+        return
+    risk = assess_risk(client, account, is_proxy, role, options.get("bond", 0), options.get("max_stake"))
+    yield Check("risk", risk.describe(), note=risk.document())
 
 
 def _check_place(client: Client, role: str, account: bytes | None, options: dict[str, Any]) -> Iterator[Check]:

@@ -65,6 +65,8 @@ def test_a_worker_gets_a_capped_proxy_and_a_new_one_after_it_is_revoked(tmp_path
         first, account = set_up(), public_key(read_secret(f"@{owner}"))
         assert [(one.key, one.cap) for one in list_proxies(client, account)] == [(first, 1000 * TOKEN)]
         assert set_up() == first != account
+        risk = run(client.url, "setup", "worker", "solver", owner, "--out", out, "--bond", 1500)["risk"]
+        assert (risk["total"], risk["capped"]) == (str(1000 * TOKEN), True), "the proxy keeps its cap"
         run(client.url, "proxy", "remove", to_ss58(first), "--from", f"@{owner}")
         assert set_up() == find_worker_key(client, account) != first
 
@@ -92,8 +94,10 @@ def test_without_proxies_a_worker_gets_its_accounts_key(tmp_path: Path, sealed_o
     owner, out = tmp_path / "owner.key", tmp_path / "worker.key"
     genesis = development_genesis() | {"upgrades": {"2": 1, "4": 10**6}}
     with running_node(tmp_path / "node", genesis=genesis, faucet=FAUCET, seal_seconds=0.1) as (_, client):
-        account = run(client.url, "setup", "worker", "solver", owner, "--out", out)["account"]
-        assert client.read(balances.ACCOUNTS, from_ss58(account)).free == FAUCET_AMOUNT
+        done = run(client.url, "setup", "worker", "solver", owner, "--out", out)
+        assert client.read(balances.ACCOUNTS, from_ss58(done["account"])).free == FAUCET_AMOUNT
+    assert (done["risk"]["total"], done["risk"]["capped"]) == (str(FAUCET_AMOUNT), False)
+    assert "this chain has no proxies" in done["risk"]["text"]
     assert out.read_text() == owner.read_text()
 
 

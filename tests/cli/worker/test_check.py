@@ -54,6 +54,14 @@ def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Pat
     assert found["node"]["found"] == f"no node answers at {nowhere}"
 
 
+@pytest.mark.extended
+def test_the_risk_has_a_line_and_a_json_key(url: str) -> None:
+    arguments = ["check", "--from", "//Solver", "--url", url, "--bond", "640", "--max-stake", "2"]
+    risk = json.loads(CliRunner().invoke(command, [*arguments, "--json"]).stdout)["risk"]
+    assert (risk["stakes"], risk["capped"]) == (str(128 * 10**9), False)
+    assert f"note  risk     {risk['text']}\n" in CliRunner().invoke(command, arguments).stdout
+
+
 def test_a_busy_machine_fails_only_a_memory_limit_that_was_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(readiness, "available_memory", lambda: readiness.MIN_MEMORY_BYTES)
     assert readiness._check_memory(None).is_good
