@@ -24,7 +24,7 @@ from solvent.keys import ProxySeed, account_of
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import measure_size
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
-from solvent.proxies import find_proxy, find_worker_key
+from solvent.proxies import find_proxy, find_worker_key, list_proxies
 from solvent.runtime.crypto import from_ss58, public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, system, timestamp, workers
@@ -58,7 +58,7 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
             gas_per_second = network.market.gas_per_block * 1000 * 1000 / network.block.slot_milliseconds
             if account is not None:
                 yield from _check_proxy(client, seed)
-                yield _check_money(client, role, account, options.get("bond", 0))
+                yield _check_money(client, role, account, options.get("bond", 0), isinstance(seed, ProxySeed))
                 yield from _note_risk(client, role, account, seed, options)
             if role in workers.ROLES:
                 yield from _check_place(client, role, account, options)
@@ -143,7 +143,7 @@ def _check_chain(client: Client) -> Iterator[Check]:
         yield Check("clock", "in sync with the chain")
 
 
-def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
+def _check_money(client: Client, role: str, account: bytes, bond: int, is_proxy: bool) -> Check:
     """Check that the balance covers fees and the bond; for a whistleblower, the bond of a dispute."""
     network = client.read(system.PARAMETERS)
     if role not in workers.ROLES:
@@ -154,6 +154,10 @@ def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
         if not (known and known.bond) and bond < network.market.minimum_bond:
             least = show_amount(network.market.minimum_bond, "up")
             return Check("money", f"a bond of {format_amount(bond)} is too small", f"set --bond to {least} or more")
+        cap = next((one.cap for one in list_proxies(client, account) if one.kind == caps.WORKER), None)
+        if not (known and known.bond) and is_proxy and cap is not None and bond > cap:
+            summary = f"a bond of {format_amount(bond)} is above the proxy's cap of {format_amount(cap)}"
+            return Check("money", summary, "lower --bond, or let the owner bond with `solvent proxy add --bond`")
         bond = max(bond - known.bond, 0) if known else bond
     try:
         require_balance(client, account, bond, what)

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from solvent.cli.client import proxy
 from solvent.cli.ports import reserve_port
 from solvent.cli.worker import readiness
 from solvent.cli.worker.main import command
@@ -60,6 +61,18 @@ def test_the_risk_has_a_line_and_a_json_key(url: str) -> None:
     risk = json.loads(CliRunner().invoke(command, [*arguments, "--json"]).stdout)["risk"]
     assert (risk["stakes"], risk["capped"]) == (str(128 * 10**9), False)
     assert f"note  risk     {risk['text']}\n" in CliRunner().invoke(command, arguments).stdout
+
+
+@pytest.mark.extended
+def test_a_proxy_cannot_register_with_a_bond_above_its_cap(url: str, tmp_path: Path) -> None:
+    out = tmp_path / "worker.proxy"
+    adding = ["add", "--from", "//Dave", "--kind", "worker", "--cap", "300", "--out", str(out), "--url", url]
+    assert CliRunner().invoke(proxy.command, adding).exit_code == 0
+    _, found = look("--from", f"@{out}", "--url", url)
+    assert found["money"]["found"] == "a bond of 1,000 SOLV is above the proxy's cap of 300 SOLV"
+    _, found = look("--from", f"@{out}", "--url", url, "--bond", "300")
+    assert found["money"]["ok"]
+    assert "at most the proxy's cap of 300 SOLV" in found["risk"]["found"]
 
 
 def test_a_busy_machine_fails_only_a_memory_limit_that_was_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
