@@ -21,7 +21,7 @@ from solvent.cli.options import JSON, NODE_URL, combine, option_with_default
 from solvent.cli.output import AMOUNT, fail, format_amount, print_json, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret, signer_option
-from solvent.cli.worker.risk import Risk, assess_risk
+from solvent.cli.worker_risk import Risk, assess_risk
 from solvent.client import Client, NodeUnreachable
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance

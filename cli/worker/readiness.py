@@ -16,7 +16,7 @@ from solvent.cli.output import format_amount, show_amount
 from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
-from solvent.cli.worker.risk import assess_risk
+from solvent.cli.worker_risk import assess_risk
 from solvent.client import Client, ClientError, NodeUnreachable
 from solvent.errors import BadArgument, InsufficientBalance, ProxyFailed
 from solvent.extrinsics.balance_checks import require_balance

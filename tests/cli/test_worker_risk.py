@@ -11,7 +11,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan
-from solvent.cli.worker.risk import Risk, assess_risk
+from solvent.cli.worker_risk import Risk, assess_risk
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.pallets import disputes, proofs, system, workers
