@@ -19,6 +19,9 @@ from solvent.runtime.crypto import derive_seed
 from tests.support.sealed import COMMITS, unpack_release
 from tests.support.waiting import until
 
+WITHOUT_BATCHES = ("0.1.0", "0.2.0", "0.4.0")
+"""The releases whose nodes serve blobs only one by one."""
+
 
 @pytest.mark.story
 @pytest.mark.thorough(except_cases=["0.2.0"])
@@ -49,8 +52,9 @@ def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path
             assert fetcher.get_blob(holder.put_blob(data, derive_seed("//Charlie"))) == data
         tensors = {f"t{number}": np.full(100, number, np.int32) for number in range(3)}
         roots = hash_tensors(tensors)
-        put_tensors(old, derive_seed("//Charlie"), tensors, roots, {})  # a release has no batches
-        assert not list(get_small_blobs(old, [(root, 400) for root in roots.values()]))
+        put_tensors(old, derive_seed("//Charlie"), tensors, roots, {})
+        batch = list(get_small_blobs(old, [(root, 400) for root in roots.values()]))
+        assert len(batch) == (0 if name in WITHOUT_BATCHES else len(tensors))
         assert all(old.get_blob(roots[tensor]) == array.tobytes() for tensor, array in tensors.items())
         authors: dict[Client, set[bytes]] = {old: set(), new: set()}
 

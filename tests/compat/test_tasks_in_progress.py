@@ -1,6 +1,6 @@
-"""A chain of sealed runtime version 4 upgrades to the draft at every stage of a task, which then ends as it must.
+"""A chain of a sealed runtime upgrades to the draft at every stage of a task, which then ends as it must.
 
-Each story is played once under version 4 by the shipped workers. Whenever it reaches a new stage, a copy of the market
+Each story is played once under that version by the shipped workers. Whenever it reaches a new stage, a copy of the market
 is upgraded and played to its end.
 """
 
@@ -147,9 +147,9 @@ def require_right_end(market: PalletMarket, task: bytes, story: UpgradeScenario)
     market.check()
 
 
-def upgrade_at_each_stage(story: UpgradeScenario, is_wanted: Callable[[frozenset[str]], bool]) -> None:
+def upgrade_at_each_stage(story: UpgradeScenario, version: int, is_wanted: Callable[[frozenset[str]], bool]) -> None:
     stages: set[frozenset[str]] = set()
-    with playing(story.preset, version=4, market={"forced_rarity": 2**31}) as market:
+    with playing(story.preset, version=version, market={"forced_rarity": 2**31}) as market:
         task = story.begin(market)
         market.step()
         while not has_ended(market, task):
@@ -171,12 +171,14 @@ def name_story(story: UpgradeScenario) -> str:
     return story.begin.__name__
 
 
+@pytest.mark.parametrize("version", [4, 5])
 @pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_rightly_after_an_upgrade_in_its_decisive_stage(story: UpgradeScenario) -> None:
-    upgrade_at_each_stage(story, lambda stage: story.reaches in stage)
+def test_a_task_ends_rightly_after_an_upgrade_in_its_decisive_stage(story: UpgradeScenario, version: int) -> None:
+    upgrade_at_each_stage(story, version, lambda stage: story.reaches in stage)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("version", [4, 5])
 @pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_rightly_after_an_upgrade_in_any_stage(story: UpgradeScenario) -> None:
-    upgrade_at_each_stage(story, lambda stage: True)
+def test_a_task_ends_rightly_after_an_upgrade_in_any_stage(story: UpgradeScenario, version: int) -> None:
+    upgrade_at_each_stage(story, version, lambda stage: True)

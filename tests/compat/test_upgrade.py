@@ -269,21 +269,23 @@ def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_adv
         replay(market, ledger)
 
 
-def test_a_network_leaves_version_4_in_a_dispute_and_its_validator_of_0_4_0_stops_there(tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", [4, 5])
+def test_a_network_upgrades_in_a_dispute_and_its_released_validator_stops_there(tmp_path: Path, version: int) -> None:
+    release = f"0.{version}.0"
     height = 33  # in the middle of the dispute
-    genesis = build_genesis(PEOPLE, {}, VALIDATORS + 1) | {"upgrades": {"4": 1, str(draft_version()): height}}
-    with MixedReleaseMarket(tmp_path, 1, "0.4.0", genesis) as market:
+    genesis = build_genesis(PEOPLE, {}, VALIDATORS + 1) | {"upgrades": {str(version): 1, str(draft_version()): height}}
+    with MixedReleaseMarket(tmp_path, 1, release, genesis) as market:
         (old,) = market.released
         ledger = market.machines[0].ledger
         market.run(lambda: market.number >= 2)
         task = begin_dispute(market, small_bundle(tmp_path / "bundle"))
-        market.run(lambda: market.version() != 4)
+        market.run(lambda: market.version() != version)
         assert (market.version(), market.dispute().status) == (draft_version(), "open")
 
         market.run(lambda: ledger.finalized_number >= height + 4)
         assert "the chain needs runtime draft" in old.node.stopped
         assert (old.node.heads.best, old.node.heads.best_hash) == (height - 1, ledger.hash_at(height - 1))
-        assert not market.blamed, "0.4.0 and today's code disagree about a block"
+        assert not market.blamed, f"{release} and today's code disagree about a block"
 
         validator = market.install_release(old)
         market.run(lambda: bool(market.task(task).slashes))

@@ -124,7 +124,7 @@ def wait_for_workers(client: Client, release: str) -> None:
 
 
 @pytest.mark.story
-@pytest.mark.thorough(except_cases=["0.4.0-exact"])
+@pytest.mark.thorough(except_cases=["0.5.0-exact"])
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
 @pytest.mark.parametrize("release_name", COMMITS)
