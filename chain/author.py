@@ -36,6 +36,9 @@ from solvent.runtime.pallets import session, system, timestamp
 from solvent.runtime.state import State
 from solvent.runtime.validity import Validity, class_limits
 
+MAX_MISFITS = 16
+"""After so many moves that failed their dry run and then did not fit, the author trusts the dry runs of the others."""
+
 
 class Signer(Protocol):
     """An interface that signs for one account without exposing its seed."""
@@ -84,6 +87,7 @@ class BlockBuilder:
         self._skipped: set[bytes] = set()
         self._demoted: set[bytes] = set()
         """Hashes of the operational extrinsics whose dry run has failed in this block."""
+        self._demoted_misfits = 0
         self._block_limits = class_limits(self._state, operational=True)
         self._ordinary_limits = class_limits(self._state, operational=False)
 
@@ -135,7 +139,8 @@ class BlockBuilder:
         if not self._skipped.isdisjoint(entry.validity.requires):
             return False
         # A dry run within a block is not exact, so the executive has the last word on a move that has failed one.
-        return entry.is_provisional or entry.hash in self._demoted or self._has_room(entry.validity)
+        may_succeed = entry.hash in self._demoted and self._demoted_misfits < MAX_MISFITS
+        return entry.is_provisional or may_succeed or self._has_room(entry.validity)
 
     def _has_room(self, validity: Validity) -> bool:
         """Return whether the block has room for this weight and length, by the rule that all runtime versions have."""
@@ -180,6 +185,8 @@ class BlockBuilder:
 
     def _on_misfit(self, entry: PoolEntry) -> None:
         """Correct what the pool knows of an extrinsic that was tried and did not fit, or drop it if it is invalid."""
+        if entry.hash in self._demoted:
+            self._demoted_misfits += 1
         try:
             self._revalidate(entry)
         except InvalidExtrinsic as error:
@@ -198,7 +205,3 @@ class BlockBuilder:
         sealed = Header(header.parent, header.number, update.root, header.extrinsics_root, (*digest, seal))
         outcome, defects = read_outcome(receipts, context, self._defects)
         return Layer(header_hash(sealed), Block(sealed, body), outcome, changes, update.nodes, defects)
-
-
-MAX_MISFITS = 16
-"""For programs of releases up to 0.5.0, whose authors gave up after so many extrinsics that did not fit."""
