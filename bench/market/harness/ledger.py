@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from typing import Any
 
@@ -21,6 +22,8 @@ from solvent.runtime.block import Header, Slot
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system
+from solvent.runtime.releases import DRAFT_VARIABLE
+from solvent.runtime.releases.versions import draft_version, is_released
 from solvent.runtime.state import State
 
 
@@ -48,8 +51,14 @@ class LedgerConnection(InstantConnection):
         parameters: dict[str, dict[str, Any]] | None = None,
         rules: int = system.FIRST_RULES,
     ) -> None:
-        """``parameters`` overrides fields of the preset, group by group; ``rules`` is the version from block 1 on."""
+        """``parameters`` overrides fields of the preset, group by group; ``rules`` is the version from block 1 on.
+
+        As in `Rules.of`, a version that is not sealed yet means the draft. That requests it for the whole process.
+        """
         super().__init__()
+        if rules == system.RULES_VERSION and not is_released(rules):
+            os.environ[DRAFT_VARIABLE] = "1"
+            rules = draft_version()
         genesis = development_genesis() | {"parameters": parameters or {}}
         genesis |= {"upgrades": {str(rules): 1}} if rules > system.FIRST_RULES else {}
         genesis["balances"] |= {to_ss58(account(name)): str(units) for name, units in balances.items()}
