@@ -1,7 +1,7 @@
 """A job's inputs: the batch of samples and the row of scalars for each global step.
 
 The order is the one that ``solvent.runtime.vm.shuffle`` defines. There one index costs `SHUFFLE_ROUNDS` hashes, as the
-chain needs it; here a whole epoch is permuted at once, so that 256 indices share each hash.
+chain needs it; here all of an epoch's hashes are computed at once, and 256 indices share each.
 """
 
 from __future__ import annotations
@@ -23,25 +23,53 @@ Array = np.ndarray
 Arrays = Mapping[str, Array]
 _COINS = 256
 _TAG = b"solvent:shuffle"
+WINDOW = 1 << 15
+"""Positions of an epoch that are permuted at once."""
+
+
+class _Shuffle:
+    """The order of one epoch, which takes 3 bytes a sample. Mutable: it remembers the last window."""
+
+    def __init__(self, data: DataSource, epoch: int) -> None:
+        self.epoch = epoch
+        self._count = data.sample_count
+        self._rounds: list[tuple[int, Array]] = []
+        """Each round's pivot, and its coins as packed bits."""
+        self._window: tuple[int, Array] | None = None
+        key = epoch_key(data.order_seed, epoch)
+        for shuffle_round in range(SHUFFLE_ROUNDS):
+            seed = key + bytes([shuffle_round])
+            pivot = int.from_bytes(hash_tagged(_TAG, seed), "little") % self._count
+            coins = bytearray()
+            for block in range(-(-self._count // _COINS)):
+                coins += hash_tagged(_TAG, seed + block.to_bytes(8, "little"))
+            self._rounds.append((pivot, np.frombuffer(bytes(coins), np.uint8)))
+
+    def take(self, first: int, most: int) -> Array:
+        """Return the samples from position ``first`` on, at most up to the end of its window."""
+        start = first - first % WINDOW
+        if self._window is None or self._window[0] != start:
+            self._window = start, self.permute(start)
+        return self._window[1][first - start : first - start + most]
+
+    def permute(self, start: int) -> Array:
+        """Return the samples of the window that begins at position ``start``."""
+        index = np.arange(start, min(start + WINDOW, self._count), dtype=np.int64)
+        for pivot, coins in self._rounds:
+            mirror = (pivot - index) % self._count
+            larger = np.maximum(index, mirror)
+            index = np.where(coins[larger >> 3] >> (larger & 7) & 1, mirror, index)
+        return index
 
 
 def epoch_order(data: DataSource, epoch: int) -> Array:
     """Return the samples of one epoch in the order in which a job takes them: int64 of shape (sample_count,)."""
-    key = epoch_key(data.order_seed, epoch)
-    count = data.sample_count
-    index = np.arange(count, dtype=np.int64)
-    for shuffle_round in range(SHUFFLE_ROUNDS):
-        seed = key + bytes([shuffle_round])
-        pivot = int.from_bytes(hash_tagged(_TAG, seed), "little") % count
-        mirror = (pivot - index) % count
-        blocks = (hash_tagged(_TAG, seed + block.to_bytes(8, "little")) for block in range(-(-count // _COINS)))
-        coins = np.unpackbits(np.frombuffer(b"".join(blocks), dtype=np.uint8), bitorder="little")
-        index = np.where(coins[np.maximum(index, mirror)] == 1, mirror, index)
-    return index
+    shuffle = _Shuffle(data, epoch)
+    return np.concatenate([shuffle.permute(start) for start in range(0, data.sample_count, WINDOW)])
 
 
 class JobInputs:
-    """Batches and scalar rows of a job by global step. Mutable: it remembers the last two epochs' orders.
+    """Batches and scalar rows of a job by global step. Mutable: it remembers the last epoch's order.
 
     ``arrays`` holds each field of every sample, shape (sample_count, *field shape); ``table`` the f32 scalars, shape
     (rows, columns). The caller has checked both against their roots.
@@ -61,19 +89,20 @@ class JobInputs:
                 f"the scalar table has shape {list(self.table.shape)}, but the job expects {job.scalar_rows} rows of "
                 f"{job.scalar_names}"
             )
-        self._orders: dict[int, Array] = {}
+        self._shuffle: _Shuffle | None = None
 
     def indices(self, step: int) -> Array:
         """Sample numbers of the batch of a global step, row by row."""
         data = self.job.data
         first = step * data.batch_size
-        rows: list[Array] = []
-        while len(rows) == 0 or first < (step + 1) * data.batch_size:
-            epoch, within = divmod(first, data.sample_count)
-            part = self._order(epoch)[within : within + (step + 1) * data.batch_size - first]
-            rows.append(part)
-            first += len(part)
-        return np.concatenate(rows) if len(rows) > 1 else rows[0]
+        rows = np.empty(data.batch_size, np.int64)
+        done = 0
+        while done < len(rows):
+            epoch, within = divmod(first + done, data.sample_count)
+            part = self._order(epoch).take(within, len(rows) - done)
+            rows[done : done + len(part)] = part
+            done += len(part)
+        return rows
 
     def batch(self, step: int) -> dict[str, Array]:
         """Return the samples of a global step by field: shape (batch_size, *field shape)."""
@@ -86,12 +115,15 @@ class JobInputs:
         """Return the row of step scalars of a global step."""
         return self.table[step] if self.table.size else np.zeros(len(self.job.scalar_names), dtype=np.float32)
 
-    def _order(self, epoch: int) -> Array:
-        if epoch not in self._orders:
-            if len(self._orders) == 2:
-                del self._orders[min(self._orders)]
-            self._orders[epoch] = epoch_order(self.job.data, epoch)
-        return self._orders[epoch]
+    def forget_order(self) -> None:
+        """Free the cached order."""
+        self._shuffle = None
+
+    def _order(self, epoch: int) -> _Shuffle:
+        if self._shuffle is None or self._shuffle.epoch != epoch:
+            self.forget_order()  # first, so that two are never in memory
+            self._shuffle = _Shuffle(self.job.data, epoch)
+        return self._shuffle
 
 
 OnStep = Callable[[int, dict[str, Array]], None]

@@ -7,7 +7,7 @@ job is always given with its `Inputs`, which were checked against the spec's roo
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 import numpy as np
@@ -17,6 +17,8 @@ from solvent.ml.training.hashing import RootKeeper, get_root
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_sources, find_untouched
+from solvent.runtime.codec import replace
+from solvent.runtime.trees import Tree
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 
@@ -29,6 +31,8 @@ class Inputs:
 
     fields: Mapping[str, np.ndarray]
     scalars: np.ndarray
+    data_top: Tree | None = field(default=None, compare=False)
+    """The top of the samples' tree, if it was kept when they were checked. A dispute has no time to hash them all."""
 
 
 class Runner(Protocol):
@@ -60,7 +64,10 @@ class StepRunner:
         self.job = job
         self.inputs = inputs
         self.executor = executor or Executor(checked, threads)
-        self._job_inputs = JobInputs(job, inputs.fields, inputs.scalars)
+        # A batch of fields that the program does not read is in no task's footprint.
+        names = {source.name for source in checked.program.inputs if source.kind == "batch"}
+        data = replace(job.data, fields=tuple(one for one in job.data.fields if one.name in names))
+        self._job_inputs = JobInputs(replace(job, data=data), inputs.fields, inputs.scalars)
 
     def load(self, state: State) -> None:
         """Make a state the resident one."""
@@ -74,6 +81,10 @@ class StepRunner:
     def state(self, room: Tensors | None = None) -> Tensors:
         """Copy the resident state, into the arrays of ``room`` if given."""
         return self.executor.state(room)
+
+    def forget_order(self) -> None:
+        """Free what is cached of the samples' order."""
+        self._job_inputs.forget_order()
 
     def describe(self, state: State, number: int) -> Step:
         """Return what step ``number`` reads, for `Executor.trace`."""

@@ -11,6 +11,7 @@ import re
 import struct
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from itertools import chain, islice
 from pathlib import Path
 from zipfile import BadZipFile
@@ -22,9 +23,10 @@ from solvent.ml.training.datasets.errors import DataMalformed as DataMalformed
 from solvent.ml.training.datasets.errors import DataMissing as DataMissing
 from solvent.ml.training.datasets.npz import read_npz
 from solvent.ml.training.large_arrays import LARGE, allocate_array, read_in_pieces
+from solvent.ml.training.paged_trees import PagedTree
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import sample_roots
-from solvent.runtime.trees import Tree, root_of
+from solvent.runtime.trees import Tree, climb, depth_of, root_of
 from solvent.runtime.vm.job import DataSource, Field
 
 Array = np.ndarray
@@ -37,6 +39,8 @@ PART = re.compile("^(train|test)_|_(train|test)$")
 """The parts of an array's name that mark its split."""
 REPORTED_SAMPLES = 256
 """Samples that are hashed between two reports of progress."""
+TOP_LEVELS = 10
+"""Levels of the data tree that are kept in memory. A page below them has at most 1/512 of the leaves."""
 TEST_FRACTION = 5
 """One in this many samples is held out if a source has no test set."""
 
@@ -109,9 +113,40 @@ def _pick(array: Array, indices: Array | slice) -> Array:
     return picked
 
 
-def data_tree_of(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Tree:
-    """Return the tree that commits to every (sample, field); leaf = sample * fields + field."""
-    return Tree(list(_sample_roots(arrays, fields)))
+def data_tree_of(arrays: Mapping[str, Array], fields: tuple[Field, ...], top: Tree | None = None) -> Tree:
+    """Return the tree that commits to every (sample, field); leaf = sample * fields + field.
+
+    A path hashes the samples of one page again. ``top`` is the result of `build_data_top`, if that is known.
+    """
+    width = _count_leaves(arrays, fields)
+    page_leaves = 1 << _count_page_levels(width)
+
+    @lru_cache(maxsize=1)
+    def read_page(page: int) -> bytes:
+        first, skipped = divmod(page * page_leaves, len(fields))
+        end = -(-(page + 1) * page_leaves // len(fields))
+        samples = {field.name: arrays[field.name][first:end] for field in fields}
+        return b"".join(islice(_sample_roots(samples, fields), skipped, skipped + page_leaves))
+
+    return PagedTree(width, top or build_data_top(arrays, fields), read_page)
+
+
+def build_data_top(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Tree:
+    """Hash all samples, and return the upper `TOP_LEVELS` of their tree."""
+    levels = _count_page_levels(_count_leaves(arrays, fields))
+    leaves = _sample_roots(arrays, fields)
+    roots = []
+    while page := b"".join(islice(leaves, 1 << levels)):
+        roots.append(climb(page, levels))
+    return Tree(roots, levels)
+
+
+def _count_leaves(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> int:
+    return sum(len(arrays[field.name]) for field in fields)
+
+
+def _count_page_levels(width: int) -> int:
+    return max(depth_of(width) - TOP_LEVELS, 0)
 
 
 def data_root_of(
