@@ -2,6 +2,8 @@
 
 Everything is computed on demand: state roots first, then every value of one step, then one element's registers by the
 chain's interpreter. If the executor has a recomputation schedule, no value is stored (`solvent.ml.dispute.recomputed`).
+Otherwise the values of one step are in memory, and those of other disputed steps in the tracer's `Scratch`, because the
+clocks leave no time to compute them again.
 
 `FaultyRunner` gets one multiplication wrong, for the adversaries of ``docs/design/guarantees.md``. The
 error propagates through the element's registers, the step, all later steps and the checkpoints, like a one-off hardware
@@ -19,16 +21,19 @@ import numpy as np
 
 from solvent.ml.dispute import ElementRuns
 from solvent.ml.dispute.recomputed import RecomputedValues
+from solvent.ml.dispute.scratch import Kept, Records
 from solvent.ml.dispute.tracer import Buffer, ElementRun
+from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Overwrite, Step, StepResult
-from solvent.ml.training.datasets.data import data_tree_of
-from solvent.ml.training.hashing import compute_state_root, tensor_content, view_content
+from solvent.ml.training.datasets.data import build_data_top, data_tree_of
+from solvent.ml.training.hashing import compute_state_root, hash_tensors, join_roots, tensor_content, view_content
+from solvent.ml.training.large_arrays import find_read_only_mapping
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES
 from solvent.runtime.trees import Tree
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.check import CheckedProgram, StateEntry
 from solvent.runtime.vm.instructions import Address, Recipe
 from solvent.runtime.vm.instructions import Load as LoadSource
 from solvent.runtime.vm.interpreter import evaluate, load_group
@@ -38,8 +43,9 @@ from solvent.runtime.vm.operators_int8 import MULTIPLY
 from solvent.runtime.vm.recipes import element_recipe
 from solvent.runtime.vm.types import Scalar, read_element, write_element
 
-SNAPSHOT_BYTES = 512 * 1024 * 1024
-"""Memory for the states of a segment; a longer segment keeps every k-th and replays between them."""
+SNAPSHOT_BYTES = 256 * 1024 * 1024
+MAX_SNAPSHOTS = 16
+"""Scratch space for evenly spaced states of a segment, and their number. They only shorten the replay of a step."""
 Load = Callable[[Address], int]
 SEARCHED_ELEMENTS = 4096
 TRIED_FAULTS = 16
@@ -68,68 +74,138 @@ class ExecutorTracer(ElementRuns):
     def __init__(self, runner: StepRunner, job: Job, start: State) -> None:
         super().__init__(runner.checked, job)
         self.runner = runner
-        size = max(1, sum(array.nbytes for array in start.values()))
-        self._stride = max(1, -(-size * (job.steps + 1) // SNAPSHOT_BYTES))
-        self._snapshots: dict[int, Tensors] = {0: dict(start)}
-        self._roots: list[bytes] = []
-        self._values: dict[int, list[bytes]] = {}
-        self._states: dict[int, list[Buffer]] = {}
         self._recomputes = runner.executor.schedule is not None
-        self._recomputed: dict[int, RecomputedValues] = {}
-        for name in find_untouched(runner.checked) if self._recomputes else ():
+        self._untouched = find_untouched(runner.checked)
+        self._start = dict(start)
+        for name in self._untouched:
             if start[name].flags.writeable:  # the executor copies no read-only tensor, and all states then share it
-                self._snapshots[0][name] = view = start[name].view()
+                self._start[name] = view = start[name].view()
                 view.flags.writeable = False
-        self._sample_tree: Tree | None = None
+        self._is_start_stored = False
+        self._roots: Sequence[bytes] = ()
+        self._snapshots: dict[int, Kept] = {}
+        self._stored_values: dict[int, Kept] = {}
+        self._data_top = runner.inputs.data_top
+        # Each of these has at most one entry.
+        self._values: dict[int, Sequence[Buffer]] = {}
+        self._latest: dict[int, Tensors] = {}
+        self._states: dict[int, list[Buffer]] = {}
+        self._recomputed: dict[int, RecomputedValues] = {}
+
+    def suspend(self) -> None:
+        """Free this tracer's memory for another one. Its next answer takes no replay that the clocks do not allow."""
+        self._store_values()
+        self._latest = {}
+        self._recomputed = {}
+        self.runner.forget_order()
+        start_state = self.checked.start_state
+        in_memory = [entry for entry in start_state if find_read_only_mapping(self._start[entry[0]]) is None]
+        if in_memory and not self._is_start_stored:
+            kept = self.scratch.offer([view_content(self._start[name]) for name, _, _ in in_memory])
+            if kept is not None:
+                self._start |= _view_tensors(in_memory, kept())
+                self._is_start_stored = True
 
     def state_roots(self) -> Sequence[bytes]:
         if not self._roots:
-            roots = [self.job.start]
-            self.runner.load(self._snapshots[0])
-            for step in range(1, self.job.steps + 1):
-                self.runner.advance(self.job.first_step + step - 1)
-                state = self.runner.state()
-                roots.append(compute_state_root(state))
-                if step % self._stride == 0 and not self._recomputes:
-                    self._snapshots[step] = state
-                del state
-            self._roots = roots
+            self._roots = self._replay_segment()
         return self._roots
 
+    def _replay_segment(self) -> Sequence[bytes]:
+        """Return the states' roots, and take the snapshots."""
+        state_bytes = sum(kind.bytes for _, _, kind in self.checked.state)
+        snapshots = 0 if self._recomputes else min(SNAPSHOT_BYTES // max(state_bytes, 1), MAX_SNAPSHOTS)
+        stride = -(-self.job.steps // (snapshots + 1))
+        frozen = {name: self._start[name] for name in self._untouched}
+        frozen_roots = hash_tensors(frozen)
+        roots = Records(self.scratch, bytes, bytes)
+        roots.append(self.job.start)
+        self.runner.load(self._start)
+        state = frozen
+        for step in range(1, self.job.steps + 1):
+            self.runner.advance(self.job.first_step + step - 1)
+            state = self.runner.state(state)
+            changed = {name: array for name, array in state.items() if array is not frozen.get(name)}
+            roots.append(join_roots(state, frozen_roots | hash_tensors(changed)))
+            if step % stride == 0 and step < self.job.steps:
+                kept = self.scratch.offer([view_content(state[name]) for name in sorted(state)])
+                if kept is not None:
+                    self._snapshots[step] = kept
+            # The next state may be written into these arrays, unless they are read-only.
+            state = {name: array for name, array in changed.items() if array.flags.writeable} | frozen
+        roots.finish()
+        return roots
+
     def state(self, step: int) -> Tensors:
-        """Return the state after ``step`` steps of the segment, replayed from the nearest snapshot.
+        """Return the state after ``step`` steps of the segment, replayed from the nearest one that is known.
 
         With a schedule, only the start and the last state asked for are kept, as the task's footprint assumes.
         """
-        nearest = max(known for known in self._snapshots if known <= step)
-        if nearest == step:
-            return self._snapshots[step]
-        self.runner.load(self._snapshots[nearest])
+        if step == 0:
+            return self._start
+        if step in self._latest:
+            return self._latest[step]
+        if (values := self._find_values(step + 1)) is not None:
+            return _pick_tensors(self.checked.start_state, values)
+        if (values := self._find_values(step)) is not None:
+            packed = _pick_tensors(self.checked.state, values)
+            if compute_state_root(packed) == self.state_roots()[step]:  # a cheat's runner may leave another
+                return packed
+        if step in self._snapshots:
+            return _view_tensors(self.checked.state, self._snapshots[step]())
+
+        nearest = max(known for known in (0, *self._snapshots, *self._latest) if known < step)
+        self.runner.load(self.state(nearest))
         for later in range(nearest, step):
             self.runner.advance(self.job.first_step + later)
         if not self._recomputes:
             return self.runner.state()
-        self._snapshots, self._states, self._recomputed = {0: self._snapshots[0]}, {}, {}
-        self._snapshots[step] = self.runner.state()
-        return self._snapshots[step]
+        self._latest = {}
+        self._states = {}
+        self._recomputed = {}
+        self._latest[step] = self.runner.state()
+        return self._latest[step]
 
     def state_values(self, step: int) -> Sequence[Buffer]:
         if step not in self._states:
+            self._states = {}
             state = self.state(step)
             self._states = {step: [view_content(state[name]) for name in sorted(state)]}
         return self._states[step]
 
     def step_values(self, step: int) -> Sequence[Buffer]:
         if step not in self._values:
-            result = self.runner.step(self.state(step - 1), self.job.first_step + step - 1)
-            self._values = {step: kept_values(result)}
+            self._store_values()
+            values = self._find_values(step)
+            if values is None:
+                result = self.runner.step(self.state(step - 1), self.job.first_step + step - 1)
+                self.runner.executor.release_values()
+                assert result.values is not None
+                values = [view_content(array) for array in result.values]
+            self._values = {step: values}
         return self._values[step]
+
+    def _find_values(self, step: int) -> Sequence[Buffer] | None:
+        """Return the values of a step, if that takes no computing."""
+        if step in self._values:
+            return self._values[step]
+        return self._stored_values[step]() if step in self._stored_values else None
+
+    def _store_values(self) -> None:
+        """Move the values in memory to the disk. If that is full, they will be computed again."""
+        for step, values in self._values.items():
+            if step not in self._stored_values and (kept := self.scratch.offer(values)) is not None:
+                self._stored_values[step] = kept
+        self._values = {}
+        self._states = {}
 
     def value_roots(self, step: int) -> Sequence[bytes]:
         return self._recompute(step).compute_roots() if self._recomputes else super().value_roots(step)
 
     def value_tree(self, step: int, value: int) -> Tree:
-        return self._recompute(step).build_tree(value) if self._recomputes else super().value_tree(step, value)
+        if self._recomputes:
+            return self._recompute(step).build_tree(value, self.scratch)
+        return super().value_tree(step, value)
 
     def value_chunk(self, step: int, value: int, index: int) -> bytes:
         if self._recomputes:
@@ -149,16 +225,16 @@ class ExecutorTracer(ElementRuns):
         return self._recomputed[step]
 
     def sample_tree(self) -> Tree:
-        if self._sample_tree is None:
-            self._sample_tree = data_tree_of(self.runner.inputs.fields, self.job.data.fields)
-        return self._sample_tree
+        arrays = self.runner.inputs.fields
+        self._data_top = self._data_top or build_data_top(arrays, self.job.data.fields)
+        return data_tree_of(arrays, self.job.data.fields, self._data_top)
 
     def sample_field(self, leaf: int) -> Buffer:
         sample, field = divmod(leaf, len(self.job.data.fields))
-        return tensor_content(self.runner.inputs.fields[self.job.data.fields[field].name][sample])
+        return view_content(self.runner.inputs.fields[self.job.data.fields[field].name][sample])
 
     def scalar_table(self) -> Buffer:
-        return tensor_content(self.runner.inputs.scalars)
+        return view_content(self.runner.inputs.scalars)
 
     def load(self, step: int, address: Address) -> int:
         if address.space == "value":
@@ -185,6 +261,19 @@ class ExecutorTracer(ElementRuns):
         recipe = self.recipe(step, value, element)
         registers = faulty_trace(recipe, self.load_operands(step, recipe), fault.operation, fault.flip)
         return replace(run, registers=tuple(registers))
+
+
+def _view_tensors(entries: Sequence[StateEntry], buffers: Sequence[Buffer]) -> Tensors:
+    """Return read-only arrays over the buffers of a state's tensors."""
+    tensors = {}
+    for (name, _, kind), buffer in zip(entries, buffers, strict=True):
+        tensors[name] = np.frombuffer(memoryview(buffer).toreadonly(), DTYPES[kind.dtype]).reshape(kind.shape)
+    return tensors
+
+
+def _pick_tensors(entries: Sequence[StateEntry], values: Sequence[Buffer]) -> Tensors:
+    """Return the state that consists of some values of a step."""
+    return _view_tensors(entries, [values[value] for _, value, _ in entries])
 
 
 class FaultyRunner(StepRunner):

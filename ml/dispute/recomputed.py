@@ -12,18 +12,16 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 
-from solvent.ml.exact import backend
+from solvent.ml.dispute import stored_trees
+from solvent.ml.dispute.scratch import Scratch
+from solvent.ml.dispute.stored_trees import TreeBuilder
 from solvent.ml.exact.backend import Array
 from solvent.ml.exact.executor import Executor, Step
 from solvent.ml.training.hashing import get_root
-from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES, chunk_count, chunk_leaves
+from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES, chunk_leaves
 from solvent.runtime.hashing import HASH_BYTES
-from solvent.runtime.trees import PADDING, Tree, climb, depth_of
+from solvent.runtime.trees import Tree
 from solvent.runtime.vm.instructions import Address, Load, Recipe
-
-PAGE_LEVELS = 10
-"""A *page* is a subtree of this height: 4 MiB of a value."""
-PAGE_BYTES = HASH_BYTES << PAGE_LEVELS
 
 
 class RecomputedValues:
@@ -45,18 +43,16 @@ class RecomputedValues:
                 hasher = begun.setdefault(value, _Hasher(self.types[value].bytes))
                 hasher.update(part)
                 if not hasher.missing:
-                    roots[value] = begun.pop(value).build_top().root
+                    roots[value] = begun.pop(value).builder.build().root
 
         self.executor.trace(self.step, watch)
         return [roots[value] for value in self.source]
 
-    def build_tree(self, value: int) -> Tree:
-        """Return the tree over a value's chunks, which takes 1/128 of its bytes."""
-        size = self.types[value].bytes
-        leaves = backend.allocate(HASH_BYTES * chunk_count(size))
-        hasher = _Hasher(size, leaves)
+    def build_tree(self, value: int, scratch: Scratch | None = None) -> Tree:
+        """Return the tree over a value's chunks. Its leaves take 1/128 of the value's bytes in ``scratch``."""
+        hasher = _Hasher(self.types[value].bytes, scratch or Scratch())
         self.executor.trace(self.step, lambda _, start, part: hasher.update(part), (value,))
-        return _PagedTree(leaves, hasher.build_top())
+        return hasher.builder.build()
 
     def read_chunk(self, value: int, index: int) -> bytes:
         """Return one chunk of a value."""
@@ -109,17 +105,13 @@ class RecomputedValues:
 
 
 class _Hasher:
-    """Hashes a value of ``size`` bytes part by part, and writes the chunks' hashes to ``leaves`` if given. Mutable."""
+    """Hashes a value of ``size`` bytes part by part, and keeps the chunks' hashes in ``scratch`` if given. Mutable."""
 
-    def __init__(self, size: int, leaves: Array | None = None) -> None:
+    def __init__(self, size: int, scratch: Scratch | None = None) -> None:
         self.missing = size
-        self._levels = min(PAGE_LEVELS, depth_of(chunk_count(size)))
-        self._leaves = leaves
+        self.builder = TreeBuilder(scratch)
         self._rest = b""
         """The beginning of a chunk."""
-        self._open = b""
-        """The leaves of an incomplete page."""
-        self._pages: list[bytes] = []
 
     def update(self, part: Array) -> None:
         self.missing -= len(part)
@@ -127,31 +119,10 @@ class _Hasher:
             part = np.concatenate([np.frombuffer(self._rest, np.uint8), part])
         whole = len(part) - len(part) % CHUNK_BYTES if self.missing else len(part)
         self._rest = part[whole:].tobytes()
-        leaves = chunk_leaves(part[:whole].data) if whole else b""
-        if self._leaves is not None:
-            self._leaves[: len(leaves)] = np.frombuffer(leaves, np.uint8)
-            self._leaves = self._leaves[len(leaves) :]
-        self._open += leaves
-        while len(self._open) >= PAGE_BYTES or (self._open and not self.missing):
-            self._pages.append(climb(self._open[:PAGE_BYTES], self._levels))
-            self._open = self._open[PAGE_BYTES:]
-
-    def build_top(self) -> Tree:
-        """Return the tree over the pages, once all parts are there."""
-        return Tree(self._pages, self._levels)
+        if whole:
+            self.builder.add(chunk_leaves(part[:whole].data))
 
 
-class _PagedTree(Tree):
-    """A tensor's tree that stores only its concatenated leaves and the ``top`` over its pages."""
-
-    def __init__(self, leaves: Array, top: Tree) -> None:
-        self._leaves, self._top = leaves, top
-        self.width = len(leaves) // HASH_BYTES
-        self.depth = depth_of(self.width)
-
-    def node(self, height: int, index: int) -> bytes:
-        if height >= PAGE_LEVELS:
-            return self._top.node(height - PAGE_LEVELS, index)
-        size = HASH_BYTES << height
-        below = self._leaves[index * size : (index + 1) * size].tobytes()
-        return climb(below, height) if below else PADDING[height]
+# The names in releases up to 0.5.0.
+PAGE_LEVELS = stored_trees.PAGE_LEVELS
+PAGE_BYTES = HASH_BYTES << PAGE_LEVELS

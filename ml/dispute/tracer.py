@@ -2,28 +2,32 @@
 
 A `Tracer` answers for one segment: steps are counted from 1 within the job, state 0 is the start. Only what a game
 asks for is ever computed: the states' roots first, then the values of one step, then the registers of one element.
+What later moves need of these is kept in the tracer's `Scratch`.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from solvent.runtime.commitments import CHUNK_BYTES, registers_leaf, state_tree, tensor_root, tensor_tree
+from solvent.ml.dispute.scratch import Buffer as Buffer
+from solvent.ml.dispute.scratch import Records, Scratch
+from solvent.ml.dispute.stored_trees import build_tensor_tree, build_tree
+from solvent.runtime.commitments import CHUNK_BYTES, registers_leaf, state_leaf, tensor_root
 from solvent.runtime.dispute.moves import Level
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.instructions import Address, Recipe
-from solvent.runtime.vm.interpreter import load_group
+from solvent.runtime.vm.interpreter import GroupResult, load_group
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.opcodes import Registers
 from solvent.runtime.vm.recipes import element_recipe
 
-Buffer = bytes | memoryview
-"""Little-endian, C-ordered bytes of one tensor. NumPy arrays offer theirs as ``array.data``."""
+SHORT_GROUPS = 16
+"""The run of a recipe with at most so many groups stays in memory."""
 
 
 class Tracer(Protocol):
@@ -31,6 +35,7 @@ class Tracer(Protocol):
 
     checked: CheckedProgram
     job: Job
+    scratch: Scratch
 
     def state_roots(self) -> Sequence[bytes]:
         """Roots of the states s_0 .. s_n of the segment; s_0 is the job's start."""
@@ -67,8 +72,8 @@ class Tracer(Protocol):
 class ElementRun:
     """One element's recipe, run: registers at every leaf of its trace, and the operands that each group loads."""
 
-    registers: tuple[Registers, ...]
-    operands: tuple[tuple[int, ...], ...]
+    registers: Sequence[Registers]
+    operands: Sequence[tuple[int, ...]]
 
 
 class ElementRuns(ABC):
@@ -80,6 +85,8 @@ class ElementRuns(ABC):
     def __init__(self, checked: CheckedProgram, job: Job) -> None:
         self.checked = checked
         self.job = job
+        self.scratch = Scratch()
+        """A worker replaces it with that of the task, before the first move."""
         self._runs: dict[tuple[int, int, int], ElementRun] = {}
 
     @abstractmethod
@@ -94,7 +101,7 @@ class ElementRuns(ABC):
         return [tensor_root(value) for value in self.step_values(step)]
 
     def value_tree(self, step: int, value: int) -> Tree:
-        return tensor_tree(self.step_values(step)[value])
+        return build_tensor_tree(self.step_values(step)[value], self.scratch)
 
     def value_chunk(self, step: int, value: int, index: int) -> bytes:
         return chunk_of(self.step_values(step)[value], index)
@@ -109,12 +116,20 @@ class ElementRuns(ABC):
     def run_element(self, step: int, value: int, element: int) -> ElementRun:
         """Run a recipe group by group."""
         recipe = self.recipe(step, value, element)
-        registers, operands, load = [recipe.constants], [], self.load_operands(step, recipe)
-        for group in range(1, recipe.groups + 1):
-            result = load_group(recipe, group, registers[-1], load)
+        load = self.load_operands(step, recipe)
+        if recipe.groups <= SHORT_GROUPS:
+            results = list(_run_groups(recipe, load))
+            after = (result.registers_after for result in results)
+            return ElementRun((recipe.constants, *after), tuple(result.operands for result in results))
+        registers = Records(self.scratch, Registers.to_bytes, Registers.from_bytes)
+        operands = Records[tuple[int, ...]](self.scratch, tuple, tuple)
+        registers.append(recipe.constants)
+        for result in _run_groups(recipe, load):
             registers.append(result.registers_after)
             operands.append(result.operands)
-        return ElementRun(tuple(registers), tuple(operands))
+        registers.finish()
+        operands.finish()
+        return ElementRun(registers, operands)
 
     def registers(self, step: int, value: int, element: int) -> Sequence[Registers]:
         return self._run(step, value, element).registers
@@ -136,14 +151,14 @@ class Trees:
         self._built: dict[Hashable, Tree] = {}
 
     def segment(self) -> Tree:
-        return self._get(("segment",), lambda: Tree(self.tracer.state_roots()))
+        return self._get(("segment",), lambda: self._store(self.tracer.state_roots()))
 
     def step(self, step: int) -> Tree:
         """Return the values of a step, then the root of the state after it."""
 
         def build() -> Tree:
             end = self.tracer.state_roots()[step]
-            return Tree([*self.tracer.value_roots(step), end])
+            return self._store([*self.tracer.value_roots(step), end])
 
         return self._get(("step", step), build)
 
@@ -156,25 +171,26 @@ class Trees:
         def build() -> Tree:
             layout = self.tracer.checked.state if step else self.tracer.checked.start_state
             tensors = zip(layout, self.tracer.state_values(step), strict=True)
-            return state_tree((name, kind.dtype, kind.shape, tensor_root(data)) for (name, _, kind), data in tensors)
+            leaves = (state_leaf(name, kind.dtype, kind.shape, tensor_root(data)) for (name, _, kind), data in tensors)
+            return self._store(leaves)
 
         return self._get(("state", step), build)
 
     def state_tensor(self, step: int, tensor: int) -> Tree:
-        return self._get(("state", step, tensor), lambda: tensor_tree(self.tracer.state_values(step)[tensor]))
+        return self._get(("state", step, tensor), lambda: self._store_tensor(self.tracer.state_values(step)[tensor]))
 
     def sample_field(self, leaf: int) -> Tree:
-        return self._get(("sample", leaf), lambda: tensor_tree(self.tracer.sample_field(leaf)))
+        return self._get(("sample", leaf), lambda: self._store_tensor(self.tracer.sample_field(leaf)))
 
     def scalars(self) -> Tree:
-        return self._get(("scalars",), lambda: tensor_tree(self.tracer.scalar_table()))
+        return self._get(("scalars",), lambda: self._store_tensor(self.tracer.scalar_table()))
 
     def trace(self, step: int, value: int, element: int) -> Tree:
         """Return the register trace of one element."""
 
         def build() -> Tree:
             registers = self.tracer.registers(step, value, element)
-            return Tree([registers_leaf(register.to_bytes()) for register in registers])
+            return self._store(registers_leaf(register.to_bytes()) for register in registers)
 
         return self._get(("trace", step, value, element), build)
 
@@ -191,10 +207,28 @@ class Trees:
                 return self.state(game.step)
         return self.trace(game.step, game.value, game.element)
 
+    def _store(self, leaves: Iterable[bytes]) -> Tree:
+        return build_tree(leaves, self._scratch)
+
+    def _store_tensor(self, data: Buffer) -> Tree:
+        return build_tensor_tree(data, self._scratch)
+
+    @property
+    def _scratch(self) -> Scratch:
+        return getattr(self.tracer, "scratch", None) or Scratch()  # tracers written for 0.5.0 have none
+
     def _get(self, key: Hashable, build: Callable[[], Tree]) -> Tree:
         if key not in self._built:
             self._built[key] = build()
         return self._built[key]
+
+
+def _run_groups(recipe: Recipe, load: Callable[[Address], int]) -> Iterator[GroupResult]:
+    registers = recipe.constants
+    for group in range(1, recipe.groups + 1):
+        result = load_group(recipe, group, registers, load)
+        registers = result.registers_after
+        yield result
 
 
 def chunk_of(data: Buffer, index: int) -> bytes:

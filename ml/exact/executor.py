@@ -151,6 +151,10 @@ class Executor:
         """Free the buffers, and with them the resident state. The next call allocates them again."""
         self._compact = self._open = None
 
+    def release_values(self) -> None:
+        """Free the buffers of `run_step` with ``keep_values`` or a patch. The resident state stays."""
+        self._open = None
+
     # -- Single -----------------------------------------------------------------------------------------------------
 
     def run_step(

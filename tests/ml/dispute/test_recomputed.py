@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from solvent.ml.dispute import Challenger, Defender, recomputed
+from solvent.ml.dispute import Challenger, Defender, stored_trees
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner
 from solvent.ml.dispute.reference import Inputs as Nothing
 from solvent.ml.exact.kernels import CpuMachine
@@ -16,7 +16,6 @@ from solvent.runtime.commitments import chunk_count
 from solvent.runtime.dispute.bounds import replay_time
 from solvent.runtime.dispute.moves import Level, Move, Party, Phase
 from solvent.runtime.dispute.records import Game, Reason
-from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.job import Claim
 from tests.ml.exact.long_rows import Captured, capture
@@ -34,8 +33,7 @@ def find_value(case: Captured, op: str, number: int) -> int:
 @pytest.mark.thorough(except_cases=["interrupted"])
 @pytest.mark.parametrize("is_interrupted", [False, True], ids=["paused", "interrupted"])
 def test_every_value_is_opened_as_if_it_were_stored(is_interrupted: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(recomputed, "PAGE_LEVELS", 3)
-    monkeypatch.setattr(recomputed, "PAGE_BYTES", HASH_BYTES << 3)
+    monkeypatch.setattr(stored_trees, "PAGE_LEVELS", 3)
     case = capture("masked", 261, 1)
     stored, tracer = (ExecutorTracer(case.runner(one), case.job, case.start) for one in (False, case.schedule()))
     assert tracer.value_roots(2) == stored.value_roots(2)
