@@ -17,7 +17,7 @@ from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.moves import Level, Move, Phase
 from solvent.runtime.dispute.records import Game
-from solvent.runtime.pallets import disputes
+from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.trees import depth_of
 
@@ -33,6 +33,8 @@ PlayerOf = Callable[[Dispute, Game], Player]
 
 MAX_MOVES_AT_ONCE = 32
 """The most dispute moves that are sent together."""
+ROOT_PHASES = (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT)
+OPENING_PHASES = (Phase.CHUNK, Phase.ELEMENT, Phase.GROUP, Phase.OPERAND, Phase.OPENING)
 
 
 @dataclass(frozen=True)
@@ -42,15 +44,22 @@ class Turn:
     number: int
     dispute: Dispute
     game: Game
+    recompute: bool = False
+    """The task's option: no value is stored."""
 
     @property
     def takes_replay(self) -> bool:
-        """Whether the move needs a replay: for a root that is due, or one that was just posted."""
+        """Whether the move may need a replay: for a root that is due or was just posted, or to open a value."""
+        phase = self.game.phase
         cursor = self.game.cursor
-        is_top = cursor.level in (Level.SEGMENT, Level.STEP) and cursor.height == depth_of(cursor.width)
-        if self.game.phase in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT):
+        is_top = cursor.height == depth_of(cursor.width)
+        if phase in ROOT_PHASES:
             return True
-        return self.game.phase is Phase.SELECT and is_top
+        if phase in (Phase.REVEAL, Phase.SELECT) and is_top:
+            if cursor.level in (Level.TENSOR, Level.STATE):
+                return self.recompute
+            return phase is Phase.SELECT
+        return self.recompute and phase in OPENING_PHASES
 
 
 def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf) -> bool:
@@ -81,11 +90,12 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf) -> bool
 def _turns(session: Session, task_id: bytes, head: bytes) -> Iterator[Turn]:
     read = partial(session.chain.read, at=head)
     line: disputes.Line | None = read(disputes.LINES, task_id)
+    options: tasks.Options = read(tasks.OPTIONS, task_id) or tasks.NO_OPTIONS
     for number in disputes.walk(line, partial(read, disputes.LINKS)):
         dispute: Dispute | None = read(disputes.DISPUTES, number)
         game: Game | None = read(disputes.GAMES, number)
         if dispute is not None and game is not None and disputes.is_turn_of(dispute, session.account):
-            yield Turn(number, dispute, game)
+            yield Turn(number, dispute, game, options.recompute)
 
 
 def _play(session: Session, head: Header, moves: Sequence[tuple[Turn, Move]]) -> None:
