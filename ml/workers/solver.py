@@ -32,6 +32,7 @@ from solvent.ml.workers.audit.contest_report import answer_reports
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.withheld_checkpoints import deliver
 from solvent.ml.workers.common.declining import prepare_or_decline
+from solvent.ml.workers.common.dispute_limits import require_playable
 from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.lazy_upload import LazyUploader
 from solvent.ml.workers.common.limits import TaskRefused
@@ -85,13 +86,12 @@ class Solver(HasStrategy):
         self.offer = offer
         self.shelf = LazyUploader(session, self._find_frozen)
         self._materials: dict[bytes, TaskInputs] = {}
-        self._players: dict[tuple[bytes, int, int], Defender] = {}
         self._untrained: dict[bytes, Task] = {}
         """Accepted tasks that may still need training, nearest deadline first."""
         self._published: set[bytes] = set()
         """Tasks whose proofs this process has uploaded."""
         self.auditor = Auditor(session)
-        """Checks what verifiers report about tolerant tasks."""
+        """Checks what verifiers report about tolerant tasks, and keeps all players."""
         self.strategy = strategy
 
     def turn(self) -> bool:
@@ -189,7 +189,9 @@ class Solver(HasStrategy):
 
     def _accept(self, task_id: bytes, task: Task) -> bool:
         def prepare() -> None:
-            self.materials(task_id, task).reserve()
+            task_inputs = self.materials(task_id, task)
+            require_playable(self.session, task_inputs)
+            task_inputs.reserve()
 
         if not prepare_or_decline(self.session, ACCEPT_TASK, task.deadline, prepare, "tasks", tasks.Decline(task_id)):
             return True
@@ -439,23 +441,22 @@ class Solver(HasStrategy):
         return blobs_of(self.session, task_id)
 
     def _player(self, task_id: bytes, task: Task, dispute: Dispute, game: Game) -> Player:
-        key = (task_id, dispute.attempt, dispute.segment)
         proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
         if proof is None:
             raise CallFailed(f"task {task_id.hex()} is disputed but has no proof")
         if dispute.kind == disputes.REPORT:
             return self.auditor.player(task_id, task.spec, proof, dispute, game)
-        if key in self._players:
-            return self._players[key]
+        build = partial(self._build_defender, task_id, task, proof, dispute, game)
+        return self.auditor.players.activate(task_id, (dispute.attempt, dispute.segment), build)
+
+    def _build_defender(self, task_id: bytes, task: Task, proof: Proof, dispute: Dispute, game: Game) -> Defender:
         task_inputs = self.materials(task_id, task)
         segment = dispute.segment
         if dispute.kind == disputes.MAGNITUDE:
-            self._players[key] = self._measurer(task_inputs, proof, segment, game.claim.job)
-        else:
-            job = segment_job(task.spec, proof.checkpoints, segment)
-            start = task_inputs.store.load(job.first_step, job.start) if segment else task_inputs.start()
-            self._players[key] = Defender(self._tracer(task_inputs, segment, job, start))
-        return self._players[key]
+            return self._measurer(task_inputs, proof, segment, game.claim.job)
+        job = segment_job(task.spec, proof.checkpoints, segment)
+        start = task_inputs.store.load(job.first_step, job.start) if segment else task_inputs.start()
+        return Defender(self._tracer(task_inputs, segment, job, start))
 
     def _measurer(self, task_inputs: TaskInputs, proof: Proof, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
@@ -479,8 +480,6 @@ class Solver(HasStrategy):
     def _forget(self, current_ids: tuple[bytes, ...]) -> None:
         for task_id in set(self._materials) - set(current_ids):
             del self._materials[task_id]
-        for key in [key for key in self._players if key[0] not in current_ids]:
-            del self._players[key]
         self._published.intersection_update(current_ids)
         self.auditor.forget(set(current_ids))
 

@@ -18,6 +18,7 @@ from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
 from solvent.ml.workers.common.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.common.demand_costs import are_demands_too_expensive
+from solvent.ml.workers.common.dispute_limits import require_playable
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
@@ -194,8 +195,10 @@ class Verifier(HasStrategy):
         self.session.journal.event("audit_accepted", task=task_id.hex(), commitment=commitment.hex())
 
     def _prepare(self, task_id: bytes, task: Task) -> None:
+        task_inputs = self.auditor.materials_of(task_id, task.spec)
+        require_playable(self.session, task_inputs)
         self.auditor.reserve_states(task_id, task.spec)
-        self.auditor.materials_of(task_id, task.spec).reserve()
+        task_inputs.reserve()
 
     def _defend(self, task_id: bytes, task: Task, proof: Proof) -> bool:
         """Move in the disputes about this verifier's reports and witness; returns whether it did."""

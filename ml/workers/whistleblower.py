@@ -119,7 +119,8 @@ class Whistleblower(HasStrategy):
             return False  # what it has begun, it has finished above; otherwise it would lose its bond
         if self._may_check(task_id, task) and self._is_due(task_id, task, board):
             with downloading_before(self.session, board.window):
-                return self._check(task_id, task, board, proof)
+                if self.auditor.can_challenge(task_id, task.spec):
+                    return self._check(task_id, task, board, proof)
         if self._has_checked(task_id, task) and self.bettor.act(task_id, task, board, proof):
             return True
         if board.phase == WINDOW:

@@ -12,6 +12,8 @@ from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.noise_profiles import Profiler
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
 from solvent.ml.workers.audit.tolerance_reports import Reporter
+from solvent.ml.workers.common.dispute_limits import TooSlow, require_playable
+from solvent.ml.workers.common.players import Players
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.records import Game
@@ -21,6 +23,9 @@ from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Job
+
+TOO_SLOW = "too-slow"
+"""The note that a task is skipped, because its disputes could outlast their clocks."""
 
 
 class Auditor(Replayer):
@@ -32,7 +37,19 @@ class Auditor(Replayer):
         self.surveyor = MagnitudeChecker(self)
         self.reporter = Reporter(self, self.surveyor)
         self.profiler = Profiler(self, self.reporter)
-        self._players: dict[tuple[bytes, bytes, str], Challenger | Defender] = {}
+        self.players = Players(session)
+
+    def can_challenge(self, task_id: bytes, spec: TaskSpec) -> bool:
+        """Return whether a task's disputes would fit their clocks, and log once if not. Raises `NoRoom`."""
+        if self.notebook.read(task_id, TOO_SLOW) is not None:
+            return False
+        try:
+            require_playable(self.session, self.materials_of(task_id, spec))
+        except TooSlow as error:
+            self.session.journal.warn("task_skipped", task=task_id.hex(), reason=str(error))
+            self.notebook.write(task_id, TOO_SLOW, b"")
+            return False
+        return True
 
     def open_dispute(self, task_id: bytes, segment: int) -> None:
         """Open the dispute that follows this verifier's failing verdict."""
@@ -51,13 +68,12 @@ class Auditor(Replayer):
 
     def is_playing(self, task_id: bytes) -> bool:
         """Return whether a dispute about the task has begun here."""
-        return any(key[0] == task_id for key in list(self._players))
+        return self.players.is_playing(task_id)
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
         super().forget(task_ids)
-        for key in [key for key in self._players if key[0] not in task_ids]:
-            del self._players[key]
+        self.players.forget(task_ids)
         self.reporter.forget(task_ids)
         self.surveyor.forget(task_ids)
 
@@ -66,10 +82,9 @@ class Auditor(Replayer):
     ) -> Challenger | Defender:
         """Return the player for this account's side of a dispute."""
         side = Defender if dispute.defender == self.session.account else Challenger
-        key = (task_id, hash_tagged(b"solvent:claim", encode(game.claim)), side.__name__)
-        if key not in self._players:
-            self._players[key] = side(self._tracer(task_id, spec, proof, dispute, game.claim.job))
-        return self._players[key]
+        key = (hash_tagged(b"solvent:claim", encode(game.claim)), side.__name__)
+        job = game.claim.job
+        return self.players.activate(task_id, key, lambda: side(self._tracer(task_id, spec, proof, dispute, job)))
 
     def _tracer(
         self, task_id: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, job: Job

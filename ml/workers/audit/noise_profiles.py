@@ -11,7 +11,7 @@ from solvent.ml.tolerant.measuring import Measurement
 from solvent.ml.training.replay import replay
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.replaying import Replayer
-from solvent.ml.workers.audit.tolerance_reports import Noted, Reporter, runner_of
+from solvent.ml.workers.audit.tolerance_reports import Noted, Reporter
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.pallets import profiles
 from solvent.runtime.pallets.disputes import Dispute
@@ -90,9 +90,10 @@ class Profiler:
         start = self._start(task_id, spec)
         if job.program == meter.exact.checked.root:
             return ExecutorTracer(meter.exact, job, start)
+        runner = self.reporter.runner(task_id, spec, job)
         if job.program == meter.perturbed.root:
-            return ExecutorTracer(runner_of(meter, job), job, start)
-        return ExecutorTracer(runner_of(meter, job), job, self._compared(task_id, spec, dispute, start))
+            return ExecutorTracer(runner, job, start)
+        return ExecutorTracer(runner, job, self._compared(task_id, spec, dispute, start))
 
     def _compared(self, task_id: bytes, spec: TaskSpec, dispute: Dispute, start: Tensors) -> Tensors:
         """Return the states that a verifier's comparison reads, replayed again."""

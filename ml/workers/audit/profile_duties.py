@@ -5,6 +5,7 @@ from __future__ import annotations
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_profile_challenge, reveal_profile_challenge
 from solvent.ml.workers.common.declining import prepare_or_decline
+from solvent.ml.workers.common.dispute_limits import require_playable
 from solvent.ml.workers.common.private_tasks import can_read
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import profiles, tasks
@@ -34,8 +35,10 @@ def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
     if stage == profiles.DRAWN:
 
         def fetch() -> None:
-            auditor.materials_of(task_id, task.spec).reserve()
-            auditor.materials_of(task_id, task.spec).start()  # do not accept a task whose start state is unavailable
+            task_inputs = auditor.materials_of(task_id, task.spec)
+            require_playable(session, task_inputs)
+            task_inputs.reserve()
+            task_inputs.start()  # do not accept a task whose start state is unavailable
 
         decline = profiles.Decline(task_id)
         if not prepare_or_decline(session, ACCEPT_AUDIT, profile.deadline, fetch, "profiles", decline):
@@ -69,6 +72,8 @@ def question_profile(auditor: Auditor, task_id: bytes, may_check: bool) -> bool:
     note = f"questioned-{key.verifier.hex()}"
     is_over = profile.heard or session.clock() >= profile.deadline
     if is_over or not may_check or not can_read(session, task_id) or auditor.notebook.read(task_id, note) is not None:
+        return False
+    if not auditor.can_challenge(task_id, task.spec):
         return False
     finding: Finding = session.chain.read(profiles.FINDINGS, key)
     part = auditor.profiler.find_false_claim(task_id, task.spec, key, profile, finding)

@@ -47,10 +47,14 @@ class Reporter:
         self.replayer = replayer
         self.surveyor = surveyor
         self._meters: dict[bytes, Meter] = {}
+        self._executors: dict[tuple[bytes, bytes], Executor] = {}
+        """By task and program. All disputes of a task share them, however many claims there are."""
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
         self._meters = {task_id: meter for task_id, meter in self._meters.items() if task_id in task_ids}
+        for key in [key for key in list(self._executors) if key[0] not in task_ids]:
+            del self._executors[key]
 
     def build_report(
         self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, secret: bytes
@@ -133,9 +137,9 @@ class Reporter:
         if dispute.part == 0:
             return ExecutorTracer(meter.exact, job, start)
         if job.program == meter.perturbed.root:
-            return ExecutorTracer(runner_of(meter, job), job, start)
+            return ExecutorTracer(self.runner(task_id, spec, job), job, start)
         states = meter.name_states(self._ends(task_id, spec, proof, dispute, start))
-        return ExecutorTracer(runner_of(meter, job), job, states)
+        return ExecutorTracer(self.runner(task_id, spec, job), job, states)
 
     def _ends(self, task_id: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, start: State) -> list[State]:
         """Return the states that the verifier's comparison reads, replayed again."""
@@ -152,6 +156,13 @@ class Reporter:
         noisy = (self.replayer.run(task_id, meter.replay_noisily, job, start, noise) for noise in noises)
         return [start, claimed, replayed, *noisy]
 
+    def runner(self, task_id: bytes, spec: TaskSpec, job: Job) -> StepRunner:
+        """Return the runner for a dispute about a perturbed replay, or about the comparison."""
+        key = (task_id, job.program)
+        runner = runner_of(self.meter(task_id, spec), job, self._executors.get(key))
+        self._executors[key] = runner.executor
+        return runner
+
     def meter(self, task_id: bytes, spec: TaskSpec) -> Meter:
         """Return the meter that measures a task's segments."""
         if task_id not in self._meters:
@@ -161,7 +172,7 @@ class Reporter:
         return self._meters[task_id]
 
 
-def runner_of(meter: Meter, job: Job) -> StepRunner:
+def runner_of(meter: Meter, job: Job, executor: Executor | None = None) -> StepRunner:
     """Return the runner of a perturbed replay, or of the comparison."""
     if job.program == meter.perturbed.root:
         checked = meter.perturbed
@@ -169,5 +180,5 @@ def runner_of(meter: Meter, job: Job) -> StepRunner:
     else:
         checked = meter.comparison
         inputs = NO_INPUTS
-    executor = Executor(checked, backend=meter.exact.executor.backend, recompute=False)
+    executor = executor or Executor(checked, backend=meter.exact.executor.backend, recompute=False)
     return StepRunner(checked, job, inputs, executor=executor)

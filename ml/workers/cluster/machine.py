@@ -21,6 +21,7 @@ from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.event_log import EventLog
 from solvent.ml.workers.common.gpus import Gpus, open_compute
+from solvent.ml.workers.common.players import suspend
 from solvent.ml.workers.common.tolerant_runner import TolerantRunner
 from solvent.runtime.errors import SolventError
 
@@ -142,7 +143,8 @@ class Resident:
                 # While the result is kept, the next segment need not read its start from the storage.
                 self._result = self._allocation.run(function, self._subject, *unpacked_arguments)
             finally:
-                if not isinstance(self._subject, PLAYERS):  # Dask counts memory only while a task runs
+                # Dask counts memory only while a task runs.
+                if function is suspend or not isinstance(self._subject, PLAYERS):
                     for executor in list(unpacker.executors):
                         executor.release()
                     if isinstance(self._subject, TolerantRunner):

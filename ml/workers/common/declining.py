@@ -3,7 +3,7 @@
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
 terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
-declines at once what it could not afford (`demand_costs`).
+declines at once what it could not afford (`demand_costs`) or defend (`dispute_limits`).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
 from solvent.ml.workers.common.compute import NoGpuMemory
 from solvent.ml.workers.common.demand_costs import Unaffordable, require_affordable
+from solvent.ml.workers.common.dispute_limits import TooSlow
 from solvent.ml.workers.common.event_log import format_error
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session, read_options
@@ -76,7 +77,7 @@ def prepare_or_decline(
     except (SolventError, OSError, MemoryError) as error:
         half_time = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
         is_too_large = isinstance(error, NoRoom | NoGpuMemory) and error.is_lasting
-        is_lasting = is_too_large or isinstance(error, NotAgreed | Unaffordable)
+        is_lasting = is_too_large or isinstance(error, NotAgreed | Unaffordable | TooSlow)
         should_retry = not is_lasting and session.clock() < deadline - half_time
         can_decline = session.chain.read(system.RUNTIME_VERSION) >= DECLINED_SINCE
         if isinstance(error, NoGpuMemory) and not can_decline:

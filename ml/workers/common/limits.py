@@ -31,6 +31,8 @@ from solvent.runtime.vm.check import CheckedProgram
 GIB = 1024**3
 PROGRAM_BYTES = GIB
 """What the worker itself may take besides its tasks: Python, NumPy, the stacks of its threads."""
+OVERHEAD_BYTES = PROGRAM_BYTES // 2
+"""The part of that which all tasks together may take beyond their footprints."""
 BLOBS = "blobs"
 """The folder of downloads, beside one folder for each task."""
 SPILLED = "spilled"
@@ -77,6 +79,8 @@ class Need:
     """The part of ``disk`` that is for the checkpoints which an auditor keeps."""
     stake: int = 0
     """What the worker can lose by the task, in units."""
+    overhead: int = 0
+    """Memory that disputes may take beyond ``memory`` (`solvent.ml.dispute.costs`)."""
 
     def spilled(self) -> Need:
         """Return the need with its memory on disk."""
@@ -160,6 +164,22 @@ class Reservations:
                 self._make_room(need)
             self._needs[task_id] = need
             self.held.add(task_id)
+
+    def reserve_overhead(self, task_id: bytes, overhead: int) -> None:
+        """Reserve memory beyond an admitted task's footprint, out of `OVERHEAD_BYTES` first. Raises `NoRoom`."""
+        with self._lock:
+            need = self._needs.get(task_id)
+            if need is None:
+                return
+            others = [other for other_id, other in self._needs.items() if other_id != task_id]
+            wanted = need.memory + max(overhead - OVERHEAD_BYTES, 0)
+            others_overhead = sum(other.overhead for other in others)
+            spare = max(OVERHEAD_BYTES - overhead, 0)
+            taken = sum(other.memory for other in others) + max(others_overhead - spare, 0)
+            limit = self._total_memory if wanted <= self.limits.memory else self.limits.memory
+            if taken + wanted > limit:
+                raise NoRoom("memory", wanted, taken, limit, len(others))
+            self._needs[task_id] = replace(need, overhead=overhead)
 
     @contextmanager
     def working(self, task_id: bytes) -> Iterator[None]:

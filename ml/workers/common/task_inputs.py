@@ -18,6 +18,7 @@ import numpy as np
 
 from solvent.connection.blobs import root_of_file
 from solvent.machine.resources import count_cores
+from solvent.ml.dispute.costs import Workload
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.checkpoints.partial_checkpoints import (
     Elsewhere,
@@ -26,7 +27,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import (
     refuse_omitted,
 )
 from solvent.ml.training.checkpoints.store import CheckpointStore
-from solvent.ml.training.datasets.data import data_root_of
+from solvent.ml.training.datasets.data import build_data_top
 from solvent.ml.training.proof import Blobs, state_layout
 from solvent.ml.training.replay import Inputs, Runner, StepRunner
 from solvent.ml.training.tensor_files import file_limit, map_tensors
@@ -66,7 +67,8 @@ class TaskInputs:
     ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
     then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_lean``) at least if no
     worker of release 0.1.0 can be drawn for it. It has a ``schedule`` only with the option ``recompute``: otherwise a
-    dispute's clocks leave no time to compute values again, so they are kept.
+    dispute's clocks leave no time to compute values again, so they are kept. ``workloads`` are what its
+    disputes can be about.
     """
 
     task: bytes
@@ -81,6 +83,7 @@ class TaskInputs:
     start_state: StartState | None = None
     may_be_lean: bool = False
     schedule: Schedule | None = None
+    workloads: Sequence[Workload] = ()
 
     def start(self) -> Tensors:
         """Return the state that the task starts from; no tensors, if there is none."""
@@ -174,14 +177,15 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
     """Fetch the task's samples and step scalars, and check them against its spec. Raises `ArtifactError`."""
     layout: Layout = data_layout(spec)
     fields = map_tensors(fetch_file(blobs, spec.data_blob, file_limit(layout), cache), layout)
-    if data_root_of(fields, spec.data.fields) != spec.data.root:
+    data_top = build_data_top(fields, spec.data.fields)
+    if data_top.root != spec.data.root:
         raise ArtifactError(f"the data blob does not hold the samples of root {spec.data.root.hex()}")
     size = scalar_bytes(spec)
     table = fetch_cached(blobs, spec.scalars_blob, size, cache) if size else b""
     if len(table) != size or tensor_root(table) != spec.scalars_root:
         raise ArtifactError(f"the scalars blob does not hold the table of root {spec.scalars_root.hex()}")
     scalars = np.frombuffer(table, "<f4").reshape(spec.scalar_rows, len(spec.scalar_names))
-    return Inputs(fields, scalars)
+    return Inputs(fields, scalars, data_top)
 
 
 def fetch_task_inputs(
@@ -201,20 +205,22 @@ def fetch_task_inputs(
         )
     program = _read_program(session, spec.program)
     init_program = _read_program(session, spec.init_program) if spec.init_program else None
-    programs = [program]
+    claims = [(program, spec.checkpoint_interval)]
     if init_program is not None:
-        programs.append(init_program)
+        claims.append((init_program, 1))
     distance_program = None
     if spec.mode == tasks.TOLERANT:
         audit_programs = session.chain.read(tasks.AUDIT_PROGRAMS, task_id)
-        programs.append(_read_program(session, audit_programs.perturbed))
+        claims.append((_read_program(session, audit_programs.perturbed), spec.checkpoint_interval))
         distance_program = _read_program(session, audit_programs.distance)
-        programs.append(distance_program)
+        claims.append((distance_program, 1))
     start_items = session.chain.read(tasks.STARTS, task_id) or ()
     hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task_id) or ())
     options = read_options(session, task_id) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
 
-    need = compute_need(spec, programs, trains, start_items, options.recompute)
+    need = compute_need(spec, [checked for checked, _ in claims], trains, start_items, options.recompute)
+    table_bytes = scalar_bytes(spec)
+    workloads = [Workload(checked, steps, spec.data, table_bytes, options.recompute) for checked, steps in claims]
     schedule = None
     if options.recompute:
         schedule, need = choose_schedule(program, need, session.room.limits.memory)
@@ -248,6 +254,7 @@ def fetch_task_inputs(
         start_state=start,
         may_be_lean=needed > system.FIRST_RULES,
         schedule=schedule,
+        workloads=workloads,
     )
 
 

@@ -1,0 +1,38 @@
+"""Whether a worker could play a task's worst disputes. One that cannot loses them by timeout, even if it is right."""
+
+from __future__ import annotations
+
+from solvent.ml.dispute.costs import DISPUTES, compute_overhead, compute_overrun
+from solvent.ml.workers.common.limits import TaskRefused
+from solvent.ml.workers.common.session import Session, read_options
+from solvent.ml.workers.common.task_inputs import TaskInputs
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.tasks.speed import speed_in_operations
+
+CLOCK_SHARE = 0.75
+"""The part of its clock that a player may spend computing. The rest is for the inclusion of its moves."""
+
+
+class TooSlow(TaskRefused):
+    """A task's disputes could take longer than the chain's clocks allow."""
+
+
+def require_playable(session: Session, task_inputs: TaskInputs) -> None:
+    """Check that a task's disputes fit the chain's clocks, and reserve their memory. Raises `TooSlow` or `NoRoom`."""
+    _require_time(session, task_inputs)
+    session.room.reserve_overhead(task_inputs.task, compute_overhead(task_inputs.workloads))
+
+
+def _require_time(session: Session, task_inputs: TaskInputs) -> None:
+    network = session.chain.read(system.PARAMETERS)
+    if network.block.instant_finality:  # its blocks do not measure time
+        return
+    gas_per_block = max(network.disputes.gas_per_block, read_options(session, task_inputs.task).minimum_speed)
+    speed = speed_in_operations(gas_per_block, network.block)
+    overrun = max(compute_overrun(workload, speed) for workload in task_inputs.workloads)
+    available = CLOCK_SHARE * network.disputes.clock_blocks * network.block.slot_milliseconds / 1000
+    if overrun.seconds > available:
+        raise TooSlow(
+            f"{DISPUTES} disputes could take {overrun.seconds:,.0f} s more than their replay times, and the clock "
+            f"leaves {available:,.0f} s. The submitter must change the task: {overrun.cause}"
+        )
