@@ -58,7 +58,7 @@ class MemoryChain(Books):
     """A chain whose head only moves forward. Mutable."""
 
     def __init__(self, rules: Rules, genesis: State, seed: int = 1) -> None:
-        self.rules, self.seed, self.number = rules, seed, 0
+        self.seed, self.number = seed, 0
         self.backend = SortedBackend()
         self.changed: set[bytes] = set()
         """Keys that were written, and their maps' prefixes, since somebody last cleared this."""
@@ -66,18 +66,30 @@ class MemoryChain(Books):
         """Mistakes in the runtime's own code that the executive has contained so far."""
         self.sent: list[Sent] = []
         """The calls of the open block, or else of the last one."""
+        self.refused: list[Sent] = []
+        """The calls that this block has left out because they would fail."""
         self.proxy_keys: dict[str, str] = {}
         """Account -> the proxy key that signs all its calls. `Sent` still names the account and its own call."""
         self._ctx: Any = None
+        self._first_due: dict[bytes, int] = {}
+        """Prefix of a deadline queue's counts -> its earliest block."""
+        self._adopt(rules, genesis)
+
+    def upgrade(self, rules: Rules) -> None:
+        """Run the migrations of a later runtime version, which executes all further blocks."""
+        state = self.state
+        rules.upgrade(state)
+        self._adopt(rules, state)
+
+    def _adopt(self, rules: Rules, state: State) -> None:
+        self.rules = rules
         self._queues = {
             pallet.storage[name].prefix: (pallet.storage[name], pallet.storage[name.replace("_counts", "_cursor")])
             for pallet in rules.registry.PALLETS
             for name in pallet.storage
             if name.endswith("_counts") and name.replace("_counts", "_cursor") in pallet.storage
         }
-        self._first_due: dict[bytes, int] = {}
-        """Prefix of a deadline queue's counts -> its earliest block."""
-        self.commit(genesis)
+        self.commit(state)
 
     @property
     def state(self) -> State:
@@ -132,6 +144,7 @@ class MemoryChain(Books):
             authors, finalized = self.rules.session.authorities_for(state, slot), max(self.number - 1, 0)
             digest = (Slot(slot, authors[slot % len(authors)].key), BeaconOutput(_output(self.seed, slot), NO_PROOF))
         self._ctx, self.sent = executive.initialize_block(state, self.head, digest), []
+        self.refused = []
         for raw in executive.build_inherents(slot * limits.slot_milliseconds, finalized):
             executive.apply_extrinsic(self._ctx, raw)
         yield self._ctx
@@ -150,7 +163,10 @@ class MemoryChain(Books):
         with self.undone(lambda: not sent.ok):
             sent = self._apply(ctx, who, args, tip)
             self.sent.append(sent)
-        return sent if sent.ok else sent._replace(fee=0)
+        if sent.ok:
+            return sent
+        self.refused.append(sent._replace(fee=0))
+        return self.refused[-1]
 
     @contextmanager
     def undone(self, condition: Callable[[], bool] = lambda: True) -> Iterator[None]:

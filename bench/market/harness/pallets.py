@@ -101,6 +101,11 @@ class PalletMarket(Market):
             other._restart(name)
         return other
 
+    def upgrade(self, rules: Rules) -> None:
+        """Continue under a later runtime version."""
+        self.rules = rules
+        self.chain.upgrade(rules)
+
     # --- reading
 
     @property

@@ -74,6 +74,8 @@ class Conduct:
     """A holder signs receipts without the blobs."""
     declares: int | None = None
     """The runtime version that it declares in place of its own; with 0 it declares none."""
+    ignores: Collection[bytes] = ()
+    """Tasks on which it does no work."""
 
     def skipped(self, spec: tasks.TaskSpec) -> list[int]:
         """Return the segments of a task that a solver does not train."""
@@ -229,6 +231,8 @@ class Player(InlineJobs):
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
         """Run a job. As with the threads of a real worker, an error ends only that job, and the turn continues."""
+        if task in self.conduct.ignores:
+            return False
         calls = len(self.line.chain.sent)
         self.line.rewind()
         try:
@@ -267,7 +271,7 @@ class Player(InlineJobs):
         self.line.conduct, self.is_busy = self.conduct, True
         return any(
             getattr(before, name) != fields[name]
-            for name in fields.keys() - {"away", "filter", "shares", "shares_model", "declares"}
+            for name in fields.keys() - {"away", "filter", "shares", "shares_model", "declares", "ignores"}
         )
 
 

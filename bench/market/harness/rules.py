@@ -80,6 +80,12 @@ class Rules:
         """Run every pallet's invariants. Raises `InvariantBroken`."""
         check_invariants(self.registry, state)
 
+    def upgrade(self, state: State) -> None:
+        """Migrate a state of an earlier version to this one."""
+        self.executive.upgrade(state)
+        if self.version == system.RULES_VERSION and (is_draft_requested() or self.version not in DIGESTS):
+            system.RUNTIME_VERSION.put(state, draft_version())  # workers declare the draft only under its own number
+
     def genesis(
         self, preset: str, balances: Mapping[str, int], faster: int = 1, parameters: Overrides | None = None
     ) -> State:
@@ -98,10 +104,8 @@ class Rules:
         }
         state: State = self.module("genesis").build_genesis(config)
         if self.version > system.FIRST_RULES:
-            self.executive.upgrade(state)
+            self.upgrade(state)
             self.governance.FIGURES.put(state, _scale(self.governance.FIGURES.get(state), faster))
-        if self.version == system.RULES_VERSION and (is_draft_requested() or self.version not in DIGESTS):
-            system.RUNTIME_VERSION.put(state, draft_version())  # workers declare the draft only under its own number
         network = self.system.parameters(state)
         scaled = {group: _scale(getattr(network, group), faster) for group in ("market", "disputes", "blobs")}
         network = replace(network, **scaled)

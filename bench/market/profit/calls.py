@@ -7,13 +7,18 @@ the sender, or any recent one. Otherwise its type decides. A call added to the r
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from random import Random
 from types import UnionType
 from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
 
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import Act
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.profit.world import LEADER, World
 from solvent.runtime.codec import Record, replace
+from solvent.runtime.parameters import TOKEN
 
 MONEY = ("amount", "bond", "deposit")
 """Names of arguments that are tokens."""
@@ -27,6 +32,23 @@ class Sender(NamedTuple):
     account: bytes
     sums: Sequence[int]
     event: Record | None = None
+
+
+def sender_for(world: World, who: str, event: Record | None = None) -> Sender:
+    """Return a member as the sender of a call after that event."""
+    balances = world.rules.balances
+    state = world.market.state
+    free = max(balances.spendable(state, account(who)) - 10 * TOKEN, 0)
+    treasury = balances.spendable(state, world.rules.treasury.ACCOUNT)
+    sums = (0, 1, TOKEN, 100 * TOKEN, free // 2, free, free, world.market.wealth(who), treasury // 20, treasury)
+    return Sender(account(who), sums, event)
+
+
+@cache
+def calls_of(rules: Rules) -> dict[str, type[Record]]:
+    """Return the argument records of a runtime's calls, by ``pallet.call``."""
+    pallets = rules.module("registry").PALLETS
+    return {f"{pallet.name}.{call.name}": call.arguments for pallet in pallets for call in pallet.calls.values()}
 
 
 @cache
@@ -116,6 +138,29 @@ class Generator:
         if _is_account(items[0]):
             return tuple(self.members[:count])
         return tuple(self._value(name, items[0], sender) for _ in range(max(least, min(count, 2))))
+
+
+def generate_reactions(
+    world: World, generator: Generator, events: Sequence[Record], kinds: Sequence[type[Record]], chance: float
+) -> Iterator[Act]:
+    """Yield members' calls after these events, mostly by a member that the event names.
+
+    Each kind whose first argument is a field of the event has that ``chance``, and so has one random kind.
+    """
+    dice = generator.dice
+    for event in events:
+        if type(event).__name__ == "FeePaid":  # or every call would cause further ones
+            continue
+        fields = event.__struct_fields__
+        values = [getattr(event, name) for name in fields]
+        named = [name for who, name in world.accounts.items() if who in values]
+        related = [kind for kind in kinds if kind.__struct_fields__ and kind.__struct_fields__[0] in fields]
+        for kind in (*related, *dice.sample(kinds, min(len(kinds), 1))):
+            if dice.random() >= chance:
+                continue
+            who = dice.choice(named if named and dice.random() < 0.8 else world.members)
+            if who != LEADER or kind in related:  # it must keep the tokens with which it cancels its tasks
+                yield who, generator.generate(kind, sender_for(world, who, event))
 
 
 def _is_account(hint: Any) -> bool:

@@ -17,8 +17,9 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Act, MemoryChain, Sent
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan
-from solvent.bench.market.profit.calls import Generator, Sender
+from solvent.bench.market.profit.calls import Generator, Sender, calls_of, sender_for
 from solvent.bench.market.profit.draws import DRAWS, drawn_by
+from solvent.bench.market.profit.mixed_play import MixedPlay
 from solvent.bench.market.profit.strategies import CHEATS, HIDDEN_SEGMENT, LAST_SEGMENT, Duty, Strategy, Tactic
 from solvent.bench.market.profit.world import LEADER, World
 from solvent.ml.adversaries.verifiers import VerifierStrategy
@@ -68,13 +69,6 @@ NOISE = ("ExtrinsicSucceeded", "ExtrinsicFailed", "FeesDistributed", "NewSession
 
 
 @cache
-def calls_of(rules: Rules) -> dict[str, type[Record]]:
-    """Return the argument records of a runtime's calls, by ``pallet.call``."""
-    pallets = rules.module("registry").PALLETS
-    return {f"{pallet.name}.{call.name}": call.arguments for pallet in pallets for call in pallet.calls.values()}
-
-
-@cache
 def name_of(rules: Rules, kind: type[Record]) -> str:
     """Return the ``pallet.call`` of an argument record. Workers use the draft's records on every runtime."""
     pallets = (*rules.module("registry").PALLETS, *PALLETS)
@@ -93,6 +87,8 @@ class Coalition:
         self.dice = Random(strategy.seed)
         others = [account(name) for name in world.roles if name not in world.members]
         self.generator = Generator(self.dice, list(world.accounts), others)
+        self.mixed = MixedPlay(world, strategy)
+        self.is_mixed = strategy.is_mixed
         self.duties: set[Duty] = set()
         """Calls that the members' workers wanted to send."""
         self.defects: set[str] = set()
@@ -178,10 +174,12 @@ class Coalition:
         self.duties.update(Duty(name, condition) for condition in conditions)
         if self.does(HIDDEN_SEGMENT) and name.startswith("disputes.place_") and segment == FALSE_SEGMENT:
             return None
+        if self.mixed.is_silent(who, call):
+            return None
         for tactic in self.tactics:
             if tactic.kind in ("omit", "delay", "alter") and name in tactic.calls and conditions.get(tactic.how):
                 if tactic.kind == "alter":
-                    return self.generator.alter(call, self._sender(who))
+                    return self.generator.alter(call, sender_for(self.world, who))
                 if tactic.kind == "delay":
                     self._delayed.setdefault((who, type(call), task), call)
                 return None
@@ -189,17 +187,9 @@ class Coalition:
 
     # --- calls of its own
 
-    def _sender(self, who: str, event: Record | None = None) -> Sender:
-        balances = self.world.rules.balances
-        state = self.market.state
-        free = max(balances.spendable(state, account(who)) - 10 * TOKEN, 0)
-        treasury = balances.spendable(state, self.world.rules.treasury.ACCOUNT)
-        sums = (0, 1, TOKEN, 100 * TOKEN, free // 2, free, free, self.market.wealth(who), treasury // 20, treasury)
-        return Sender(account(who), sums, event)
-
     def _make(self, names: Sequence[str], kinds: Sequence[type[Record]], event: Record | None = None) -> list[Act]:
         """Return a call of each kind for each member, where arguments turn up with which it succeeds in a copy."""
-        senders = {who: self._sender(who, event) for who in names}
+        senders = {who: sender_for(self.world, who, event) for who in names}
         copy = self._copy()
         with copy.block():
             for kind in kinds:
@@ -222,7 +212,7 @@ class Coalition:
 
     def _possible(self, who: str, kinds: Iterable[type[Record]]) -> list[type[Record]]:
         """Return the kinds of calls with which a member can succeed now. All are tried in one block, and undone."""
-        sender = self._sender(who)
+        sender = sender_for(self.world, who)
         copy = self._copy()
 
         def succeeds(kind: type[Record]) -> bool:
@@ -275,7 +265,7 @@ class Coalition:
     def _repeat(self, tactic: Tactic, kinds: Sequence[type[Record]], event: Record) -> list[Act]:
         """Return calls of each kind with the numbers 1, 2, 3 and so on, for as long as they succeed in a copy."""
         names = [*self.world.idle, *self.world.staff.get("whistleblower", ())]
-        senders = [(name, self._sender(name, event)) for name in names]
+        senders = [(name, sender_for(self.world, name, event)) for name in names]
         copy = self._copy()
         refusals = dict.fromkeys(kinds, 0)
         calls: list[Act] = []

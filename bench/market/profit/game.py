@@ -11,6 +11,7 @@ from typing import Any
 
 from solvent.bench.market.harness.chain import Act, Sent
 from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.profit.block_checks import CHECKED_SINCE
 from solvent.bench.market.profit.coalition import NOISE, Coalition, name_of
 from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, Outcome
 from solvent.bench.market.profit.judge import Judge
@@ -49,10 +50,12 @@ class Game:
     """A strategy played on one runtime. Mutable; `play` it once."""
 
     def __init__(self, rules: Rules, strategy: Strategy, log: Progress = silent) -> None:
-        self.rules = rules
         self.setting = strategy.setting
         self.log = log
-        self.world = World(rules, strategy.setting, strategy.seed)
+        self._upgrade_to = rules if self.setting.upgrade_after and rules.version > CHECKED_SINCE else None
+        first_rules = Rules.of(rules.version - 1) if self._upgrade_to else rules
+        bluffs = any(tactic.kind == "bluff" for tactic in strategy.tactics)
+        self.world = World(first_rules, strategy.setting, strategy.seed, bluffs)
         self.market = self.world.market
         self.coalition = Coalition(self.world, strategy)
         self.judge = Judge(self.world, self.coalition)
@@ -65,11 +68,18 @@ class Game:
         self._continued: dict[tuple[str, bytes], str] = {}
         """An event and its task -> who then submits a task that starts from that one's end."""
         self._events: Sequence[Any] = ()
+        self._sent: Sequence[Sent] = ()
         self._cancelled: set[bytes] = set()
         self._is_open = True
+        self._is_mixing = False
         self._blocks_and_calls = 0
         self._states = 0
         """States that were trained or demanded."""
+
+    @property
+    def rules(self) -> Rules:
+        """The runtime version that the game is on."""
+        return self.world.rules
 
     @property
     def effort(self) -> int:
@@ -91,6 +101,7 @@ class Game:
         for _ in range(STAGGER):
             self._block(wait=False)
         self.world.require_registered()
+        self._prepare_members()
         for name in self.world.offline:
             self.market.set_conduct(name, away=True)
         for who, kinds in ((SUBMITTER, self.setting.tasks), (LEADER, self.setting.own_tasks)):
@@ -105,6 +116,17 @@ class Game:
             self._run(lambda: False, max(vote, 2 * figures.term_blocks) + figures.spend_blocks)
         self._wind_up()
         return self.judge.conclude()
+
+    def _prepare_members(self) -> None:
+        """Let those who bluff register, and give the members their odd funds."""
+        mixed = self.coalition.mixed
+        if registrations := list(mixed.list_registrations()):
+            self._observe(self.market.step(registrations))
+        if self.setting.odd_funds:
+            self._observe(self.market.step(list(mixed.list_odd_funds())))
+            self.world.end_unbonding()
+            self._block(wait=False)  # or members would react to these calls at once
+        self._is_mixing = self.coalition.is_mixed
 
     def _submit(self, who: str, kind: str, base: bytes = b"") -> None:
         order = self.world.order(who, kind, len(self._tasks), base)
@@ -121,8 +143,11 @@ class Game:
             self.judge.honest_tasks.add(task_id)
         self._block([(who, call) for call in order.calls], wait=False)
 
+    def _list_tasks(self) -> list[bytes]:
+        return [*self._tasks, *self.coalition.mixed.sham_tasks]
+
     def _is_over(self) -> bool:
-        is_ended = all(task is None or task.status in OVER for task in map(self.world.find, self._tasks))
+        is_ended = all(task is None or task.status in OVER for task in map(self.world.find, self._list_tasks()))
         return is_ended and not self.coalition.backlog
 
     def _run(self, until: Callable[[], bool], blocks: int) -> None:
@@ -137,7 +162,7 @@ class Game:
 
     def _give_up(self) -> Iterator[Act]:
         """Yield the cancellations of tasks that have waited long for a worker, each once."""
-        for task_id in self._tasks:
+        for task_id in self._list_tasks():
             if task_id in self._cancelled:
                 continue
             task = self.world.find(task_id)
@@ -152,6 +177,7 @@ class Game:
     def _wind_up(self) -> None:
         """Let the coalition cancel its idle tasks, and what is under way come to its end."""
         self._is_open = False
+        self._is_mixing = False
         # Only now is it known which submissions were refused: one that a full block leaves out comes in a later one.
         self.judge.honest_tasks -= {task for task in self._tasks if self.world.find(task) is None}
         if not self._is_over():
@@ -171,6 +197,12 @@ class Game:
         is_needless = self._is_open and self.coalition.does(NEEDLESS)
         first = [*calls, *self.coalition.act(self._events, self._is_open)]
         last = [*self.world.objections(self._events), *demand_models(self.world, self._events, is_needless)]
+        if self._is_mixing:
+            mixed = self.coalition.mixed
+            moves = mixed.act(self._events, self._sent)
+            first += moves.first
+            last += moves.last
+            limit = min(limit, market.number + max(mixed.next_moment - market.clock, 1))
         if first or last or not wait:
             self._observe(market.step(first, last))
             return
@@ -181,6 +213,7 @@ class Game:
     def _observe(self, sent: Sequence[Sent]) -> None:
         events = [event for event in self.market.events() if type(event).__name__ not in NOISE]
         self._events = events
+        self._sent = sent
         self.judge.observe(events, sent)
         self.coalition.observe(events, sent)
         kinds = {type(event).__name__ for event in events}
@@ -196,6 +229,19 @@ class Game:
         self.seen |= kinds | failures
         if self.log is not silent:
             self._log_block(sent, events)
+        self._upgrade_if_due()
+
+    def _upgrade_if_due(self) -> None:
+        """Upgrade after the setting's blocks, or at once after a fault of the previous version, which must mend it."""
+        counts = self.judge.checks.counts
+        if self._upgrade_to is None or not (self.judge.faults or counts["blocks"] >= self.setting.upgrade_after):
+            return
+        self.log(f"{self.market.number:>7} upgrade to runtime version {self._upgrade_to.version}")
+        self.world.upgrade(self._upgrade_to)
+        self._upgrade_to = None
+        self.judge.faults.clear()
+        counts["upgrades"] += 1
+        counts["disputes open at an upgrade"] += len(list(self.rules.disputes.GAMES.keys(self.market.state)))
 
     def _log_block(self, sent: Sequence[Sent], events: Sequence[Record]) -> None:
         height = f"{self.market.number:>7}"

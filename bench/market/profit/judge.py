@@ -8,6 +8,8 @@ from typing import Any, NamedTuple
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.profit.block_checks import CHECKED_SINCE, BlockChecks
 from solvent.bench.market.profit.coalition import Coalition
 from solvent.bench.market.profit.draws import DRAWS, Draw, drawn_by, warranted_chance
 from solvent.bench.market.profit.fees import FeeLedger
@@ -56,12 +58,12 @@ class Judge:
     def __init__(self, world: World, coalition: Coalition) -> None:
         self.world = world
         self.market = world.market
-        self.rules = world.rules
         self.coalition = coalition
         self.honest_tasks: set[bytes] = set()
         self.starts: dict[bytes, tuple[bytes, bytes]] = {}
         """Task -> the task that it starts from, and the state in which that was said to end."""
         self.faults: list[Fault] = []
+        self.checks = BlockChecks(world)
         self._before = self._wealth()
         self._fees = FeeLedger(world)
         self._wages = Counter[str]()
@@ -79,6 +81,11 @@ class Judge:
         """Task and role -> the block of its first draws, and who was drawn in it."""
         self._rivals: dict[str, dict[bytes, Rival]] = {}
         self._promises = PromiseCheck(world, falsifies=any(map(coalition.does, NO_TRAINING + TAMPERING)))
+
+    @property
+    def rules(self) -> Rules:
+        """The runtime version that the game is on."""
+        return self.world.rules
 
     def _wealth(self) -> dict[str, int]:
         world = self.world
@@ -102,11 +109,19 @@ class Judge:
             if type(event).__name__ == "Slashed":  # the event that has the reason comes after it
                 causes = (later for later in events[index:] if hasattr(later, "penalty") or hasattr(later, "slashed"))
                 self._causes[self._name(event.account)] = next(map(_explain, causes), "")
+        if self.rules.version >= CHECKED_SINCE:
+            self._note_block_faults(self.checks.list_faults(events, sent))
         if any(map(_moves_stake, events)) or not self._rivals:
             self._rivals = {role: self._note_stakes(role) for role in set(DRAWS.values())}
         for event in events:
             if hasattr(event, "task"):
                 self._promises.observe(event, event.task in self.honest_tasks, self._stakes["verifier"])
+
+    def _note_block_faults(self, faults: Sequence[Fault]) -> None:
+        """Keep the first fault of each kind: most stay for many blocks."""
+        for fault in faults:
+            if not any((known.kind, known.who) == (fault.kind, fault.who) for known in self.faults):
+                self.faults.append(fault)
 
     def _note(self, event: Any) -> None:
         kind = type(event).__name__
@@ -118,7 +133,7 @@ class Judge:
             self._note_payment(event)
         elif kind in ("ProofRegistered", "VerdictGiven"):
             self._note_work(event)
-        elif kind == "WitnessCalled" and event.task not in self.honest_tasks:
+        elif kind == "WitnessCalled" and event.task not in self.honest_tasks and not self.coalition.is_mixed:
             self._note_forcing(event)
         elif kind in ("StateDemanded", "StateDelivered"):
             self._note_demand(event)
@@ -253,6 +268,8 @@ class Judge:
         losses["workers"] = sum(max(self._wages[name] - change[name], 0) for name in self.world.roles.keys() - members)
         source = max(losses, key=losses.__getitem__)
         faults = (*self.faults, *self._promises.faults, *self._harms(change))
+        if self.coalition.is_mixed:  # the tests of gains and odds assume a known stake, and known cheats
+            return Outcome((*self.faults, *self._harms(change)))
         jackpots = (sums["jackpots"], sums["offered"], sums["collected"])
         return Outcome(faults, gain, source, *jackpots, (*self._draws, *self._promises.draws))
 

@@ -50,6 +50,17 @@ DIMENSIONS: dict[str, tuple[Any, ...]] = {
     "honest_verifiers": (6, 6, 6, 12),
 }
 """Fields of a setting, and the values that each is drawn from."""
+MIXED_DIMENSIONS: dict[str, tuple[Any, ...]] = {
+    "verifiers": (1, 1, 2, 3),
+    "accounts": (3, 4, 6),
+    "segments": (2, 4, 10),
+    "challengers": (1, 2),
+    "declares": (None, None, None, None, None, 0),
+    "full_audit": (False, False, False, True),
+    "odd_funds": (True, True, True, False),
+    "upgrade_after": (0, 0, 0, 0, 0, 0, 20, 40, 80),
+}
+"""What games without a plan draw otherwise, or in addition."""
 FEES = {DEFAULT_BOND: (3, 10, 30, 60, 100, 150, 300), LARGE_BOND: (1_000,)}
 """By the honest workers' bond: from tasks that lock little of it to tasks that lock more than all of it."""
 LARGE_SEGMENTS = (10, 24, 48, 48, 96)
@@ -227,6 +238,32 @@ def draw_strategy(dice: Random, kind: str, words: Vocabulary) -> Strategy:
     while dice.random() < 0.2:
         tactics.append(draw_tactic(dice, _draw_further_kind(dice, setting), setting, words, tactics))
     return _staff(dice, setting, tactics)
+
+
+def draw_mixed(dice: Random, words: Vocabulary) -> Strategy:
+    """Draw a game without a plan: a few shipped cheats, made-up work, sham tasks, and a random part of all calls."""
+    setting = Setting(**{name: dice.choice(values) for name, values in (DIMENSIONS | MIXED_DIMENSIONS).items()})
+    bond = dice.choice(list(FEES))
+    roles = tuple(role for role in ROLES if dice.random() < (0.7 if role == "solver" else 0.3))
+    setting = setting._replace(
+        bond=bond,
+        fee=dice.choice(FEES[bond]),
+        undercuts="solver" in roles and dice.random() < 0.8,  # or nobody would take the coalition's tasks
+        tasks=_draw_tasks(dice, dice.choice((0, 0, 1, 2))),
+        own_tasks=_draw_tasks(dice, dice.choice((1, 2, 3))),
+        roles=roles,
+    )
+    cheats = [dice.choice(CHEATS[role]) for role in setting.roles if dice.random() < 0.4]
+    tactics = [Tactic("cheat", how=cheat) for cheat in cheats]
+    # Each game leaves out most calls: some, such as a withdrawal from the market, would end every game early.
+    part = dice.choice((0.1, 0.3, 0.6))
+    calls = tuple(call for call in words.calls if dice.random() < part)
+    tactics.append(Tactic("mix", calls, size=dice.choice((3, 10, 10, 30))))
+    if dice.random() < 0.85:
+        tactics.append(Tactic("bluff", size=dice.choice((10, 30, 60))))
+        if dice.random() < 0.4:
+            tactics.append(Tactic("sham", size=dice.choice((2, 4))))
+    return Strategy(dice.getrandbits(32), setting, tuple(tactics))
 
 
 def _staff(dice: Random, setting: Setting, tactics: Sequence[Tactic]) -> Strategy:

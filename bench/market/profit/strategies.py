@@ -16,7 +16,9 @@ __getattr__ = forward(__name__)
 ROLES = ("solver", "verifier", "holder", "whistleblower")
 KINDS = ("exact", "tolerant", "private", "private tolerant", "continued", "shard")
 """Tasks. Another one starts from the end of a ``continued`` one when that has settled, and from a ``shard`` before."""
-TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer")
+MIXED = ("mix", "bluff", "sham")
+"""The tactics of `mixed_play`."""
+TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer", *MIXED)
 SKIPPING = ("no replay", "half of the replays", "half of the replays, leaves if sampled")
 """How verifiers save replays."""
 HIDDEN_SEGMENT = "one false segment, its start withheld"
@@ -104,6 +106,11 @@ class Setting(NamedTuple):
     """Whether honest workers and the submitter take this release's precautions on a runtime before version 5.
     Otherwise they behave there as in release 0.4.0."""
 
+    odd_funds: bool = False
+    """Whether members have little free balance, proxies with tight caps, and crumbs that they unbonded long ago."""
+    upgrade_after: int = 0
+    """If not 0, the game begins on the previous runtime version, and upgrades after so many executed blocks."""
+
 
 class Tactic(NamedTuple):
     """One way in which the coalition departs from honest work.
@@ -116,6 +123,11 @@ class Tactic(NamedTuple):
       ``how`` is ``cheap``, they send only calls that take less than a token, and otherwise ``any``.
     - ``flood``: ``size`` tasks that nobody will train, whose data are ``served`` or ``withheld``.
     - ``steer``: before a draw or an election, members send whatever gives them the best result in a copy of the state.
+    - ``mix``: after any event, members send each of the ``calls`` that is about it with a chance of ``size`` percent.
+      They also repeat their calls with another argument, and let some deadlines pass.
+    - ``bluff``: the members without a role become workers that compute nothing, and make up proofs, verdicts and moves.
+      Each challenges a proof, demands one of its states, or declines an audit with a chance of ``size`` percent.
+    - ``sham``: ``size`` tasks of odd sizes, which only those who bluff can take.
 
     Bursts, repeats and floods follow the event ``trigger``, or come in the last block before it if they are ``early``.
     An empty trigger is any event.
@@ -138,6 +150,9 @@ class Tactic(NamedTuple):
             "repeat": f"repeat {calls} up to {self.size} times {when}{' if cheap' if self.how == 'cheap' else ''}",
             "flood": f"{self.size} idle tasks with {self.how} data {when}",
             "steer": "look ahead before draws and elections",
+            "mix": f"mix in {calls if len(self.calls) <= 4 else f'{len(self.calls)} kinds of calls'}",
+            "bluff": "work without computing",
+            "sham": f"{self.size} sham tasks",
         }
         return words.get(self.kind, f"{self.kind} {calls} {self.how}")
 
@@ -148,6 +163,11 @@ class Strategy(NamedTuple):
     seed: int
     setting: Setting
     tactics: tuple[Tactic, ...] = ()
+
+    @property
+    def is_mixed(self) -> bool:
+        """Whether members play without a plan. Their stake and their pay then follow no assumption."""
+        return any(tactic.kind in MIXED for tactic in self.tactics)
 
     def describe(self) -> str:
         """Return the network, the tasks and the tactics in words."""

@@ -35,6 +35,7 @@ from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.spec import SpecError
 from solvent.runtime.pallets.tasks.stakes import covered_by
+from solvent.runtime.pallets.workers.storage import UNBONDING, Chunk
 from solvent.runtime.parameters import PRESETS, TOKEN
 
 SUBMITTER = "//Submitter"
@@ -98,7 +99,8 @@ def numbered(stem: str, count: int) -> list[str]:
 class World:
     """A market in which everybody has registered. Mutable; close its ``market``."""
 
-    def __init__(self, rules: Rules, setting: Setting, seed: int) -> None:
+    def __init__(self, rules: Rules, setting: Setting, seed: int, bluffs: bool = False) -> None:
+        """If the coalition ``bluffs``, its members without a role can afford any bond."""
         self.rules = rules
         self.setting = setting
         self.is_upgraded = setting.upgraded or rules.version >= POOLS_SINCE
@@ -130,6 +132,8 @@ class World:
 
         bonds = dict(self._list_bonds())
         balances = self._fund(bonds)
+        if bluffs:
+            balances |= dict.fromkeys(self.idle, LARGE_BALANCE)
         self.ballot = 3 * sum(balances[name] for name in self.members) // max(len(self.voters), 1)
         """What each honest voter votes with, for itself."""
         balances |= dict.fromkeys(self.voters, self.ballot + SMALL_BALANCE)
@@ -229,6 +233,18 @@ class World:
             calls.append((name, rules.council.Stand()))
             calls.append((name, rules.council.Elect((account(name),), self.ballot)))
         return calls
+
+    def upgrade(self, rules: Rules) -> None:
+        """Continue under a later runtime version."""
+        self.rules = rules
+        self.market.upgrade(rules)
+
+    def end_unbonding(self) -> None:
+        """Let all that is unbonding be due now, as if it had been unbonded before the game."""
+        state = self.market.state
+        for key, chunks in list(UNBONDING.items(state)):
+            UNBONDING.put(state, key, tuple(Chunk(chunk.amount, self.market.clock) for chunk in chunks))
+        self.market.chain.commit(state)
 
     def require_registered(self) -> None:
         """Raise `AssertionError` if an honest solver or verifier is missing: a game without it would find nothing."""

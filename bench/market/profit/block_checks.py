@@ -1,0 +1,157 @@
+"""What the exploit search's judge checks after every block: that the rules can still be executed.
+
+Such a fault shows in the state long before anybody loses by it, which may take several more rare steps.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import Any
+
+from solvent.bench.market.harness.chain import MemoryChain, Sent
+from solvent.bench.market.harness.storage import Recorder
+from solvent.bench.market.profit.calls import Generator, calls_of, generate_reactions
+from solvent.bench.market.profit.coalition import NOISE
+from solvent.bench.market.profit.deadline_bounds import DeadlineBounds
+from solvent.bench.market.profit.findings import DEFECT, REFUSED, UNDECIDABLE, Fault
+from solvent.bench.market.profit.world import World
+from solvent.runtime.codec import replace
+from solvent.runtime.dispute.game import turn
+from solvent.runtime.dispute.moves import Party, Phase
+from solvent.runtime.pallets import disputes, workers
+from solvent.runtime.pallets.disputes.storage import TIMEOUTS, Timeout
+from solvent.runtime.state import State
+
+CHECKED_SINCE = 5
+"""The first runtime version whose blocks are checked."""
+TURN_OF = {Party.DEFENDER: Phase.REVEAL, Party.CHALLENGER: Phase.SELECT}
+"""A phase in which a dispute waits for that party."""
+REACTION_CHANCE = 0.15
+"""That members try a call on a fork, after an event that it is about."""
+COUNTED_EVENTS = {"DisputeOpened": "disputes", "StateDemanded": "demands"}
+
+
+class BlockChecks:
+    """Checks the blocks of one game. Mutable."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.market = world.market
+        self.counts = Counter[str]()
+        """What was checked, and how often the game had the situations that the checks are about."""
+        members = list(world.accounts)
+        self._generator = Generator(Random(f"forks {self.market.chain.seed}"), members, members)
+        self._bounds = DeadlineBounds(world.market)
+        self._inputs: dict[object, set[bytes]] = {}
+        """An invariant's check -> the storage keys and prefixes that it has read."""
+        self._refused: list[Sent] = []
+        """The honest parties' calls that the last block refused."""
+
+    def list_faults(self, events: Sequence[Any], sent: Sequence[Sent]) -> list[Fault]:
+        """Return the faults of the last block, which had these events and calls."""
+        self._count(events, sent)
+        chain = self.market.chain
+        faults = [*self._list_broken_invariants(), *self._list_refusals(), *self._bounds.list_faults(events)]
+        if events or sent:  # otherwise only the clock has moved
+            numbers = list(disputes.GAMES.keys(chain.state))
+            self._generator.dice.shuffle(numbers)
+            for index, number in enumerate(numbers):
+                faults += self._try_timeouts(chain, number, looks_further=index == 0)
+        return faults
+
+    def _try_timeouts(self, chain: MemoryChain, number: int, looks_further: bool) -> Iterator[Fault]:
+        """Time out each party of an open dispute on a fork, and yield a fault unless that decides the dispute."""
+        dispute = chain.dispute(number)
+        for silent, loser in ((Party.DEFENDER, dispute.defender), (Party.CHALLENGER, dispute.challenger)):
+            self.counts["timeouts on forks"] += 1
+            fork = time_out(chain, number, silent)
+            errors = [type(defect.error).__name__ for defect in fork.defects[len(chain.defects) :]]
+            if errors or disputes.GAMES.contains(fork.state, number):
+                yield Fault(UNDECIDABLE, str(silent), detail=f"its timeout ends in {next(iter(errors), 'no verdict')}")
+            elif looks_further and loser in self.world.accounts:
+                yield from self._try_next_dispute(fork, loser)
+
+    def _try_next_dispute(self, fork: MemoryChain, loser: bytes) -> Iterator[Fault]:
+        """Let the members send random calls after one of them has lost, and time out another of its disputes.
+
+        A fork costs a thousandth of a game, so this tries far more orders of verdicts and calls than games can.
+        """
+        if not _list_disputes_of(fork, loser):
+            return
+        kinds = list(calls_of(fork.rules).values())
+        events = [event for event in fork.events() if type(event).__name__ not in NOISE]
+        fork.step(generate_reactions(self.world, self._generator, events, kinds, REACTION_CHANCE))
+        if numbers := _list_disputes_of(fork, loser):
+            yield from self._try_timeouts(fork, self._generator.dice.choice(numbers), looks_further=False)
+
+    def _count(self, events: Sequence[Any], sent: Sequence[Sent]) -> None:
+        counts = self.counts
+        counts["blocks"] += 1
+        for extrinsic in sent:
+            if extrinsic.ok:
+                counts["hostile calls" if extrinsic.who in self.world.members else "honest calls"] += 1
+        for event in events:
+            kind = type(event).__name__
+            if kind in COUNTED_EVENTS:
+                counts[COUNTED_EVENTS[kind]] += 1
+            elif kind == "DisputeDecided" and event.reason == "silence":
+                counts["disputes that timed out"] += 1
+            elif kind == "Withdrawn" and hasattr(event, "role"):
+                is_deleted = not workers.WORKERS.contains(self.market.state, (event.account, event.role))
+                counts["withdrawals that deleted a worker"] += is_deleted
+
+    def _list_broken_invariants(self) -> Iterator[Fault]:
+        """Yield the runtime's invariants that do not hold, such as those of issuance, holds and proxies' caps.
+
+        One that has held is checked again only when something has changed that it read.
+        """
+        chain = self.market.chain
+        for pallet in chain.rules.registry.PALLETS:
+            for check in pallet.checks:
+                if check in self._inputs and self._inputs[check].isdisjoint(chain.changed):
+                    continue
+                recorder = Recorder(chain.backend)
+                try:
+                    check(State(recorder))
+                except chain.rules.module("pallet").InvariantBroken as error:
+                    yield Fault(DEFECT, "invariant", detail=str(error))
+                self._inputs[check] = recorder.read
+
+    def _list_refusals(self) -> list[Fault]:
+        """Return the calls that an honest worker insists on in vain.
+
+        One refusal is no fault, since another call in the block may have made this one needless. A worker that has
+        seen that block, and sends the same call again, still owes it.
+        """
+        before = {(sent.who, sent.call) for sent in self._refused}
+        self._refused = [sent for sent in self.market.chain.refused if sent.who not in self.world.members]
+        faults = []
+        for sent in self._refused:
+            call = type(sent.call).__name__
+            if sent.code == "Defect":
+                faults.append(Fault(DEFECT, call))
+            elif (sent.who, sent.call) in before and sent.code != "block_full":
+                faults.append(
+                    Fault(REFUSED, f"{self.world.roles.get(sent.who, 'validator')}: {call}", detail=sent.code)
+                )
+        return faults
+
+
+def time_out(chain: MemoryChain, number: int, silent: Party) -> MemoryChain:
+    """Return a fork, one block later, in which that party's clock in an open dispute has run out."""
+    fork = chain.fork()
+    state = fork.state
+    dispute, game = disputes.require_open(state, number)
+    if turn(game) is not silent:
+        disputes.GAMES.put(state, number, replace(game, phase=TURN_OF[silent]))
+    TIMEOUTS.schedule(state, fork.clock, Timeout(number, dispute.moves))
+    fork.commit(state)
+    fork.step()
+    return fork
+
+
+def _list_disputes_of(chain: MemoryChain, who: bytes) -> list[int]:
+    records = ((number, chain.dispute(number)) for number in disputes.GAMES.keys(chain.state))
+    return [number for number, dispute in records if who in (dispute.challenger, dispute.defender)]

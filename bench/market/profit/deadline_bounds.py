@@ -1,0 +1,144 @@
+"""The stated bounds on the deadlines of disputes and demands, computed without the runtime's queues.
+
+For the party whose turn it is in a dispute, ``deadline <= clock + clock_blocks + 7 * D * J * R``:
+
+- D: the disputes about this task that the party has been in;
+- J: the most jobs that it has held since the first of them, or 1 without a job in this task;
+- R: the blocks of the longest single replay of any of these disputes.
+
+A demand waits for at most one largest placement of other tasks, and J times the open deliveries of its own task,
+itself included.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.profit.findings import LATE, Fault
+from solvent.runtime.codec import replace
+from solvent.runtime.commitments import tensor_bytes
+from solvent.runtime.dispute.bounds import replay_time
+from solvent.runtime.dispute.moves import Party, Phase
+from solvent.runtime.dispute.records import Game
+from solvent.runtime.pallets import blobs, disputes, groups, tasks, workers
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.storage import PROGRAMS, RECOMPUTATION
+from solvent.runtime.sealed_tensors import sealed_tensor_bytes
+from solvent.runtime.state import State
+from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.gas import gas_units
+
+REPLAYS_PER_DISPUTE = 7
+DRAW_BLOCKS = 64
+"""What each delivery gets for the draw of its committee. The judge has its own constants, so that the runtime does not
+set its own limit."""
+
+
+@dataclass
+class Involvement:
+    """A party's part in the disputes about one task. Mutable."""
+
+    disputes: int = 0
+    most_jobs: int = 1
+    longest_replay: int = 0
+    """In blocks."""
+    has_job: bool = False
+    """Whether it has had a job in this task since its first dispute."""
+
+    @property
+    def allowance(self) -> int:
+        """The most blocks that it may get for replays."""
+        jobs = self.most_jobs if self.has_job else 1
+        return REPLAYS_PER_DISPUTE * self.disputes * jobs * self.longest_replay
+
+
+class DeadlineBounds:
+    """Follows the disputes and demands of one game. Mutable."""
+
+    def __init__(self, market: PalletMarket) -> None:
+        self.market = market
+        self._parties: dict[tuple[bytes, bytes], Involvement] = {}
+        """By task and account."""
+        self._open_demands = Counter[bytes]()
+        """By task."""
+
+    def list_faults(self, events: Sequence[Any]) -> list[Fault]:
+        """Note the events of a block, and return the deadlines that exceed their bounds after it."""
+        state = self.market.state
+        ended_jobs = [(event.job, event.account) for event in events if type(event).__name__ == "BondUnlocked"]
+        faults: list[Fault] = []
+        for event in events:
+            kind = type(event).__name__
+            if kind == "DisputeOpened":
+                self._note_dispute(state, event)
+            elif kind == "StateDemanded":
+                self._open_demands[event.task] += 1
+                faults += self._judge_demand(state, event, ended_jobs)
+            elif kind in ("StateDelivered", "StateWithheld"):
+                self._open_demands[event.task] -= 1
+        for (task, who), party in self._parties.items():
+            party.has_job |= (task, who) in ended_jobs or workers.LOCKS.contains(state, (who, task))
+            party.most_jobs = max(party.most_jobs, _count_jobs(state, who, ended_jobs))
+        return [*faults, *self._judge_disputes(state)]
+
+    def _note_dispute(self, state: State, event: Any) -> None:
+        game = disputes.GAMES.get(state, event.dispute)
+        replay = compute_longest_replay(state, event.task, game) if game else 0
+        for who in (event.challenger, event.defender):
+            party = self._parties.setdefault((event.task, who), Involvement())
+            party.disputes += 1
+            party.longest_replay = max(party.longest_replay, replay)
+
+    def _judge_disputes(self, state: State) -> Iterator[Fault]:
+        for number in disputes.GAMES.keys(state):
+            dispute = self.market.dispute(number)
+            who = dispute.defender if dispute.waits_for == Party.DEFENDER else dispute.challenger
+            allowed = disputes.parameters(state).clock_blocks + self._parties[dispute.task, who].allowance
+            left = dispute.deadline - self.market.clock
+            if left > allowed:
+                yield Fault(LATE, dispute.waits_for, detail=f"{left:,} blocks for a move; at most {allowed:,}")
+
+    def _judge_demand(self, state: State, event: Any, ended_jobs: Sequence[tuple[bytes, bytes]]) -> Iterator[Fault]:
+        limits = blobs.parameters(state)
+        task = self.market.task(event.task)
+        largest_placement = DRAW_BLOCKS + limits.maximum_bytes // limits.bytes_per_block
+        delivery = DRAW_BLOCKS + _count_state_bytes(state, event.task, task) // limits.bytes_per_block
+        own_deliveries = self._open_demands[event.task] * delivery
+        jobs = _count_jobs(state, task.solver, ended_jobs)
+        allowed = limits.answer_blocks + largest_placement + jobs * own_deliveries
+        left = event.deadline - self.market.clock
+        if left > allowed:
+            yield Fault(LATE, "solver", detail=f"{left:,} blocks for a demanded state; at most {allowed:,}")
+
+
+def compute_longest_replay(state: State, task: bytes, game: Game) -> int:
+    """Return the blocks of the longest replay that any move of a dispute can need."""
+    job = game.claim.job
+    program = _read_program(state, job.program)
+    at_last_step = replace(game, step=job.steps)
+    turns = [replace(at_last_step, phase=phase) for phase in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT)]
+    turns += [replace(at_last_step, phase=Phase.TRACE_ROOT, value=value) for value in range(len(program.values))]
+    recomputation = RECOMPUTATION.get(state, job.program)
+    gas = gas_units(max(replay_time(program, turn, recomputation) for turn in turns))
+    speed = max(disputes.parameters(state).gas_per_block, tasks.options_of(state, task).minimum_speed)
+    return -(-gas // speed)
+
+
+def _read_program(state: State, root: bytes) -> CheckedProgram:
+    return check_bytes(PROGRAMS.get(state, root) or b"")
+
+
+def _count_state_bytes(state: State, task_id: bytes, task: tasks.Task) -> int:
+    sizes = [tensor_bytes(kind.dtype, kind.shape) for _, _, kind in _read_program(state, task.spec.program).state]
+    return sum(map(sealed_tensor_bytes, sizes) if groups.is_closed(state, task_id) else sizes)
+
+
+def _count_jobs(state: State, who: bytes, ended_jobs: Sequence[tuple[bytes, bytes]]) -> int:
+    """Return the jobs that an account has held during the last block, in both roles."""
+    records = (workers.WORKERS.get(state, (who, role)) for role in workers.ROLES)
+    running = sum(len(record.jobs) for record in records if record)
+    return running + sum(owner == who for _, owner in ended_jobs)

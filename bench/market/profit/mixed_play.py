@@ -1,0 +1,189 @@
+"""The coalition's tactics ``mix``, ``bluff`` and ``sham``: legal play without a plan.
+
+They aim at no gain. They lead the chain into odd states, in which the judge checks that the rules can still be executed
+(`block_checks`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import NamedTuple
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import NEVER, Act, Sent
+from solvent.bench.market.profit.calls import Generator, calls_of, generate_reactions, sender_for
+from solvent.bench.market.profit.shams import SHAM_SPEED, Chance, list_chances, order_sham_task
+from solvent.bench.market.profit.strategies import LARGE_BOND, Strategy, Tactic
+from solvent.bench.market.profit.world import CAPACITY, LEADER, WHISTLEBLOWER, World
+from solvent.runtime.codec import Record
+from solvent.runtime.pallets import balances, caps, disputes, proxy, workers
+from solvent.runtime.parameters import TOKEN
+
+MAX_CALLS = 400
+"""Calls of one game. After them the members fall silent, so that the game ends."""
+UNPROMPTED = ("Commit", "DemandState", "Decline")
+"""Calls that nobody waits for."""
+SILENCE = 0.08
+"""The chance that a member lets a deadline pass on purpose."""
+TRIES = 3
+"""How often a chance is taken if its call fails."""
+
+
+class Moves(NamedTuple):
+    """The members' calls in a block, before and after those of the workers."""
+
+    first: list[Act]
+    last: list[Act]
+
+
+class MixedPlay:
+    """Plays these tactics in one game. Mutable."""
+
+    def __init__(self, world: World, strategy: Strategy) -> None:
+        self.world = world
+        self.market = world.market
+        self.seed = strategy.seed
+        self.dice = Random(f"mixed {strategy.seed}")
+        self.tactics: dict[str, Tactic] = {tactic.kind: tactic for tactic in strategy.tactics}
+        others = [account(name) for name in world.roles if name not in world.members]
+        self.generator = Generator(self.dice, list(world.accounts), others)
+        self.sham_tasks: list[bytes] = []
+        self.next_moment = NEVER
+        """The next clock height at which a member has planned a call."""
+        self._bluffers = world.idle if "bluff" in self.tactics else []
+        self._moments: dict[tuple[object, ...], list[int]] = {}
+        """A chance -> the clock heights at which it is still to be taken."""
+        self._calls = 0
+        for name in (WHISTLEBLOWER, *(name for name in world.members if name in self.market.players)):
+            self.market.set_conduct(name, ignores=self.sham_tasks)
+
+    # --- before the first task
+
+    def list_registrations(self) -> Iterator[Act]:
+        """Yield the calls with which those who bluff become workers, with odd bonds and asks."""
+        dice = self.dice
+        minimum_bond = workers.parameters(self.market.state).minimum_bond
+        has_shams = "sham" in self.tactics
+        ask = 1 if has_shams else self.world.ask
+        for role in workers.ROLES:
+            count = len(self._bluffers) if role == workers.VERIFIER else dice.choice((1, 2) if has_shams else (0, 0, 1))
+            # Solvers and verifiers begin at different ends, so that the rich are different accounts.
+            names = self._bluffers[:: 1 if role == workers.VERIFIER else -1][:count]
+            for index, name in enumerate(names):
+                odd_bond = minimum_bond + _draw_amount(dice, self.world.setting.fee * TOKEN // 10, 100)
+                bond = dice.choice((minimum_bond + 1, minimum_bond + 1, odd_bond))
+                if index < self.world.setting.verifiers:  # or no task could begin
+                    bond = LARGE_BOND * TOKEN // 2
+                yield name, workers.Register(role, bond, ask, dice.choice((1, CAPACITY, CAPACITY, CAPACITY)))
+                yield name, workers.Declare(role, self.world.rules.version)
+                yield name, workers.SetTerms(role, 2**62, False, 0, SHAM_SPEED)
+
+    def list_odd_funds(self) -> Iterator[Act]:
+        """Yield the calls with which members unbond a crumb, add a tight proxy, and give most free tokens away."""
+        dice = self.dice
+        state = self.market.state
+        setting = self.world.setting
+        dispute_bond = disputes.compute_bond(state, setting.fee * TOKEN // setting.segments)
+        for name in self.world.members[1:]:
+            bonds = {role: self.market.bond(name, role) for role in workers.ROLES}
+            for role, bond in bonds.items():
+                if bond and dice.random() < 0.7:
+                    yield name, workers.Unbond(role, 1)
+            if dice.random() < 0.25:
+                cap = int(sum(bonds.values()) * dice.choice((0.5, 1))) + _draw_amount(dice, dispute_bond // 4, 16)
+                yield name, proxy.AddProxy(account(f"{name}//key"), caps.WORKER, cap)
+            kept = _draw_amount(dice, dispute_bond // 4, 32)
+            spare = balances.spendable(state, account(name)) - kept
+            if spare > 0 and dice.random() < 0.8:
+                yield name, balances.Transfer(account(LEADER), spare)
+
+    def is_silent(self, who: str, call: Record) -> bool:
+        """Return whether a member's worker never sends this call, and lets its deadline pass."""
+        if "mix" not in self.tactics or hasattr(call, "role"):
+            return False
+        subject = (getattr(call, name, None) for name in ("task", "dispute", "number"))
+        return Random(repr((self.seed, who, type(call).__name__, *subject))).random() < SILENCE / 2
+
+    # --- block by block
+
+    def act(self, events: Sequence[Record], sent: Sequence[Sent]) -> Moves:
+        """Return the calls for the next block, after one with these events and calls."""
+        moves = Moves([], [])
+        is_idle = not events and not sent and self.market.clock + 1 < self.next_moment
+        if is_idle:
+            return moves
+        self.next_moment = NEVER
+        if self._calls >= MAX_CALLS:
+            return moves
+        for event in events:
+            self.generator.observe(event)
+        calls = [*self._bluff(), *self._mix(events, sent)]
+        self.dice.shuffle(calls)
+        for call in calls:
+            self.dice.choice(moves).append(call)
+        self._calls += len(calls)
+        moves.first.extend(self._submit_sham(events))
+        return moves
+
+    def _submit_sham(self, events: Sequence[Record]) -> list[Act]:
+        tactic = self.tactics.get("sham")
+        if tactic is None or len(self.sham_tasks) >= tactic.size or self.dice.random() < 0.5:
+            return []
+        order = order_sham_task(self.world, self.dice, salt=2_000 + len(self.sham_tasks))
+        self.market.publish(order)
+        self.sham_tasks.append(order.task)
+        return [(LEADER, call) for call in order.calls]
+
+    def _bluff(self) -> Iterator[Act]:
+        """Yield the made-up calls whose moment has come."""
+        if not self._bluffers:
+            return
+        now = self.market.clock + 1
+        for chance in list_chances(self.world, self._bluffers, self.dice):
+            key = (chance.who, type(chance.call), chance.subject)
+            if key not in self._moments:
+                self._moments[key] = self._draw_moments(chance, now)
+            moments = self._moments[key]
+            if moments and moments[0] <= now:
+                moments.pop(0)
+                yield chance.who, chance.call
+            self.next_moment = min([self.next_moment, *moments])
+
+    def _draw_moments(self, chance: Chance, now: int) -> list[int]:
+        """Return when a member tries a call: never, at once, soon, or in the last block that allows it."""
+        dice = self.dice
+        is_unprompted = type(chance.call).__name__ in UNPROMPTED
+        readiness = self.tactics["bluff"].size / 100 if is_unprompted else 1 - SILENCE
+        if dice.random() >= readiness:
+            return []
+        first = max(now, chance.earliest)
+        moment = dice.choices((first, first + dice.randint(1, 20), chance.deadline - 1), (14, 5, 1))[0]
+        return [moment] * (1 if is_unprompted else TRIES)
+
+    def _mix(self, events: Sequence[Record], sent: Sequence[Sent]) -> list[Act]:
+        """Return random calls that succeed in a copy of the chain."""
+        tactic = self.tactics.get("mix")
+        if tactic is None:
+            return []
+        known = calls_of(self.world.rules)
+        kinds = [known[name] for name in tactic.calls if name in known]
+        reactions = generate_reactions(self.world, self.generator, events, kinds, tactic.size / 100)
+        candidates = [*reactions, *self._list_repetitions(tactic, sent)]
+        if not candidates:
+            return []
+        copy = self.market.chain.fork()
+        results = copy.step(candidates)
+        # A call that meets a defect is sent too, so that the judge sees it.
+        return [(result.who, result.call) for result in results if result.ok or result.code == "Defect"]
+
+    def _list_repetitions(self, tactic: Tactic, sent: Sequence[Sent]) -> Iterator[Act]:
+        """Yield some of the members' last calls again, with another argument."""
+        for extrinsic in sent:
+            if extrinsic.ok and extrinsic.who in self.world.members and self.dice.randrange(100) < tactic.size:
+                yield extrinsic.who, self.generator.alter(extrinsic.call, sender_for(self.world, extrinsic.who))
+
+
+def _draw_amount(dice: Random, least: int, spread: int) -> int:
+    """Draw between ``least`` and ``spread`` times that, each order of magnitude equally often."""
+    return int(least * spread ** dice.random())
