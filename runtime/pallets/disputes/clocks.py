@@ -22,7 +22,6 @@ from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.disputes.storage import (
     DISPUTES,
     GAMES,
-    LINES,
     TASK_REPLAYS,
     TIMEOUTS,
     Dispute,
@@ -93,8 +92,9 @@ def owe_replay(ctx: Context, task_id: bytes, who: bytes, game: Game) -> None:
 
 
 def forget_replays(ctx: Context, dispute: Dispute) -> None:
-    """Prune the replay queues of an ended dispute's parties, unless another dispute about the task may need them."""
-    is_disputed = LINES.contains(ctx.state, dispute.task)
+    """Prune the replay queues of an ended dispute's parties, if their time has passed or the task is over."""
+    task = tasks.TASKS.get(ctx.state, dispute.task)
+    is_over = task is None or task.status in tasks.OVER
     for who in (dispute.defender, dispute.challenger):
-        if not is_disputed or replays_done(ctx, dispute.task, who) == ctx.clock:
+        if is_over or replays_done(ctx, dispute.task, who) == ctx.clock:
             TASK_REPLAYS.delete(ctx.state, (dispute.task, who))

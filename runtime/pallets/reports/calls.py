@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, replace
+from solvent.runtime.dispute.game import open_game
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from solvent.runtime.pallets.disputes.clocks import owe_replay, replays_done
 from solvent.runtime.pallets.proofs import Audit, Proof
 from solvent.runtime.pallets.proofs.board import owes
 from solvent.runtime.pallets.proofs.reporting import note_report, on_report_contested, require_reporter
@@ -31,6 +34,7 @@ from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.workers.storage import RESERVED
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.job import Claim
 from solvent.runtime.vm.tolerance import comparison_root, figures_root, judge_figures
 from solvent.runtime.weights import CALLS, PER_ITEM
 
@@ -95,15 +99,12 @@ def _weigh_named(state: State, args: Submit | Contest) -> int:
 def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     """Report on a segment of a tolerant task. The chain decides whether it passes, and stores the claims for
     disputes."""
-    task, proof, _ = require_reporter(ctx.state, args.task, origin, args.secret, args.segment)
+    task, proof, audit = require_reporter(ctx.state, args.task, origin, args.secret, args.segment)
     program = tasks.checked_program(ctx, task.spec.program)
     replays = _require_parts(ctx, program, proof, args)
     judgement = judge_figures(args.figures, len(program.state), replays, task.spec.tau_max)
     # A state that has diverged has no distances; a solver that left the very same one is right all the same.
     passed = judgement.passed or args.claimed == args.replayed
-    until = 0
-    if not passed:
-        until = ctx.clock + workers.parameters(ctx.state).accusation_blocks + task.estimate.challenge_blocks
     report = Report(
         passed=passed,
         judgement=judgement,
@@ -111,18 +112,29 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
         noisy=tuple(tasks.state_root_of(program, roots) for roots in args.noisy),
         compared=comparison_root(program.state, (args.start, args.claimed, args.replayed, *args.noisy)),
         figures=figures_root(args.figures, replays),
-        until=until,
+        until=0,
         contested=0,
     )
     key = ReportKey(args.task, task.attempt, origin, args.segment)
+    if not passed:
+        report = replace(report, until=_queue_defence(ctx, _Standing(task, proof, audit, key, report)))
+        ACCUSATIONS.schedule(ctx.state, report.until, key)
     REPORTS.put(ctx.state, key, report)
     PAST.schedule(ctx.state, tasks.kept_until(ctx.clock), key)
-    if until:
-        ACCUSATIONS.schedule(ctx.state, until, key)
     note_report(ctx, args.task, origin, args.secret, args.segment, passed)
     tensor = program.state[judgement.tensor][0] if judgement.tensor < len(program.state) else ""
     figures = (tensor, judgement.distance, judgement.threshold)
-    ctx.deposit(SegmentReported(args.task, origin, args.segment, passed, *figures, until))
+    ctx.deposit(SegmentReported(args.task, origin, args.segment, passed, *figures, report.until))
+
+
+def _queue_defence(ctx: Context, found: _Standing) -> int:
+    """Queue the replays with which a solver checks an accusation, and return its deadline to contest it. Otherwise
+    several verifiers could accuse it at once, and leave it the time to refute only one."""
+    task, task_id = found.task, found.key.task
+    for claim in _list_claims(ctx.state, found):
+        owe_replay(ctx, task_id, task.solver, open_game(claim))
+    to_contest = workers.parameters(ctx.state).accusation_blocks + task.estimate.challenge_blocks
+    return replays_done(ctx, task_id, task.solver) + to_contest
 
 
 def _require_parts(ctx: Context, program: CheckedProgram, proof: Proof, args: Submit) -> int:
@@ -195,19 +207,27 @@ def _require_report(state: State, name: bytes, verifier: bytes, segment: int) ->
     place = proofs.find_audit(board, verifier)
     key = ReportKey(name, board.attempt, verifier, segment)
     report = REPORTS.get(state, key)
-    if place is None or report is None or board.audits[place].status in (REPLACED, VOIDED):
+    audit = None if place is None else board.audits[place]
+    # A report can outlast its task, which may then be submitted again.
+    is_current = audit is not None and segment in (*audit.reported, *audit.failed)
+    if audit is None or report is None or not is_current or audit.status in (REPLACED, VOIDED):
         raise UnknownReport(f"{verifier.hex()} has no current report on segment {segment}")
-    return _Standing(task, proof, board.audits[place], key, report)
+    return _Standing(task, proof, audit, key, report)
+
+
+def _list_claims(state: State, found: _Standing) -> Sequence[Claim]:
+    task, proof, audit, key, report = found
+    programs = tasks.AUDIT_PROGRAMS.get(state, key.task)
+    assert programs is not None
+    return claims_of(task.spec, programs, proof.checkpoints, audit.beacon, key, report)
 
 
 def _begin(ctx: Context, who: bytes, found: _Standing, part: int) -> None:
     """Open the dispute about claim ``part`` of a report, with the verifier as the defender."""
-    task, proof, audit, key, report = found
+    task, _, _, key, report = found
     if not report.passed and ctx.clock >= report.until:
         raise AccusationOver(f"the time to dispute the accusation ended at {report.until}; the clock is at {ctx.clock}")
-    programs = tasks.AUDIT_PROGRAMS.get(ctx.state, key.task)
-    assert programs is not None
-    claims = claims_of(task.spec, programs, proof.checkpoints, audit.beacon, key, report)
+    claims = _list_claims(ctx.state, found)
     if part >= len(claims):
         raise UnknownClaim(f"claim {part} is out of range: the report has {len(claims)}")
     where = (key.task, disputes.REPORT, key.segment, claims[part], who, key.verifier)

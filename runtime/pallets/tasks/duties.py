@@ -88,7 +88,7 @@ OPEN_BET = Defence(
 )  # fmt: skip
 DEFENCES = (
     Defence("solver", "dispute a report that accuses it",
-            lambda network: network.market.accusation_blocks, "a challenge window", "its stake"),
+            lambda network: network.market.accusation_blocks, "the replays and a challenge window", "its stake"),
     PLACE_STATE,
     EXPOSE,
     Defence("solver, verifier", "move in a dispute about its word",

@@ -7,8 +7,9 @@ import random
 import pytest
 
 from solvent.bench.market.harness.accounts import account
-from solvent.runtime.pallets import disputes, proofs, workers
+from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.pallets.disputes.storage import REPLAYS, TASK_REPLAYS
+from solvent.runtime.pallets.tasks import storage
 from tests.runtime.market.shams import (
     BOND,
     MADE_UP,
@@ -19,10 +20,18 @@ from tests.runtime.market.shams import (
     ShamMarket,
     with_matmul,
 )
+from tests.runtime.market.tolerant import Tolerant
 from tests.runtime.pallets.blobs.test_markets import upgraded
 
 HUGE = with_matmul(2**14)
 """A segment of it takes over 8,000 blocks to replay."""
+
+
+class SlowTolerant(Tolerant):
+    """A network on which each unit of gas takes a block."""
+
+    def other_parameters(self) -> dict[str, dict[str, int]]:
+        return {"disputes": {"gas_per_block": 1}}
 
 
 def dispute_all_segments(market: ShamMarket, task: bytes) -> list[int]:
@@ -119,10 +128,24 @@ def test_a_solver_of_the_minimum_speed_meets_all_deadlines_of_simultaneous_dispu
         assert min(replays) * len(replays) > disputes.parameters(market.state).clock_blocks / 2
 
 
-def test_the_replay_queues_of_a_task_are_pruned_with_its_last_dispute() -> None:
+def test_each_further_accusation_gives_its_solver_the_time_for_its_replays() -> None:
+    market = SlowTolerant()
+    market.to_drawn()
+    deadlines = []
+    for verifier in market.auditors()[:2]:
+        deadlines.append(market.found(verifier, market.accuse(verifier)).until)
+    estimate = market.record.estimate
+    one_audit = tasks.replayed_gas(market.spec, estimate, (1,))
+    assert deadlines[1] - deadlines[0] >= one_audit > 10
+
+
+def test_replay_queues_are_pruned_with_their_disputes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(storage, "RETENTION", 20)
     with ShamMarket() as market:
         task = market.prove(with_matmul(2**12))
-        dispute_all_segments(market, task)
-        assert list(TASK_REPLAYS.keys(market.state)) == [(task, account(SOLVER))]
-        market.run_to_status(task, "pooled")
+        for number in dispute_all_segments(market, task):
+            market.post_root(number)
+        assert set(TASK_REPLAYS.keys(market.state)) == {(task, account(SOLVER)), (task, account(VERIFIER))}
+        market.run_to_status(task, "settled")
+        market.play(lambda: False, 100)
         assert not list(TASK_REPLAYS.keys(market.state))
