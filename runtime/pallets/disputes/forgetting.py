@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.disputes.clocks import forget_replays
 from solvent.runtime.pallets.disputes.storage import (
+    BEFORE_ANY,
     DEMAND_DUES,
     DEMANDS,
     DISPUTES,
@@ -14,11 +16,13 @@ from solvent.runtime.pallets.disputes.storage import (
     OLDEST,
     PALLET,
     SEALED,
+    TASK_REPLAYS,
     VERDICTS,
     Demand,
     DemandDue,
     DemandKey,
 )
+from solvent.runtime.pallets.tasks.forgetting import count_demands_to_check
 from solvent.runtime.state import State
 from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
@@ -74,6 +78,20 @@ def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
         SEALED.delete(ctx.state, demand.placement)
     else:
         forget_later(ctx, key, demand)
+
+
+def _forget_task(state: State, name: bytes, task: tasks.Task) -> None:
+    """Prune the replay queues of a task's solvers. If the task can be submitted again, mark its demands as of no
+    attempt, or they would count as answered then. They stay, so that their placements' names are not used again."""
+    for solver in filter(None, (task.solver, *task.excluded)):
+        TASK_REPLAYS.delete(state, (name, solver))
+    for segment in range(1, count_demands_to_check(task) + 1):
+        key = DemandKey(name, segment)
+        if (demand := DEMANDS.get(state, key)) is not None:
+            DEMANDS.put(state, key, replace(demand, attempt=BEFORE_ANY))
+
+
+tasks.FORGETTERS.append(_forget_task)
 
 
 @PALLET.on_upgrade(2)

@@ -11,7 +11,7 @@ from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.disputes.clocks import owe_replay, put_waiting, replays_done
-from solvent.runtime.pallets.disputes.outcome import require_open
+from solvent.runtime.pallets.disputes.outcome import has_outlived_proof, require_open
 from solvent.runtime.pallets.disputes.storage import GAMES, PALLET, REPLAYS, Dispute
 from solvent.runtime.state import State
 
@@ -25,7 +25,8 @@ def reschedule_disputes(state: State) -> None:
     ctx = Context(state, system.NUMBER.get(state), system.CLOCK.get(state), author=b"", parent_hash=b"")
     open_disputes = {number: require_open(state, number) for number in sorted(GAMES.keys(state))}
     for dispute, game in open_disputes.values():
-        _queue_replays(ctx, dispute, game)
+        if not has_outlived_proof(state, dispute):  # its program may be pruned
+            _queue_replays(ctx, dispute, game)
     for number, (dispute, game) in open_disputes.items():
         mover = dispute.defender if dispute.waits_for == Party.DEFENDER else dispute.challenger
         excess = max(dispute.since - replays_done(ctx, dispute.task, mover), 0)

@@ -163,15 +163,18 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     begin(ctx, found.task, args.segment, origin, committed=True)
 
 
-def require_commitment(ctx: Context, number: int, who: bytes) -> Commitment:
+def require_commitment(ctx: Context, number: int, who: bytes, is_about_profile: bool = False) -> Commitment:
     """Return a commitment that its author may reveal now. Raises `UnknownCommitment` or `NotHeardYet`.
 
-    For a challenge of a profile, the profiles pallet checks the time.
+    For a challenge of a profile, the profiles pallet checks the time. Such a commitment can outlast its profile, and
+    must not open a dispute about the proof then: that would be outside any hearing.
     """
     found = COMMITMENTS.get(ctx.state, number)
     if found is None or found.challenger != who:
         raise UnknownCommitment(f"commitment {number} is not one of {who.hex()}")
-    if found.attempt != BEFORE_ANY:
+    if is_about_profile != (found.attempt == BEFORE_ANY):
+        raise UnknownCommitment(f"commitment {number} is not about a {'profile' if is_about_profile else 'proof'}")
+    if not is_about_profile:
         proofs.require_hearing(ctx, found.task)
     return found
 

@@ -125,7 +125,17 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
             to_treasury=to_treasury,
         )
     )
-    OWNERS[dispute.kind](ctx, dispute, verdict)
+    if has_outlived_proof(ctx.state, dispute):
+        proofs.DISPUTES.delete(ctx.state, proofs.DisputeKey(dispute.task, dispute.segment, dispute.challenger, False))
+    else:
+        OWNERS[dispute.kind](ctx, dispute, verdict)
+
+
+def has_outlived_proof(state: State, dispute: Dispute) -> bool:
+    """Return whether a dispute's task has settled without it, which only one from runtime version 5 can have."""
+    board = proofs.AUDITS.get(state, dispute.task)
+    stands = board is not None and board.attempt == dispute.attempt and proofs.is_live(board)
+    return dispute.kind != PROFILE and not stands
 
 
 def on_proof_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
@@ -175,8 +185,5 @@ def check(state: State) -> None:
             raise InvariantBroken(f"dispute {number} is {dispute.status} and holds {held} of a bond of {dispute.bond}")
         if is_open and (number, dispute.moves) not in running:
             raise InvariantBroken(f"the clock of dispute {number} has no deadline")
-        board = proofs.AUDITS.get(state, dispute.task)
-        if dispute.kind == PROFILE:
-            continue
-        if is_open and (board is None or board.attempt != dispute.attempt or not proofs.is_live(board)):
+        if is_open and has_outlived_proof(state, dispute):
             raise InvariantBroken(f"dispute {number} has outlived the proof that it is about")

@@ -14,6 +14,7 @@ from solvent.runtime.pallets.profiles.storage import (
     ACCEPTED,
     DRAWN,
     FINDINGS,
+    FIRST_COMMITMENT,
     LATEST,
     OPENED,
     PALLET,
@@ -162,6 +163,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     )
     key, until = ProfileKey(args.task, origin), ctx.clock + task.estimate.profile_blocks
     FINDINGS.put(ctx.state, key, found)
+    FIRST_COMMITMENT.put(ctx.state, args.task, disputes.NEXT_COMMITMENT.get(ctx.state))
     put_profile(ctx, key, replace(profile, status=REPORTED, deadline=until))
     tensor = program.state[worst.tensor][0] if worst.tensor < tensors else ""
     ctx.deposit(TaskProfiled(args.task, origin, found.fit, tensor, worst.distance, worst.threshold, until))
@@ -197,7 +199,9 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
 )
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a profile after its challenge window has closed, and open the dispute."""
-    found = disputes.require_commitment(ctx, args.number, origin)
+    found = disputes.require_commitment(ctx, args.number, origin, is_about_profile=True)
+    if args.number < (FIRST_COMMITMENT.get(ctx.state, found.task) or 0):
+        raise WrongTime(f"commitment {args.number} is about an earlier profile of this task")
     hidden = challenge_of(found.task, args.verifier, args.part, args.salt, origin)
     disputes.end_commitment(ctx, args.number, found, hidden)
     profile = require_profile(ctx.state, found.task, args.verifier, REPORTED)

@@ -19,6 +19,7 @@ from solvent.runtime.pallets.profiles.storage import (
     AT_WORK,
     DRAWN,
     FINDINGS,
+    FIRST_COMMITMENT,
     LATEST,
     OPENED,
     PALLET,
@@ -224,6 +225,7 @@ def forget_profiles(state: State, name: bytes, task: Task) -> None:
         PROFILES.delete(state, ProfileKey(name, who))
         FINDINGS.delete(state, ProfileKey(name, who))
     LATEST.delete(state, name)
+    FIRST_COMMITMENT.delete(state, name)
 
 
 tasks.FORGETTERS.append(forget_profiles)

@@ -88,6 +88,8 @@ PROFILES: Map[ProfileKey, Profile] = PALLET.map("profiles", ProfileKey, Profile)
 FINDINGS: Map[ProfileKey, Finding] = PALLET.map("findings", ProfileKey, Finding)
 LATEST: Map[bytes, bytes] = PALLET.map("latest", Hash, AccountId)
 """Task -> the verifier that was drawn last."""
+FIRST_COMMITMENT: Map[bytes, int] = PALLET.map("first_commitment", Hash, U63)
+"""Task -> the lowest number that a commitment about its latest profile can have."""
 APPOINTMENTS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "appointments", Appointment)
 
 # --- events

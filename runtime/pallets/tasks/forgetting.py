@@ -15,7 +15,7 @@ from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.names import NAMES
 from solvent.runtime.pallets.tasks.programs import drop_program
 from solvent.runtime.pallets.tasks.reserves import RESERVES
-from solvent.runtime.pallets.tasks.spec import TaskSpec
+from solvent.runtime.pallets.tasks.spec import TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.storage import (
     AUDIT_PROGRAMS,
     CURVES,
@@ -101,7 +101,13 @@ def forget_tasks(ctx: Context) -> None:
         ctx.consume(CALLS["tasks.deadline"])
         found = TASKS.get(ctx.state, item.task)
         if found is not None and found.turn == item.turn:
+            ctx.consume(CALLS["disputes.stale"] * count_demands_to_check(found))
             _forget(ctx.state, item.task, found)
+
+
+def count_demands_to_check(task: Task) -> int:
+    """Return the number of states whose demands could outlast a pruned task whose id becomes free again."""
+    return segment_count(task.spec) if task.attempt and task.status != SETTLED else 0
 
 
 def _forget(state: State, name: bytes, task: Task) -> None:

@@ -5,9 +5,12 @@ from __future__ import annotations
 import pytest
 
 from solvent.bench.market.harness.accounts import account
-from solvent.runtime.pallets import balances, caps, disputes, proxy, workers
+from solvent.runtime.codec import replace
+from solvent.runtime.pallets import balances, caps, disputes, proofs, proxy, tasks, workers
+from solvent.runtime.pallets.proofs.storage import QUIET
+from solvent.runtime.pallets.tasks.storage import RETENTION
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.market.shams import BANK, SOLVER, VERIFIER, ShamMarket
+from tests.runtime.market.shams import BANK, SOLVER, VERIFIER, ShamMarket, with_matmul
 from tests.runtime.pallets.blobs.test_markets import upgraded
 
 HEAD_START = 100
@@ -71,6 +74,32 @@ def test_the_upgrade_ends_a_dispute_that_version_5_cannot_decide(is_frozen: bool
         assert not market.run_to_status(task, "settled").escrow
         assert market.slashes(task).keys() == {account(VERIFIER)}
         assert not workers.locked(market.state, account(SOLVER), task)
+        market.check()
+
+
+@pytest.mark.extended
+def test_the_upgrade_ends_a_dispute_whose_task_has_settled_and_lost_its_program() -> None:
+    with ShamMarket(5) as market:
+        task = market.prove()
+        market.fail(task, 1)
+        number = market.open(task, 1)
+        # Version 5 settles a task with a dispute that was opened while bets were revealed.
+        state = market.state
+        board = proofs.AUDITS.get(state, task)
+        proofs.AUDITS.put(state, task, replace(board, phase="hearing", disputes=0))
+        proofs.APPOINTMENTS.schedule(state, market.clock, proofs.Appointment(task, 1, 0, QUIET))
+        market.chain.commit(state)
+        market.run_to_status(task, "settled")
+        market.run(lambda: not tasks.PROGRAMS.contains(market.state, market.task(task).spec.program), 2 * RETENTION)
+        assert market.dispute(number).status == disputes.OPEN
+        market.chain.defects = ()
+        other = market.prove(with_matmul(2**14))
+        market.fail(other, 1)
+        market.open(other, 1)
+
+        upgraded(market)
+        market.run(lambda: market.dispute(number).status != disputes.OPEN, 2)
+        assert not balances.held(market.state, account(VERIFIER), disputes.bond_reason(number))
         market.check()
 
 
