@@ -6,6 +6,7 @@ and does what is due, so it does not matter where an earlier run of the same wor
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -28,7 +29,7 @@ from solvent.ml.training.proof import INTERIM, READS_PARTIAL, Blobs, checkpoint_
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.auditor import Auditor
-from solvent.ml.workers.audit.contest_report import answer_reports
+from solvent.ml.workers.audit.contest_report import answer_reports, find_next_accusation
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.withheld_checkpoints import deliver
 from solvent.ml.workers.common.declining import prepare_or_decline
@@ -429,9 +430,12 @@ class Solver(HasStrategy):
         """Place the states that are demanded, and answer every dispute in which it is this worker's turn."""
         if self._deliver(task_id, task):
             return True
-        if self._answer(task_id, task):
+        # Accusations and disputes share one queue of replays on chain, so the earliest deadline goes first.
+        accusation = find_next_accusation(self.auditor, task_id, task)
+        before = math.inf if accusation is None else accusation.report.until
+        if play_disputes(self.session, task_id, partial(self._player, task_id, task), before):
             return True
-        return play_disputes(self.session, task_id, partial(self._player, task_id, task))
+        return self._answer(task_id, task)
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
         return deliver(self.session, self._shared(task_id), task_id, task, self.materials(task_id, task).store)

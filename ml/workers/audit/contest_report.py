@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
@@ -10,28 +12,44 @@ from solvent.runtime.pallets.reports import Report, ReportKey
 from solvent.runtime.pallets.tasks import Task
 
 
-def answer_reports(auditor: Auditor, task_id: bytes, task: Task) -> bool:
-    """Dispute the first false claim of each report against this solver, once. Return whether anything was done.
+class Accusation(NamedTuple):
+    """A report against this solver, and the name of the note that records its answer."""
 
-    A report without a false claim stands: the solver was wrong, and logs that.
-    """
+    proof: Proof
+    audit: Audit
+    report: Report
+    note: str
+
+
+def find_next_accusation(auditor: Auditor, task_id: bytes, task: Task) -> Accusation | None:
+    """Return the unanswered accusation with the earliest deadline."""
     chain = auditor.session.chain
     board: Board | None = chain.read(proofs.AUDITS, task_id)
     proof: Proof | None = chain.read(proofs.PROOFS, task_id)
     if board is None or proof is None or not board.attempt == proof.attempt == task.attempt:
+        return None
+    unanswered = []
+    for audit in board.audits:
+        if audit.status != ACCUSING:
+            continue
+        note = f"answered-{proof.attempt}-{audit.verifier.hex()}"
+        key = ReportKey(task_id, proof.attempt, audit.verifier, audit.failed[0])
+        report: Report | None = chain.read(reports.REPORTS, key)
+        if report is not None and auditor.notebook.read(task_id, note) is None:
+            unanswered.append(Accusation(proof, audit, report, note))
+    return min(unanswered, key=lambda accusation: accusation.report.until, default=None)
+
+
+def answer_reports(auditor: Auditor, task_id: bytes, task: Task) -> bool:
+    """Dispute the first false claim of the next report against this solver. Return whether there was such a report.
+
+    A report without a false claim stands: the solver was wrong, and logs that.
+    """
+    accusation = find_next_accusation(auditor, task_id, task)
+    if accusation is None:
         return False
-    accusing = (audit for audit in board.audits if audit.status == ACCUSING)
-    return any(_answer(auditor, task_id, task, proof, audit) for audit in accusing)
-
-
-def _answer(auditor: Auditor, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+    proof, audit, report, note = accusation
     (segment,) = audit.failed
-    note = f"answered-{proof.attempt}-{audit.verifier.hex()}"
-    report: Report | None = auditor.session.chain.read(
-        reports.REPORTS, ReportKey(task_id, proof.attempt, audit.verifier, segment)
-    )
-    if report is None or auditor.notebook.read(task_id, note) is not None:
-        return False
     part = auditor.reporter.find_false_claim(task_id, task.spec, proof, audit, segment, report)
     if part is not None:
         auditor.session.call("reports", reports.Contest(task_id, audit.verifier, segment, part))

@@ -7,6 +7,7 @@ block. If a fork without it wins, the next turn plays again.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -62,18 +63,18 @@ class Turn:
         return self.recompute and phase in OPENING_PHASES
 
 
-def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf) -> bool:
+def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before: float = math.inf) -> bool:
     """Move in a task's open disputes in which it is this account's turn, and return whether it moved.
 
     Moves that need no replay are sent together, because all their clocks run. If there is none, one replay is done, for
-    the clock that ends first.
+    the clock that ends first, if that is ``before`` this clock height.
     """
     head = session.chain.head()
     turns = list(_turns(session, task_id, header_hash(head)))
     turns.sort(key=lambda turn: (turn.takes_replay, turn.dispute.deadline))
     allocation = session.compute.allocation(task_id)
     quick_turns = [turn for turn in turns if not turn.takes_replay]
-    single_replays = [[turn] for turn in turns if turn.takes_replay]
+    single_replays = [[turn] for turn in turns if turn.takes_replay and turn.dispute.deadline < before]
     for batch in (quick_turns[:MAX_MOVES_AT_ONCE], *single_replays):
         moves = []
         for turn in batch:

@@ -181,6 +181,28 @@ def test_the_moves_of_one_false_accusation_leave_a_solver_the_credit_to_contest_
         market.check()
 
 
+def test_a_solver_checks_the_accusation_with_the_earliest_deadline_first() -> None:
+    plan = TaskPlan(segments=1, interval=2, audits=1, verifiers=2, fee=TOKEN, mode=tasks.TOLERANT, training_blocks=500)
+    with Market() as market:
+        market.verifier(STRANGERS[0], bond=BOND)
+        market.start()
+        task = market.submit(SUBMITTER, plan)
+        market.run(lambda: (board := proofs.AUDITS.get(market.state, task)) is not None and len(board.audits) == 2)
+        first, second = (market.names[audit.verifier] for audit in proofs.AUDITS.get(market.state, task).audits)
+        for name in (first, second):
+            worker = market.workers[name]
+            worker.auditor = Auditor(worker.session, partial(erring_runner, bit=30))
+        market.set_conduct(SOLVER, filter=lambda _, call: None if isinstance(call, reports.Contest) else call)
+        market.set_conduct(first, filter=lambda _, call: None if isinstance(call, reports.Submit) else call)
+        market.run(lambda: len(market.sent(reports.Submit)) == 1)
+        market.set_conduct(first, filter=None)
+        market.run(lambda: len(market.sent(reports.Submit)) == 2)
+        market.set_conduct(SOLVER, filter=None)
+        market.run(lambda: len(market.slashes(task)) == 2)
+        assert [contest.call.verifier for contest in market.sent(reports.Contest)] == [account(second), account(first)]
+        market.check()
+
+
 @with_and_without_proxy
 @pytest.mark.parametrize("solver", ["corrupt", "withhold"])
 def test_a_verifier_without_means_demands_states_and_refutes_a_false_proof(has_proxy: bool, solver: str) -> None:
