@@ -2,7 +2,7 @@
 
 For the party whose turn it is in a dispute, ``deadline <= clock + clock_blocks + 7 * D * J * R``:
 
-- D: the disputes about this task that the party has been in;
+- D: the disputes about this task that the party has been in, and the claims of reports that have accused it;
 - J: the most jobs that it has held since the first of them, or 1 without a job in this task;
 - R: the blocks of the longest single replay of any of these disputes.
 
@@ -22,9 +22,10 @@ from solvent.bench.market.profit.findings import LATE, Fault
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.dispute.bounds import replay_time
+from solvent.runtime.dispute.game import open_game
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
-from solvent.runtime.pallets import blobs, disputes, groups, tasks, workers
+from solvent.runtime.pallets import blobs, disputes, groups, proofs, reports, tasks, workers
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import PROGRAMS, RECOMPUTATION
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
@@ -75,6 +76,8 @@ class DeadlineBounds:
             kind = type(event).__name__
             if kind == "DisputeOpened":
                 self._note_dispute(state, event)
+            elif kind == "SegmentReported" and not event.passed:
+                self._note_accusation(state, event)
             elif kind == "StateDemanded":
                 self._open_demands[event.task] += 1
                 faults += self._judge_demand(state, event, ended_jobs)
@@ -90,6 +93,20 @@ class DeadlineBounds:
         replay = compute_longest_replay(state, event.task, game) if game else 0
         for who in (event.challenger, event.defender):
             party = self._parties.setdefault((event.task, who), Involvement())
+            party.disputes += 1
+            party.longest_replay = max(party.longest_replay, replay)
+
+    def _note_accusation(self, state: State, event: Any) -> None:
+        task, proof, board = proofs.require_board(state, event.task)
+        audit = next(audit for audit in board.audits if audit.verifier == event.verifier)
+        key = reports.ReportKey(event.task, task.attempt, event.verifier, event.segment)
+        programs = tasks.AUDIT_PROGRAMS.get(state, event.task)
+        report = reports.REPORTS.get(state, key)
+        assert programs is not None
+        assert report is not None
+        party = self._parties.setdefault((event.task, task.solver), Involvement())
+        for claim in reports.claims_of(task.spec, programs, proof.checkpoints, audit.beacon, key, report):
+            replay = compute_longest_replay(state, event.task, open_game(claim))
             party.disputes += 1
             party.longest_replay = max(party.longest_replay, replay)
 
