@@ -30,6 +30,16 @@ TURN_OF = {Party.DEFENDER: Phase.REVEAL, Party.CHALLENGER: Phase.SELECT}
 """A phase in which a dispute waits for that party."""
 REACTION_CHANCE = 0.15
 """That members try a call on a fork, after an event that it is about."""
+TIMEOUT_BLOCKS = 8
+"""Within which a timeout must be handled: a block handles only a few, and others may be ahead of it."""
+OWED = frozenset(
+    {
+        *("Accept", "RegisterProof", "PlaceState", "PlaceSealed", "PostChunk"),
+        *("AcceptAudit", "Submit", "SubmitVerdict", "OpenWitness", "OpenSample", "Expose"),
+        *("Open", "Contest", "Reveal", "Play"),
+    }
+)
+"""The calls that a worker must send in time, or else lose stake or a bond."""
 COUNTED_EVENTS = {"DisputeOpened": "disputes", "StateDemanded": "demands"}
 
 
@@ -46,6 +56,8 @@ class BlockChecks:
         self._bounds = DeadlineBounds(world.market)
         self._inputs: dict[object, set[bytes]] = {}
         """An invariant's check -> the storage keys and prefixes that it has read."""
+        self._changed: set[bytes] = set()
+        """The keys and prefixes that were written since the invariants were last checked."""
         self._refused: list[Sent] = []
         """The honest parties' calls that the last block refused."""
 
@@ -53,12 +65,17 @@ class BlockChecks:
         """Return the faults of the last block, which had these events and calls."""
         self._count(events, sent)
         chain = self.market.chain
-        faults = [*self._list_broken_invariants(), *self._list_refusals(), *self._bounds.list_faults(events)]
-        if events or sent:  # otherwise only the clock has moved
-            numbers = list(disputes.GAMES.keys(chain.state))
-            self._generator.dice.shuffle(numbers)
-            for index, number in enumerate(numbers):
-                faults += self._try_timeouts(chain, number, looks_further=index == 0)
+        self._changed |= chain.changed
+        faults = self._list_refusals()
+        if not events and not sent:  # time has passed, and nothing else: the next check covers this block
+            return faults
+        faults += self._list_broken_invariants()
+        self._changed.clear()
+        faults += self._bounds.list_faults(events)
+        numbers = list(disputes.GAMES.keys(chain.state))
+        self._generator.dice.shuffle(numbers)
+        for index, number in enumerate(numbers):
+            faults += self._try_timeouts(chain, number, looks_further=index == 0)
         return faults
 
     def _try_timeouts(self, chain: MemoryChain, number: int, looks_further: bool) -> Iterator[Fault]:
@@ -82,7 +99,9 @@ class BlockChecks:
             return
         kinds = list(calls_of(fork.rules).values())
         events = [event for event in fork.events() if type(event).__name__ not in NOISE]
+        was_worker = _is_worker(fork, loser)
         fork.step(generate_reactions(self.world, self._generator, events, kinds, REACTION_CHANCE))
+        self.counts["workers deleted on forks"] += was_worker and not _is_worker(fork, loser)
         if numbers := _list_disputes_of(fork, loser):
             yield from self._try_timeouts(fork, self._generator.dice.choice(numbers), looks_further=False)
 
@@ -98,9 +117,8 @@ class BlockChecks:
                 counts[COUNTED_EVENTS[kind]] += 1
             elif kind == "DisputeDecided" and event.reason == "silence":
                 counts["disputes that timed out"] += 1
-            elif kind == "Withdrawn" and hasattr(event, "role"):
-                is_deleted = not workers.WORKERS.contains(self.market.state, (event.account, event.role))
-                counts["withdrawals that deleted a worker"] += is_deleted
+            elif kind == "Withdrawn" and event.account in self.world.accounts:
+                counts["hostile withdrawals"] += 1
 
     def _list_broken_invariants(self) -> Iterator[Fault]:
         """Yield the runtime's invariants that do not hold, such as those of issuance, holds and proxies' caps.
@@ -110,7 +128,7 @@ class BlockChecks:
         chain = self.market.chain
         for pallet in chain.rules.registry.PALLETS:
             for check in pallet.checks:
-                if check in self._inputs and self._inputs[check].isdisjoint(chain.changed):
+                if check in self._inputs and self._inputs[check].isdisjoint(self._changed):
                     continue
                 recorder = Recorder(chain.backend)
                 try:
@@ -132,7 +150,7 @@ class BlockChecks:
             call = type(sent.call).__name__
             if sent.code == "Defect":
                 faults.append(Fault(DEFECT, call))
-            elif (sent.who, sent.call) in before and sent.code != "block_full":
+            elif call in OWED and (sent.who, sent.call) in before and sent.code != "block_full":
                 faults.append(
                     Fault(REFUSED, f"{self.world.roles.get(sent.who, 'validator')}: {call}", detail=sent.code)
                 )
@@ -140,7 +158,7 @@ class BlockChecks:
 
 
 def time_out(chain: MemoryChain, number: int, silent: Party) -> MemoryChain:
-    """Return a fork, one block later, in which that party's clock in an open dispute has run out."""
+    """Return a fork in which that party's clock in an open dispute has run out."""
     fork = chain.fork()
     state = fork.state
     dispute, game = disputes.require_open(state, number)
@@ -148,8 +166,15 @@ def time_out(chain: MemoryChain, number: int, silent: Party) -> MemoryChain:
         disputes.GAMES.put(state, number, replace(game, phase=TURN_OF[silent]))
     TIMEOUTS.schedule(state, fork.clock, Timeout(number, dispute.moves))
     fork.commit(state)
-    fork.step()
+    for _ in range(TIMEOUT_BLOCKS):
+        fork.step()
+        if not disputes.GAMES.contains(fork.state, number):
+            break
     return fork
+
+
+def _is_worker(chain: MemoryChain, who: bytes) -> bool:
+    return any(workers.WORKERS.contains(chain.state, (who, role)) for role in workers.ROLES)
 
 
 def _list_disputes_of(chain: MemoryChain, who: bytes) -> list[int]:

@@ -159,7 +159,7 @@ def generate_reactions(
             if dice.random() >= chance:
                 continue
             who = dice.choice(named if named and dice.random() < 0.8 else world.members)
-            if who != LEADER or kind in related:  # it must keep the tokens with which it cancels its tasks
+            if who != LEADER or "task" in kind.__struct_fields__:  # it must keep the tokens to cancel its tasks
                 yield who, generator.generate(kind, sender_for(world, who, event))
 
 

@@ -20,14 +20,12 @@ from solvent.runtime.codec import Record
 from solvent.runtime.pallets import balances, caps, disputes, proxy, workers
 from solvent.runtime.parameters import TOKEN
 
-MAX_CALLS = 400
-"""Calls of one game. After them the members fall silent, so that the game ends."""
+MAX_BLOCKS = 350
+"""Executed blocks after which all members go offline, so that the game ends soon."""
 UNPROMPTED = ("Commit", "DemandState", "Decline")
 """Calls that nobody waits for."""
 SILENCE = 0.08
 """The chance that a member lets a deadline pass on purpose."""
-TRIES = 3
-"""How often a chance is taken if its call fails."""
 
 
 class Moves(NamedTuple):
@@ -52,9 +50,9 @@ class MixedPlay:
         self.next_moment = NEVER
         """The next clock height at which a member has planned a call."""
         self._bluffers = world.idle if "bluff" in self.tactics else []
-        self._moments: dict[tuple[object, ...], list[int]] = {}
-        """A chance -> the clock heights at which it is still to be taken."""
-        self._calls = 0
+        self._moments: dict[tuple[object, ...], int] = {}
+        """A chance -> the clock height at which it is taken."""
+        self._blocks = 0
         for name in (WHISTLEBLOWER, *(name for name in world.members if name in self.market.players)):
             self.market.set_conduct(name, ignores=self.sham_tasks)
 
@@ -88,7 +86,7 @@ class MixedPlay:
         for name in self.world.members[1:]:
             bonds = {role: self.market.bond(name, role) for role in workers.ROLES}
             for role, bond in bonds.items():
-                if bond and dice.random() < 0.7:
+                if bond and dice.random() < 0.85:
                     yield name, workers.Unbond(role, 1)
             if dice.random() < 0.25:
                 cap = int(sum(bonds.values()) * dice.choice((0.5, 1))) + _draw_amount(dice, dispute_bond // 4, 16)
@@ -110,23 +108,29 @@ class MixedPlay:
     def act(self, events: Sequence[Record], sent: Sequence[Sent]) -> Moves:
         """Return the calls for the next block, after one with these events and calls."""
         moves = Moves([], [])
+        self._blocks += 1
+        if self._blocks == MAX_BLOCKS:
+            self._go_offline()
         is_idle = not events and not sent and self.market.clock + 1 < self.next_moment
-        if is_idle:
+        if is_idle or self._blocks >= MAX_BLOCKS:
             return moves
         self.next_moment = NEVER
-        if self._calls >= MAX_CALLS:
-            return moves
         for event in events:
             self.generator.observe(event)
         calls = [*self._bluff(), *self._mix(events, sent)]
         self.dice.shuffle(calls)
         for call in calls:
             self.dice.choice(moves).append(call)
-        self._calls += len(calls)
-        moves.first.extend(self._submit_sham(events))
+        moves.first.extend(self._submit_sham())
         return moves
 
-    def _submit_sham(self, events: Sequence[Record]) -> list[Act]:
+    def _go_offline(self) -> None:
+        self.next_moment = NEVER
+        for name in self.world.members:
+            if name in self.market.players:
+                self.market.set_conduct(name, away=True)
+
+    def _submit_sham(self) -> list[Act]:
         tactic = self.tactics.get("sham")
         if tactic is None or len(self.sham_tasks) >= tactic.size or self.dice.random() < 0.5:
             return []
@@ -143,23 +147,21 @@ class MixedPlay:
         for chance in list_chances(self.world, self._bluffers, self.dice):
             key = (chance.who, type(chance.call), chance.subject)
             if key not in self._moments:
-                self._moments[key] = self._draw_moments(chance, now)
-            moments = self._moments[key]
-            if moments and moments[0] <= now:
-                moments.pop(0)
+                self._moments[key] = self._draw_moment(chance, now)
+            if self._moments[key] <= now:
+                self._moments[key] = NEVER
                 yield chance.who, chance.call
-            self.next_moment = min([self.next_moment, *moments])
+            self.next_moment = min(self.next_moment, self._moments[key])
 
-    def _draw_moments(self, chance: Chance, now: int) -> list[int]:
+    def _draw_moment(self, chance: Chance, now: int) -> int:
         """Return when a member tries a call: never, at once, soon, or in the last block that allows it."""
         dice = self.dice
         is_unprompted = type(chance.call).__name__ in UNPROMPTED
         readiness = self.tactics["bluff"].size / 100 if is_unprompted else 1 - SILENCE
         if dice.random() >= readiness:
-            return []
+            return NEVER
         first = max(now, chance.earliest)
-        moment = dice.choices((first, first + dice.randint(1, 20), chance.deadline - 1), (14, 5, 1))[0]
-        return [moment] * (1 if is_unprompted else TRIES)
+        return dice.choices((first, first + dice.randint(1, 20), chance.deadline - 1), (14, 5, 1))[0]
 
     def _mix(self, events: Sequence[Record], sent: Sequence[Sent]) -> list[Act]:
         """Return random calls that succeed in a copy of the chain."""

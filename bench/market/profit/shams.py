@@ -123,8 +123,11 @@ def _list_audit_calls(state: State, task_id: bytes, audit: proofs.Audit, dice: R
         yield proofs.AcceptAudit(task_id, proofs.draw_commitment(SECRET, audit.verifier, task_id), SECRET)
     elif audit.status == OPENED:
         spec = tasks.require_task(state, task_id).spec
-        segments = proofs.audit_segments(spec, audit, SECRET, tasks.options_of(state, task_id))
-        count = dice.randint(1, min(len(segments), 4)) if dice.random() < 0.5 else 0
+        options = tasks.options_of(state, task_id)
+        segments = proofs.audit_segments(spec, audit, SECRET, options)
+        # A sham task mostly passes, so that it reaches its challenge window.
+        fails = dice.random() < (0.3 if options.minimum_speed == SHAM_SPEED else 0.75)
+        count = dice.randint(1, min(len(segments), 4)) if fails else 0
         failed = tuple(sorted(dice.sample(segments, count)))
         seals = sorted(witness_seal(witness, SECRET, audit.verifier, task_id) for witness in WITNESSES)
         yield proofs.SubmitVerdict(task_id, SECRET, failed, () if failed else tuple(seals))

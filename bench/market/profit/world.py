@@ -72,6 +72,8 @@ TERM = 1_200
 TIMES = {"consensus": {"beacon_outputs": 3, "epoch_slots": 5_000}, "market": {"verifier_search_blocks": 400}}
 """So that fewer blocks are executed: longer sessions, a shorter search for verifiers, and a shorter beacon, which can
 still be read before it is used."""
+BLUFF_TIMES = TIMES | {"market": {"verifier_search_blocks": 40}}
+"""Those who bluff are often replaced, and every search for a verifier takes many executed blocks."""
 
 
 class Promise(NamedTuple):
@@ -138,7 +140,7 @@ class World:
         """What each honest voter votes with, for itself."""
         balances |= dict.fromkeys(self.voters, self.ballot + SMALL_BALANCE)
         faster = max(first_figures(setting.preset).term_blocks // TERM, 1) if setting.election else 1
-        self.market = PalletMarket(rules, setting.preset, balances, seed, faster, TIMES)
+        self.market = PalletMarket(rules, setting.preset, balances, seed, faster, BLUFF_TIMES if bluffs else TIMES)
         if self.voters and setting.election:
             self._hasten()
         if setting.proxies and rules.version >= proxy.SINCE:
