@@ -33,9 +33,14 @@ from solvent.runtime.state import Map
 from solvent.websocket import Subscription
 
 MARKET = (blobs, disputes, groups, jackpot, profiles, proofs, reports, tasks, workers)
-UNREMARKABLE = ("_cursor", "_counts", "progress", "curves", "_nodes", "_next_node", "_versions", "_offers", "_obsolete")
-"""Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, and the trees of
-the sortition. A node lets a subscription watch 100 items at most."""
+UNREMARKABLE = (
+    *("_cursor", "_counts"),
+    *("progress", "curves"),
+    *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),
+    *("replays", "from_reserve", "first_commitment"),
+)
+"""Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, the trees of the
+sortition, and what changes only together with a dispute or a profile. A subscription may watch 100 items at most."""
 RECONNECT_SECONDS = 1.0
 """The pause before subscribing again. It doubles up to `LONGEST_PAUSE` while no node answers."""
 LONGEST_PAUSE = 30.0
