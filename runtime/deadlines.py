@@ -58,7 +58,7 @@ class DeadlineQueue(Generic[T]):
         while cursor.block <= now and len(taken) < limit and walked < MAXIMUM_WALK:
             item = self.entries.get(state, (cursor.block, cursor.index))
             if item is None and cursor.index < (self.counts.get(state, cursor.block) or 0):
-                cursor = Cursor(cursor.block, cursor.index + 1)  # runtime versions up to 5 dropped failed items
+                cursor = Cursor(cursor.block, cursor.index + 1)  # it was taken before, or dropped
                 continue
             if item is None:
                 self.counts.delete(state, cursor.block)

@@ -83,6 +83,8 @@ def process_profiles(ctx: Context) -> None:
         profile, task = PROFILES.get(ctx.state, item.key), tasks.TASKS.get(ctx.state, item.key.task)
         if profile is None or task is None or profile.status != item.status:
             continue
+        if ctx.clock < profile.deadline and not profile.heard:  # the item is of a pruned task with the same id
+            continue
         ctx.consume(CALLS["profiles.deadline"])
         if profile.status == ACCEPTED:
             _open(ctx, item, task, profile)

@@ -111,6 +111,8 @@ def _is_current(ctx: Context, item: Appointment, board: Board) -> bool:
         return board.phase == WINDOW and board.window <= ctx.clock
     if item.status == QUIET:
         return True
+    if item.place >= len(board.audits):  # the item is of a pruned task with the same id
+        return False
     audit = board.audits[item.place]
     return board.phase in (SEARCHING, AUDITS_RUN) and audit.status == item.status and audit.deadline <= ctx.clock
 

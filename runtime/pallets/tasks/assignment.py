@@ -93,6 +93,8 @@ def process_turns(ctx: Context) -> None:
         if task.status in DRAWS:
             _look_for_worker(ctx, item, task, market)
             continue
+        if ctx.clock < task.deadline:  # the item is of a pruned task with the same id
+            continue
         ctx.consume(CALLS["tasks.deadline"])
         if task.status == ASSIGNED:
             task, taken = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))

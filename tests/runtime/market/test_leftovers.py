@@ -1,9 +1,11 @@
-"""A commitment, demand or report that outlasts what it was about has no effect on what comes later."""
+"""A commitment, demand, report or deadline that outlasts what it was about has no effect on what comes later."""
 
 from __future__ import annotations
 
 import pytest
 
+from solvent.runtime.codec import Record
+from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.pallets import disputes, magnitudes, profiles, proofs, reports, tasks
 from solvent.runtime.pallets.disputes.storage import REVELATIONS, StateDelivered
 from solvent.runtime.pallets.tasks import storage
@@ -94,3 +96,32 @@ def test_the_demands_of_a_pruned_task_do_not_count_when_it_is_submitted_again(mo
     market.submit(OUTSIDER, demand)
     assert market.record_of(1).open
     assert market.record_of(1).placement != first.placement
+
+
+def leave_over(market: Market, queue: DeadlineQueue, item: Record) -> None:
+    """Let a deadline of a pruned task with the same id fall due."""
+    state = market.state
+    queue.schedule(state, market.number, item)
+    market._commit(state.changes())
+    market.skip(2)
+
+
+def test_a_deadline_of_a_pruned_task_fines_no_solver_of_its_successor() -> None:
+    market = Market().to_training()
+    leave_over(market, storage.TURNS, storage.Turn(market.task, market.record.turn))
+    assert (market.record.status, market.record.slashes) == ("training", ())
+
+
+def test_a_deadline_of_a_pruned_task_fines_no_profiler_of_its_successor() -> None:
+    market = Tolerant().to_profiling()
+    verifier = market.profiler
+    key = profiles.ProfileKey(market.task, account(verifier))
+    leave_over(market, profiles.storage.APPOINTMENTS, profiles.storage.Appointment(key, "opened"))
+    assert market.found_profile(verifier).status == "opened"
+
+
+def test_a_deadline_of_an_audit_that_the_successor_lacks_is_skipped() -> None:
+    market = Market().to_opened()
+    board = market.board
+    leave_over(market, proofs.APPOINTMENTS, proofs.Appointment(market.task, 1, len(board.audits), "opened"))
+    assert market.board == board
