@@ -226,6 +226,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     blocks = BEACON_BLOCKS + transfer
     allowance = wait + blocks + (answering + committees) * (1 if earlier is None else 2)
     proofs.queue_delivery(ctx, args.task, blocks, args.segment, allowance)
+    if is_appeal:  # the first delivery may have used up the pause that the allowance grants
+        proofs.keep_window_open(ctx, args.task, until + task.estimate.challenge_blocks)
     if _is_final(task, args.segment):
         proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, sizes))
     DEMANDS.put(ctx.state, key, Demand(task.attempt, number, origin, is_audit, name, deadline, False, True))

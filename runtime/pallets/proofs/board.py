@@ -301,8 +301,8 @@ def delivery_wait(ctx: Context, solver: bytes) -> int:
 
 
 def lengthen_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
-    """Let a challenge window outlast the latest delivery of the open demands. Else a cheat could have its friends
-    demand other states first, and deliver when nobody can commit any more."""
+    """Add the longest wait for an open demand to the challenge window. Else a cheat could have its friends demand
+    other states first, and deliver when nobody can commit any more."""
     awaited = AWAITED.get(ctx.state, name)
     end = shortest_window(ctx.state, task, board) + (awaited.allowance if awaited else 0)
     return move_window(ctx, name, board, end) if end > board.window else board

@@ -371,6 +371,25 @@ def test_a_window_outlasts_an_earlier_demand_although_the_solvers_queue_has_empt
     assert market.board.window > market.record_of(1).deadline
 
 
+@pytest.mark.extended
+def test_the_window_outlasts_an_appeal_after_a_slow_first_delivery() -> None:
+    market = WithholdingMarket()
+    market.to_placed()
+    market.to_window()
+    audited = proofs.list_audited_states(market.spec, market.board)
+    segment = next(one for one in range(1, tasks.segment_count(market.spec)) if one not in audited)
+    demand = disputes.DemandState(market.task, segment, b"")
+    owe_deliveries(market, 400)
+    market.submit(OUTSIDER, demand)
+    market.skip(400)
+    market.submit(market.solver, market.answer_demand(segment))
+    market.sign_state(segment)
+    market.until_event(StateDelivered)
+    owe_deliveries(market, 200)
+    market.submit(OUTSIDER, demand)
+    assert market.board.window > market.record_of(segment).deadline + market.record.estimate.challenge_blocks
+
+
 def test_a_verifier_that_waits_for_one_state_may_wait_for_a_later_one_too(market: WithholdingMarket) -> None:
     """Else friends of the solver could demand one that it drew at once, and another after a thousand others."""
     verifier = market.to_drawn()
