@@ -70,15 +70,25 @@ def replay_time(checked: CheckedProgram, game: Game, recomputation: int | None =
     Parties that follow a schedule, which adds ``recomputation`` to each step, store no values. They get another replay
     for each move that opens one, since other disputes may have taken their memory meanwhile.
     """
-    if game.phase not in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT) and recomputation is None:
+    return _replay_time(checked, game, checked.gas + (recomputation or 0), recomputation is not None)
+
+
+def replay_overhead(checked: CheckedProgram, game: Game, recomputation: int | None = None) -> int:
+    """Return the part of `replay_time` that is not spent in kernels: hashing, interpreting, and beginning steps."""
+    return _replay_time(checked, game, 0, recomputation is not None)
+
+
+def _replay_time(checked: CheckedProgram, game: Game, kernel_time: int, recomputes: bool) -> int:
+    """Return `replay_time` for steps whose kernels take ``kernel_time``."""
+    if game.phase not in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT) and not recomputes:
         return 0
-    step = step_time(checked) + (recomputation or 0)
+    step = step_time(checked) - checked.gas + kernel_time
     if game.phase is Phase.SEGMENT_ROOT:
         return step * game.claim.job.steps
     if game.phase is Phase.STEP_ROOT:
         return step * game.step + BYTE_OVERHEAD * checked.value_bytes
     time = INTERPRETED_OPERATION * GROUP * _longest_recipe(checked, game.value) if game.phase is Phase.TRACE_ROOT else 0
-    if recomputation is not None and _opens_values(checked, game):
+    if recomputes and _opens_values(checked, game):
         time += step * (game.step + 1) + BYTE_OVERHEAD * max(kind.bytes for kind in dict.fromkeys(checked.values))
     return time
 

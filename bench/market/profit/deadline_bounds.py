@@ -2,7 +2,7 @@
 
 For the party whose turn it is in a dispute, ``deadline <= clock + clock_blocks + 7 * D * J * R``:
 
-- D: the disputes about this task that the party has been in, and the claims of reports that have accused it;
+- D: the disputes about this task that the party has been in, and the reports that have accused it;
 - J: the most jobs that it has held since the first of them, or 1 without a job in this task;
 - R: the blocks of the longest single replay of any of these disputes.
 
@@ -12,16 +12,18 @@ itself included.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from fractions import Fraction
 from typing import Any
 
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.profit.findings import LATE, Fault
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_bytes
-from solvent.runtime.dispute.bounds import replay_time
+from solvent.runtime.dispute.bounds import replay_overhead, replay_time
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
@@ -34,6 +36,7 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import gas_units
 
 REPLAYS_PER_DISPUTE = 7
+OVERHEAD_MARGIN = 2
 DRAW_BLOCKS = 64
 """What each delivery gets for the draw of its committee. The judge has its own constants, so that the runtime does not
 set its own limit."""
@@ -105,10 +108,10 @@ class DeadlineBounds:
         assert programs is not None
         assert report is not None
         party = self._parties.setdefault((event.task, task.solver), Involvement())
-        for claim in reports.claims_of(task.spec, programs, proof.checkpoints, audit.beacon, key, report):
-            replay = compute_longest_replay(state, event.task, open_game(claim))
-            party.disputes += 1
-            party.longest_replay = max(party.longest_replay, replay)
+        comparison = reports.claims_of(task.spec, programs, proof.checkpoints, audit.beacon, key, report)[-1]
+        replay = compute_longest_replay(state, event.task, open_game(comparison))
+        party.disputes += 1
+        party.longest_replay = max(party.longest_replay, replay)
 
     def _judge_disputes(self, state: State) -> Iterator[Fault]:
         for number in disputes.GAMES.keys(state):
@@ -141,8 +144,14 @@ def compute_longest_replay(state: State, task: bytes, game: Game) -> int:
     turns += [replace(at_last_step, phase=Phase.TRACE_ROOT, value=value) for value in range(len(program.values))]
     recomputation = RECOMPUTATION.get(state, job.program)
     gas = gas_units(max(replay_time(program, turn, recomputation) for turn in turns))
-    speed = max(disputes.parameters(state).gas_per_block, tasks.options_of(state, task).minimum_speed)
-    return -(-gas // speed)
+    overhead = gas_units(OVERHEAD_MARGIN * max(replay_overhead(program, turn, recomputation) for turn in turns))
+    network_speed = disputes.parameters(state).gas_per_block
+    task_speed = max(network_speed, tasks.options_of(state, task).minimum_speed)
+    blocks = math.ceil(Fraction(gas, task_speed) + Fraction(overhead, network_speed))
+    audit_programs = tasks.AUDIT_PROGRAMS.get(state, task)
+    if audit_programs is not None and job.program == audit_programs.distance:
+        blocks += tasks.require_task(state, task).estimate.profile_blocks - workers.parameters(state).profile_blocks
+    return blocks
 
 
 def _read_program(state: State, root: bytes) -> CheckedProgram:

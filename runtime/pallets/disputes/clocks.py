@@ -13,9 +13,9 @@ else has chosen to challenge, and gets the plain time.
 from __future__ import annotations
 
 from solvent.runtime.codec import replace
-from solvent.runtime.dispute.bounds import replay_gas, replay_time
+from solvent.runtime.dispute.bounds import replay_gas, replay_overhead, replay_time
 from solvent.runtime.dispute.game import turn
-from solvent.runtime.dispute.moves import Party
+from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks, workers
@@ -33,12 +33,33 @@ from solvent.runtime.pallets.workers.bonds import count_jobs
 from solvent.runtime.state import State
 from solvent.runtime.vm.gas import gas_units
 
+OVERHEAD_MARGIN = 2
+"""The factor on a replay's overhead. At the presets' speed, an interpreted operation then gets 40 microseconds."""
+
 
 def replay_blocks(ctx: Context, game: Game, speed: int = 0) -> int:
-    """Return the number of blocks allowed for the replay that the due move needs, at a task's minimum ``speed``."""
+    """Return the number of blocks allowed for the replay that the due move needs, at a task's minimum ``speed``.
+
+    That speed is the kernels'. The overhead is added at the network's speed, or a submitter could ask for a high speed
+    and dispute long sums, which every worker interprets slowly.
+    """
     root = game.claim.job.program
-    time = gas_units(replay_time(tasks.checked_program(ctx, root), game, RECOMPUTATION.get(ctx.state, root)))
-    return -(-time // max(parameters(ctx.state).gas_per_block, speed))
+    checked = tasks.checked_program(ctx, root)
+    recomputation = RECOMPUTATION.get(ctx.state, root)
+    network_speed = parameters(ctx.state).gas_per_block
+    task_speed = max(network_speed, speed)
+    time = gas_units(replay_time(checked, game, recomputation))
+    overhead = gas_units(OVERHEAD_MARGIN * replay_overhead(checked, game, recomputation))
+    return -(-(time * network_speed + overhead * task_speed) // (task_speed * network_speed))
+
+
+def _preparation_blocks(state: State, task_id: bytes, game: Game) -> int:
+    """Return the blocks for computing a claim's start state. Only a tolerant task's comparison needs any: it reads the
+    ends of all replays of a segment. It gets the time for replays that the challenger of a profile has."""
+    programs = tasks.AUDIT_PROGRAMS.get(state, task_id)
+    if game.phase is not Phase.SEGMENT_ROOT or programs is None or game.claim.job.program != programs.distance:
+        return 0
+    return max(tasks.require_task(state, task_id).estimate.profile_blocks - workers.parameters(state).profile_blocks, 0)
 
 
 def due_gas(ctx: Context, game: Game) -> int:
@@ -84,6 +105,7 @@ def replays_done(ctx: Context, task_id: bytes, who: bytes) -> int:
 def owe_replay(ctx: Context, task_id: bytes, who: bytes, game: Game) -> None:
     """Queue the replay that the due move needs behind those that the party already owes in this task."""
     blocks = replay_blocks(ctx, game, tasks.options_of(ctx.state, task_id).minimum_speed)
+    blocks += _preparation_blocks(ctx.state, task_id, game)
     if blocks == 0:
         return
     if workers.LOCKS.contains(ctx.state, (who, task_id)):

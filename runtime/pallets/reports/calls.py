@@ -131,8 +131,8 @@ def _queue_defence(ctx: Context, found: _Standing) -> int:
     """Queue the replays with which a solver checks an accusation, and return its deadline to contest it. Otherwise
     several verifiers could accuse it at once, and leave it the time to refute only one."""
     task, task_id = found.task, found.key.task
-    for claim in _list_claims(ctx.state, found):
-        owe_replay(ctx, task_id, task.solver, open_game(claim))
+    comparison = _list_claims(ctx.state, found)[-1]  # its time includes the replays that it compares
+    owe_replay(ctx, task_id, task.solver, open_game(comparison))
     to_contest = workers.parameters(ctx.state).accusation_blocks + task.estimate.challenge_blocks
     return replays_done(ctx, task_id, task.solver) + to_contest
 

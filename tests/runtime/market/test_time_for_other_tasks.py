@@ -7,9 +7,15 @@ import random
 import pytest
 
 from solvent.bench.market.harness.accounts import account
-from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from solvent.bench.market.harness.tasks import TRAINING
+from solvent.runtime.codec import replace
+from solvent.runtime.dispute.moves import Phase
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import disputes, proofs, workers
+from solvent.runtime.pallets.disputes.clocks import replay_blocks
 from solvent.runtime.pallets.disputes.storage import REPLAYS, TASK_REPLAYS
 from solvent.runtime.pallets.tasks import storage
+from tests.ml.dispute.odd_programs import dot
 from tests.runtime.market.shams import (
     BOND,
     MADE_UP,
@@ -25,13 +31,6 @@ from tests.runtime.pallets.blobs.test_markets import upgraded
 
 HUGE = with_matmul(2**14)
 """A segment of it takes over 8,000 blocks to replay."""
-
-
-class SlowTolerant(Tolerant):
-    """A network on which each unit of gas takes a block."""
-
-    def other_parameters(self) -> dict[str, dict[str, int]]:
-        return {"disputes": {"gas_per_block": 1}}
 
 
 def dispute_all_segments(market: ShamMarket, task: bytes) -> list[int]:
@@ -128,15 +127,52 @@ def test_a_solver_of_the_minimum_speed_meets_all_deadlines_of_simultaneous_dispu
         assert min(replays) * len(replays) > disputes.parameters(market.state).clock_blocks / 2
 
 
+def slow_tolerant_market() -> Tolerant:
+    """A network on which a replay of the tiny segment takes several blocks."""
+    return Tolerant(gas_per_block=8_000)
+
+
+def audit_blocks(market: Tolerant) -> int:
+    """The time for all replays of one segment."""
+    blocks = market.record.estimate.challenge_blocks - workers.parameters(market.state).challenge_blocks
+    assert blocks > 5
+    return blocks
+
+
+@pytest.mark.extended
+def test_both_sides_of_a_dispute_about_a_comparison_have_the_time_to_replay_what_it_compares() -> None:
+    market = slow_tolerant_market()
+    market.to_drawn()
+    verifier = market.auditors()[0]
+    segment = market.accuse(verifier)
+    market.submit(market.solver, market.contest(verifier, segment, len(market.claims(verifier, segment)) - 1))
+    assert market.dispute().since - market.number >= audit_blocks(market)
+    market.skip(market.dispute().since - market.number)
+    market.answer()
+    assert market.dispute().since - market.number >= audit_blocks(market)
+
+
+def test_a_high_minimum_speed_does_not_shorten_the_time_for_a_trace() -> None:
+    terms = 2**24
+    with ShamMarket() as market:
+        task = market.prove(replace(TRAINING, nodes=(*TRAINING.nodes, dot(terms))))
+        market.fail(task, 1)
+        game = disputes.GAMES.get(market.state, market.open(task, 1))
+        long_sum = len(TRAINING.inputs) + len(TRAINING.nodes)
+        at_trace = replace(game, phase=Phase.TRACE_ROOT, value=long_sum)
+        ctx = Context(market.state, market.number, market.clock, b"", b"")
+        seconds = 2 * replay_blocks(ctx, at_trace, speed=10**12)
+        assert seconds >= 40e-6 * terms
+
+
+@pytest.mark.extended
 def test_each_further_accusation_gives_its_solver_the_time_for_its_replays() -> None:
-    market = SlowTolerant()
+    market = slow_tolerant_market()
     market.to_drawn()
     deadlines = []
     for verifier in market.auditors()[:2]:
         deadlines.append(market.found(verifier, market.accuse(verifier)).until)
-    estimate = market.record.estimate
-    one_audit = tasks.replayed_gas(market.spec, estimate, (1,))
-    assert deadlines[1] - deadlines[0] >= one_audit > 10
+    assert deadlines[1] - deadlines[0] >= audit_blocks(market)
 
 
 def test_replay_queues_are_pruned_with_their_disputes(monkeypatch: pytest.MonkeyPatch) -> None:
