@@ -17,7 +17,7 @@ from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
 from solvent.ml.workers.common.compute import NoGpuMemory
 from solvent.ml.workers.common.demand_costs import Unaffordable, require_affordable
-from solvent.ml.workers.common.dispute_limits import TooSlow
+from solvent.ml.workers.common.dispute_limits import TooSlow, require_no_backlog
 from solvent.ml.workers.common.event_log import format_error
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session, read_options
@@ -70,6 +70,7 @@ def prepare_or_decline(
     try:
         _require_terms(session, decline.task)
         require_affordable(session)
+        require_no_backlog(session)
         with downloading_before(session, deadline):
             prepare()
     except NodeUnreachable:

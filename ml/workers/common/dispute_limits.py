@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
+
 from solvent.ml.dispute.costs import DISPUTES, compute_overhead, compute_overrun
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.task_inputs import TaskInputs
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import disputes, system
+from solvent.runtime.pallets.proofs.storage import DELIVERIES
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 
 CLOCK_SHARE = 0.75
 """The part of its clock that a player may spend computing. The rest is for the inclusion of its moves."""
+BACKLOG_SHARE = 0.125
+"""The part of a clock that a worker's pending replays or deliveries may take, if it is to accept another job."""
+
+
+class Backlogged(TaskRefused):
+    """Another job could make this worker miss the deadlines of its disputes or demands."""
 
 
 class TooSlow(TaskRefused):
@@ -36,3 +46,25 @@ def _require_time(session: Session, task_inputs: TaskInputs) -> None:
             f"{DISPUTES} disputes could take {overrun.seconds:,.0f} s more than their replay times, and the clock "
             f"leaves {available:,.0f} s. The submitter must change the task: {overrun.cause}"
         )
+
+
+def require_no_backlog(session: Session) -> None:
+    """Raise `Backlogged` while this worker owes long replays or deliveries. Their deadlines count the jobs that it had
+    when they were set, so a further job would take time that they need."""
+    network = session.chain.read(system.PARAMETERS)
+    record = session.figures.record
+    if record is None or network.block.instant_finality:
+        return
+    delivered = session.chain.read(DELIVERIES, session.account) or 0
+    replayed = [dispute.since for task_id in record.jobs for dispute in _list_own_turns(session, task_id)]
+    backlog = max([delivered, *replayed]) - session.clock()
+    if backlog > BACKLOG_SHARE * network.disputes.clock_blocks:
+        raise Backlogged(f"this worker owes replays or states of other tasks, which may take {backlog:,} more blocks")
+
+
+def _list_own_turns(session: Session, task_id: bytes) -> Iterator[disputes.Dispute]:
+    read = session.chain.read
+    for number in disputes.walk(read(disputes.LINES, task_id), partial(read, disputes.LINKS)):
+        dispute: disputes.Dispute | None = read(disputes.DISPUTES, number)
+        if dispute is not None and disputes.is_turn_of(dispute, session.account):
+            yield dispute

@@ -6,13 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TRAINING, TaskPlan
 from solvent.ml.workers import solver, verifier
 from solvent.ml.workers.common.limits import OVERHEAD_BYTES, Limits, Need, NoRoom, Reservations
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import disputes, system
 from solvent.runtime.parameters import TOKEN
 from tests.ml.dispute.odd_programs import dot
 
@@ -83,3 +84,24 @@ def test_overheads_share_the_allowance_and_then_count_against_the_limit(tmp_path
     room.reserve_overhead(second, 100)
 
     assert (alone.value.is_lasting, together.value.is_lasting) == (True, False)
+
+
+@pytest.mark.extended
+def test_a_solver_takes_no_job_while_it_owes_a_long_replay() -> None:
+    """On this network the tiny segment gets thousands of blocks, and the solver uses them."""
+    balances = dict.fromkeys((SOLVER, VERIFIER, WHISTLEBLOWER, SUBMITTER), 10**6 * TOKEN)
+    slow = {"disputes": {"gas_per_block": 1}, "blobs": {"receipts": 0}}
+    with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", balances, faster=20, parameters=slow) as market:
+        market.solver(SOLVER)
+        market.verifier(VERIFIER)
+        market.join(WHISTLEBLOWER, "whistleblower", "accuse")
+        market.set_conduct(SOLVER, filter=lambda _, call: None if isinstance(call, disputes.Play) else call)
+        disputed = market.submit(SUBMITTER, TaskPlan(segments=1, audits=1))
+        market.run(lambda: disputes.LINES.contains(market.state, disputed))
+        declined = market.submit(SUBMITTER, TaskPlan(salt=1))
+        market.run(lambda: "Backlogged" in market.log() and account(SOLVER) in market.task(declined).excluded)
+        assert not market.task(declined).slashes
+
+        market.set_conduct(SOLVER, filter=None)
+        market.run_to_status(disputed, "settled")
+        market.run_to_status(market.submit(SUBMITTER, TaskPlan(salt=2)), "training", "proved", "auditing")
