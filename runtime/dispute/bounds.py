@@ -19,6 +19,9 @@ LEAF_MOVES = 3
 INTERPRETED_OPERATION = 10_000
 """Scalar operations of a kernel that take as long as one of the interpreter."""
 
+ROOT_PHASES = {Level.SEGMENT: Phase.SEGMENT_ROOT, Level.STEP: Phase.STEP_ROOT, Level.TRACE: Phase.TRACE_ROOT}
+"""The trees that take a replay to build, and the phases in which their roots are due."""
+
 
 def descent_moves(width: int) -> int:
     """Return the number of reveals and selections from the root of a tree of this width to a leaf."""
@@ -91,6 +94,12 @@ def _replay_time(checked: CheckedProgram, game: Game, kernel_time: int, recomput
     if recomputes and _opens_values(checked, game):
         time += step * (game.step + 1) + BYTE_OVERHEAD * max(kind.bytes for kind in dict.fromkeys(checked.values))
     return time
+
+
+def is_first_reveal(game: Game) -> bool:
+    """Return whether the defender has just posted a root, and must reveal its descendants next."""
+    cursor = game.cursor
+    return game.phase is Phase.REVEAL and cursor.level in ROOT_PHASES and cursor.height == depth_of(cursor.width)
 
 
 def _opens_values(checked: CheckedProgram, game: Game) -> bool:

@@ -13,12 +13,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
+from solvent.ml.dispute import Challenger
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import encode
+from solvent.runtime.dispute.bounds import ROOT_PHASES, is_first_reveal
 from solvent.runtime.dispute.moves import Level, Move, Phase
 from solvent.runtime.dispute.records import Game
-from solvent.runtime.pallets import disputes, tasks
+from solvent.runtime.pallets import disputes, system, tasks
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.trees import depth_of
 
@@ -34,13 +36,14 @@ PlayerOf = Callable[[Dispute, Game], Player]
 
 MAX_MOVES_AT_ONCE = 32
 """The most dispute moves that are sent together."""
-ROOT_PHASES = (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT)
+REPLAY_FROM_REVEAL_SINCE = 6
+"""The first runtime version in which a challenger's replay time begins with its turn, and not with the root."""
 OPENING_PHASES = (Phase.CHUNK, Phase.ELEMENT, Phase.GROUP, Phase.OPERAND, Phase.OPENING)
 
 
 @dataclass(frozen=True)
 class Turn:
-    """A dispute that waits for this account."""
+    """The next move of an open dispute."""
 
     number: int
     dispute: Dispute
@@ -54,7 +57,7 @@ class Turn:
         phase = self.game.phase
         cursor = self.game.cursor
         is_top = cursor.height == depth_of(cursor.width)
-        if phase in ROOT_PHASES:
+        if phase in ROOT_PHASES.values():
             return True
         if phase in (Phase.REVEAL, Phase.SELECT) and is_top:
             if cursor.level in (Level.TENSOR, Level.STATE):
@@ -70,7 +73,8 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
     the clock that ends first, if that is ``before`` this clock height.
     """
     head = session.chain.head()
-    turns = list(_turns(session, task_id, header_hash(head)))
+    all_turns = list(_turns(session, task_id, header_hash(head)))
+    turns = [turn for turn in all_turns if disputes.is_turn_of(turn.dispute, session.account)]
     turns.sort(key=lambda turn: (turn.takes_replay, turn.dispute.deadline))
     allocation = session.compute.allocation(task_id)
     quick_turns = [turn for turn in turns if not turn.takes_replay]
@@ -85,7 +89,18 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
         if moves:
             _play(session, head, moves)
             return True
+    if all_turns and session.chain.read(system.RUNTIME_VERSION) < REPLAY_FROM_REVEAL_SINCE:
+        _replay_ahead(session, task_id, all_turns, player_of)
     return False
+
+
+def _replay_ahead(session: Session, task_id: bytes, turns: Sequence[Turn], player_of: PlayerOf) -> None:
+    """Replay for the roots that defenders have posted. Else one could hold back its reveal until the time is over."""
+    for turn in turns:
+        if turn.dispute.challenger == session.account and is_first_reveal(turn.game):
+            player = player_of(turn.dispute, turn.game)
+            if isinstance(player, Challenger):
+                session.compute.allocation(task_id).run(player.prepare, turn.game)
 
 
 def _turns(session: Session, task_id: bytes, head: bytes) -> Iterator[Turn]:
@@ -95,7 +110,7 @@ def _turns(session: Session, task_id: bytes, head: bytes) -> Iterator[Turn]:
     for number in disputes.walk(line, partial(read, disputes.LINKS)):
         dispute: Dispute | None = read(disputes.DISPUTES, number)
         game: Game | None = read(disputes.GAMES, number)
-        if dispute is not None and game is not None and disputes.is_turn_of(dispute, session.account):
+        if dispute is not None and game is not None:
             yield Turn(number, dispute, game, options.recompute)
 
 

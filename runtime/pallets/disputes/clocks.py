@@ -13,7 +13,7 @@ else has chosen to challenge, and gets the plain time.
 from __future__ import annotations
 
 from solvent.runtime.codec import replace
-from solvent.runtime.dispute.bounds import replay_gas, replay_overhead, replay_time
+from solvent.runtime.dispute.bounds import ROOT_PHASES, is_first_reveal, replay_gas, replay_overhead, replay_time
 from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
@@ -85,11 +85,14 @@ def stop_clock(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:
 def start_clock(ctx: Context, dispute: Dispute, game: Game, before: Game | None = None) -> Dispute:
     """Start the clock of the next turn, in a new game or after a move from ``before``.
 
-    The defender gets replay time for a root that is due, and the challenger for one that was posted.
+    The defender gets replay time for a root that is due. The challenger gets it when that root's tree is revealed,
+    since its turn begins only then: time from the root on would pass while the defender holds back its reveal.
     """
     owe_replay(ctx, dispute.task, dispute.defender, game)
-    if before is not None:
+    if before is not None and before.phase not in ROOT_PHASES.values():
         owe_replay(ctx, dispute.task, dispute.challenger, before)
+        if is_first_reveal(before):
+            owe_replay(ctx, dispute.task, dispute.challenger, replace(before, phase=ROOT_PHASES[before.cursor.level]))
     who, left = dispute.challenger, dispute.challenger_blocks
     if (mover := turn(game)) is Party.DEFENDER:
         who, left = dispute.defender, dispute.defender_blocks

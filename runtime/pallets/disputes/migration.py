@@ -6,7 +6,8 @@ Version 5 dropped a deadline whose handling failed, and let a party's other task
 from __future__ import annotations
 
 from solvent.runtime.codec import replace
-from solvent.runtime.dispute.moves import Party, Phase
+from solvent.runtime.dispute.bounds import ROOT_PHASES
+from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system
@@ -14,8 +15,6 @@ from solvent.runtime.pallets.disputes.clocks import owe_replay, put_waiting, rep
 from solvent.runtime.pallets.disputes.outcome import has_outlived_proof, require_open
 from solvent.runtime.pallets.disputes.storage import GAMES, PALLET, REPLAYS, Dispute
 from solvent.runtime.state import State
-
-ROOT_PHASES = (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT)
 
 
 @PALLET.on_upgrade(6)
@@ -40,5 +39,5 @@ def _queue_replays(ctx: Context, dispute: Dispute, game: Game) -> None:
     """Give each party that still owes replays the time for all of this game's: version 5 did not record which."""
     for who in (dispute.defender, dispute.challenger):
         if (REPLAYS.get(ctx.state, who) or 0) > ctx.clock:
-            for phase in ROOT_PHASES:
+            for phase in ROOT_PHASES.values():
                 owe_replay(ctx, dispute.task, who, replace(game, phase=phase))

@@ -351,9 +351,7 @@ def test_no_clock_runs_until_the_replay_for_a_root_can_be_done() -> None:
     )
     market.play(moves=1)
     clock, selecting = system.CLOCK.get(market.state), market.dispute()
-    assert (selecting.waits_for, selecting.since) == ("challenger", clock), (
-        "a block ago it was given one for its replay"
-    )
+    assert (selecting.waits_for, selecting.since) == ("challenger", clock + 1), "its replay begins with its turn"
     while disputes.require_open(market.state, 0)[1].phase != "step_root":
         market.play(moves=1)
     assert market.dispute().since == system.CLOCK.get(market.state) + 1

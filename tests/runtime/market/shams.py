@@ -84,10 +84,12 @@ class ShamMarket(PalletMarket):
         self.send(VERIFIER, disputes.Open(task, segment))
         return number
 
-    def post_root(self, number: int) -> None:
-        """Let the solver post and reveal the states of a disputed segment, after which the challenger must move."""
+    def post_root(self, number: int, delay: int = 0) -> None:
+        """Let the solver post the root of a disputed segment, and ``delay`` blocks later reveal its states."""
         claim = disputes.GAMES.get(self.state, number).claim
         tree = Tree([claim.job.start, *[MADE_UP] * (claim.job.steps - 1), claim.end])
         root = SegmentRoot(tree.root, tree.path(0), tree.path(claim.job.steps))
         states = Reveal(tree.descendants(depth_of(claim.job.steps + 1), 0))
-        self.send(SOLVER, disputes.Play(number, 0, root), disputes.Play(number, 1, states))
+        self.send(SOLVER, disputes.Play(number, 0, root))
+        self.play(lambda: False, delay)
+        self.send(SOLVER, disputes.Play(number, 1, states))

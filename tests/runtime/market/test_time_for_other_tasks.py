@@ -101,6 +101,16 @@ def test_a_challenger_without_a_job_in_the_task_gets_no_time_for_its_other_jobs(
         assert time_for_replays(market, 0) == one_replay
 
 
+def test_a_defender_that_holds_back_its_reveal_uses_up_none_of_the_challengers_time() -> None:
+    with ShamMarket() as market:
+        task = market.prove(HUGE)
+        market.fail(task, 1)
+        number = market.open(task, 1)
+        one_replay = time_for_replays(market, number)
+        market.post_root(number, delay=one_replay - 10)
+        assert time_for_replays(market, number) == one_replay
+
+
 def finish_with_shared_machine(queues: list[list[int]]) -> list[list[int]]:
     """Return when each replay ends, if a worker runs one thread for each task and all threads are equally fast."""
     totals = [sum(queue) for queue in queues]
