@@ -7,6 +7,7 @@ out of the player's clock. ``docs/design/disputes.md`` has the measurements behi
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -88,25 +89,32 @@ class Overrun(NamedTuple):
 
 
 class _Work(NamedTuple):
-    """Seconds of work with and without the GIL, and the seconds that the chain allows for it and for the kernels."""
+    """Seconds of work with and without the GIL, the seconds that the chain allows for it and for the kernels, and the
+    operations that the chain counts as ``overhead``."""
 
     python: float
     native: float = 0.0
     allowed: float = 0.0
+    overhead: int = 0
 
-    def compute_overrun(self) -> float:
+    def compute_overrun(self, overhead_speed: float) -> float:
         spare = self.allowed / 2  # the kernels get the other half
+        spare += self.overhead / overhead_speed
         in_one_task = DISPUTES * (self.python + self.native - spare)
         in_many_tasks = DISPUTES * self.python + self.native - spare
         return max(in_one_task, in_many_tasks, 0.0)
 
 
-def compute_overrun(workload: Workload, speed: float) -> Overrun:
-    """Bound the time that disputes take beyond the chain's replay times, at ``speed`` operations per second."""
+def compute_overrun(workload: Workload, speed: float, overhead_speed: float = math.inf) -> Overrun:
+    """Bound the time that disputes take beyond the chain's replay times, at ``speed`` operations per second.
+
+    :param overhead_speed: the operations per second at which the chain adds time for hashing and interpreting.
+    """
     program = workload.program
     operations = count_longest_recipe(program)
     operation_seconds = OPERATION_SECONDS + (GATHER_SECONDS if workload.recompute else 0)
-    trace = _Work(operation_seconds * operations, allowed=INTERPRETED_OPERATION * operations / speed)
+    interpreted = INTERPRETED_OPERATION * operations
+    trace = _Work(operation_seconds * operations, allowed=interpreted / speed, overhead=interpreted)
 
     state_tensors = len(program.state)
     untouched = find_untouched(program)
@@ -116,19 +124,22 @@ def compute_overrun(workload: Workload, speed: float) -> Overrun:
         replay.python + workload.steps * TENSOR_SECONDS * state_tensors,
         replay.native + workload.steps * HASH_SECONDS * changing_bytes,
         replay.allowed,
+        replay.overhead,
     )
-    replays = segment.compute_overrun()
+    replays = segment.compute_overrun(overhead_speed)
     if workload.recompute:
-        replays += OPENINGS * replay.compute_overrun()
+        replays += OPENINGS * replay.compute_overrun(overhead_speed)
 
     # The challenger chooses the step, and an early one gets little time.
-    step = max(_measure_step(workload, number, speed).compute_overrun() for number in (1, workload.steps))
+    steps = (_measure_step(workload, number, speed) for number in (1, workload.steps))
+    step = max(work.compute_overrun(overhead_speed) for work in steps)
+    openings = _measure_openings(workload).compute_overrun(overhead_speed)
 
     causes = {
-        f"one element takes {operations:,} operations, so split that sum": trace.compute_overrun(),
+        f"one element takes {operations:,} operations, so split that sum": trace.compute_overrun(overhead_speed),
         f"a segment has {workload.steps:,} steps, so use more checkpoints or a lower minimum speed": replays,
         f"a step has {program.value_bytes:,} bytes of values, so use a smaller batch or a lower minimum speed": step,
-        "its tensors or samples take long to open, so use smaller ones": _measure_openings(workload).compute_overrun(),
+        "its tensors or samples take long to open, so use smaller ones": openings,
     }
     return Overrun(sum(causes.values()), max(causes, key=causes.__getitem__))
 
@@ -146,7 +157,8 @@ def _measure_replay(workload: Workload, steps: int, speed: float) -> _Work:
         python += ROW_SECONDS * rows + epochs * (EPOCH_SECONDS + SAMPLE_SECONDS * data.sample_count)
     padding = _count_padding(program) / max(SLOWEST_KERNELS, MARGIN * speed)
     native = steps * (padding + HASH_SECONDS * batch_bytes)
-    return _Work(python, native, steps * step_time(program, workload.recompute) / speed)
+    overhead = steps * (step_time(program) - program.gas)
+    return _Work(python, native, steps * step_time(program, workload.recompute) / speed, overhead)
 
 
 def _measure_step(workload: Workload, number: int, speed: float) -> _Work:
@@ -158,6 +170,7 @@ def _measure_step(workload: Workload, number: int, speed: float) -> _Work:
         replay.python + TENSOR_SECONDS * (2 * len(program.values) + parts),
         replay.native + HASH_SECONDS * program.value_bytes,
         replay.allowed + BYTE_OVERHEAD * program.value_bytes / speed,
+        replay.overhead + BYTE_OVERHEAD * program.value_bytes,
     )
 
 
