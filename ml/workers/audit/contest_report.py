@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from solvent.ml.workers.audit.auditor import Auditor
+from solvent.ml.workers.common.dispute_limits import list_open_disputes
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import ACCUSING
@@ -35,9 +36,21 @@ def find_next_accusation(auditor: Auditor, task_id: bytes, task: Task) -> Accusa
         note = f"answered-{proof.attempt}-{audit.verifier.hex()}"
         key = ReportKey(task_id, proof.attempt, audit.verifier, audit.failed[0])
         report: Report | None = chain.read(reports.REPORTS, key)
-        if report is not None and auditor.notebook.read(task_id, note) is None:
+        if report is None or auditor.session.clock() >= report.until:
+            continue
+        if auditor.notebook.read(task_id, note) is None and not _has_contested(auditor, key):
             unanswered.append(Accusation(proof, audit, report, note))
     return min(unanswered, key=lambda accusation: accusation.report.until, default=None)
+
+
+def _has_contested(auditor: Auditor, key: ReportKey) -> bool:
+    """Return whether the chain shows a report as refuted, or as contested by this solver. The note is missing if the
+    reply to the contest was lost, and a second contest would need a bond."""
+    session = auditor.session
+    if session.chain.read(proofs.LOSSES, proofs.LossKey(key.task, key.attempt, key.verifier)) is not None:
+        return True
+    parties = ((dispute.challenger, dispute.defender) for dispute in list_open_disputes(session, key.task))
+    return (session.account, key.verifier) in parties
 
 
 def answer_reports(auditor: Auditor, task_id: bytes, task: Task) -> bool:

@@ -17,6 +17,7 @@ from solvent.chain.pool import Pool, TooLowPriority
 from solvent.client import Client
 from solvent.errors import ExtrinsicExpired, SubmissionRefused, WaitTimedOut
 from solvent.ml.adversaries.verifiers import erring_runner
+from solvent.ml.dispute import Challenger
 from solvent.ml.submitter.engine.budget import price_demand
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.common.demand_costs import compute_prepaid_fees, compute_worst_cost
@@ -179,6 +180,42 @@ def test_the_moves_of_one_false_accusation_leave_a_solver_the_credit_to_contest_
         market.run(lambda: len(market.slashes(task)) == 2)
         assert set(market.slashes(task)) == set(map(account, accusers))
         market.check()
+
+
+def test_a_solver_whose_note_of_a_contest_is_lost_does_not_contest_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    plan = TaskPlan(segments=1, interval=2, audits=1, fee=TOKEN, mode=tasks.TOLERANT, training_blocks=500)
+    with Market() as market:
+        task = without_means(market, SOLVER, False, plan)
+        verifier = market.workers[VERIFIER]
+        verifier.auditor = Auditor(verifier.session, partial(erring_runner, bit=30))
+        notebook = market.workers[SOLVER].auditor.notebook
+        write = notebook.write
+        monkeypatch.setattr(notebook, "write", lambda *note: None if note[1].startswith("answered") else write(*note))
+        contests = []
+        market.set_conduct(SOLVER, filter=lambda _, call: contests.append(isinstance(call, reports.Contest)) or call)
+        market.run(lambda: bool(market.slashes(task)))
+        assert (sum(contests), set(market.slashes(task))) == (1, {account(VERIFIER)})
+
+
+@pytest.mark.parametrize(("version", "replays"), [(5, 1), (system.RULES_VERSION, 0)])
+def test_a_challenger_replays_before_the_reveal_where_its_time_runs_from_the_root(
+    version: int, replays: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def hold_back(_: str, call: Record) -> Record | None:
+        return None if isinstance(call, disputes.Play) and call.number == 1 else call
+
+    prepared = set()
+    prepare = Challenger.prepare
+    monkeypatch.setattr(Challenger, "prepare", lambda player, game: prepared.add(player) or prepare(player, game))
+    with Market(version) as market:
+        market.start()
+        market.set_conduct(SOLVER, false_segments=[1], filter=hold_back)
+        market.submit(SUBMITTER, PLAN)
+        market.run(lambda: market.list_outcomes() == ["open"] and market.dispute().moves == 1)
+        market.play(lambda: False, 5)
+        assert len(prepared) == replays
+        market.set_conduct(SOLVER, filter=None)
+        market.run(lambda: market.list_outcomes() == [disputes.CHALLENGER_WON])
 
 
 def test_a_solver_checks_the_accusation_with_the_earliest_deadline_first() -> None:
