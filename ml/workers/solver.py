@@ -465,7 +465,7 @@ class Solver(HasStrategy):
     def _measurer(self, task_inputs: TaskInputs, proof: Proof, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
         steps = checkpoint_steps(task_inputs.spec)
-        magnitude_meter = MagnitudeMeter(task_inputs.program, task_inputs.trainer.executor.backend)
+        magnitude_meter = self.auditor.surveyor.meter(task_inputs.task, task_inputs.spec)
         start = task_inputs.store.load(steps[segment - 1], proof.checkpoints[segment - 1])
         end = task_inputs.store.load(steps[segment], proof.checkpoints[segment])
         claimed = proof.magnitudes[segment - 1]

@@ -41,12 +41,12 @@ class MagnitudeChecker:
 
     def __init__(self, replayer: Replayer) -> None:
         self.replayer = replayer
-        self._rulers: dict[bytes, MagnitudeMeter] = {}
+        self._meters: dict[bytes, MagnitudeMeter] = {}
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        self._rulers = {
-            task_id: magnitude_meter for task_id, magnitude_meter in self._rulers.items() if task_id in task_ids
+        self._meters = {
+            task_id: magnitude_meter for task_id, magnitude_meter in self._meters.items() if task_id in task_ids
         }
 
     def find(self, task_id: bytes, attempt: int) -> Misstated | None:
@@ -57,7 +57,7 @@ class MagnitudeChecker:
     def check(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
         """Compare a segment's claimed magnitude with its states, and cache the first that is wrong."""
         claimed = proof.magnitudes[segment - 1]
-        measured = self.replayer.run(task_id, self._ruler(task_id, spec).measure, start, end)
+        measured = self.replayer.run(task_id, self.meter(task_id, spec).measure, start, end)
         if claimed == measured or self.find(task_id, proof.attempt) is not None:
             return
         self.replayer.keep_state(task_id, spec, proof, segment, dict(start), is_disputed=True)
@@ -85,16 +85,17 @@ class MagnitudeChecker:
 
     def tracer(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about a segment's magnitude. Raises `StateMissing`."""
-        magnitude_meter = self._ruler(task_id, spec)
+        magnitude_meter = self.meter(task_id, spec)
         start = self.replayer.state_before(task_id, spec, proof, segment)
         end = self.replayer.state_before(task_id, spec, proof, segment + 1)
         return ExecutorTracer(magnitude_meter.runner, job, magnitude_meter.lay_out(start, end))
 
-    def _ruler(self, task_id: bytes, spec: TaskSpec) -> MagnitudeMeter:
-        if task_id not in self._rulers:
+    def meter(self, task_id: bytes, spec: TaskSpec) -> MagnitudeMeter:
+        """Return a task's meter. All its disputes share one, since each has buffers of three times the state."""
+        if task_id not in self._meters:
             exact = self.replayer.runner(task_id, spec, 1)
-            self._rulers[task_id] = MagnitudeMeter(exact.checked, exact.executor.backend)
-        return self._rulers[task_id]
+            self._meters[task_id] = MagnitudeMeter(exact.checked, exact.executor.backend)
+        return self._meters[task_id]
 
 
 Surveyor = MagnitudeChecker

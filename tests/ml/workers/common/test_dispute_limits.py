@@ -13,7 +13,7 @@ from solvent.bench.market.harness.tasks import TRAINING, TaskPlan
 from solvent.ml.workers import solver, verifier
 from solvent.ml.workers.common.limits import OVERHEAD_BYTES, Limits, Need, NoRoom, Reservations
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import disputes, system
+from solvent.runtime.pallets import disputes, proofs, system
 from solvent.runtime.parameters import TOKEN
 from tests.ml.dispute.odd_programs import dot
 
@@ -105,3 +105,19 @@ def test_a_solver_takes_no_job_while_it_owes_a_long_replay() -> None:
         market.set_conduct(SOLVER, filter=None)
         market.run_to_status(disputed, "settled")
         market.run_to_status(market.submit(SUBMITTER, TaskPlan(salt=2)), "training", "proved", "auditing")
+
+
+@pytest.mark.extended
+def test_a_solver_defends_all_magnitudes_of_a_task_with_one_executor() -> None:
+    balances = dict.fromkeys((SOLVER, VERIFIER, SUBMITTER), 10**6 * TOKEN)
+    with PalletMarket(Rules.of(system.RULES_VERSION), "testnet", balances, faster=20) as market:
+        market.solver(SOLVER)
+        market.verifier(VERIFIER)
+        task = market.submit(SUBMITTER, TaskPlan(mode="tolerant", segments=2, interval=1, audits=1))
+        market.run(lambda: proofs.PROOFS.contains(market.state, task))
+        worker = market.workers[SOLVER]
+        inputs = worker.materials(task, market.task(task))
+        proof = proofs.PROOFS.get(market.state, task)
+        job = inputs.runner(1).job
+        first, second = (worker._measurer(inputs, proof, segment, job).tracer for segment in (1, 2))
+        assert first.runner.executor is second.runner.executor
