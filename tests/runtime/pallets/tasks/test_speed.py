@@ -21,6 +21,7 @@ from solvent.runtime.pallets.disputes.clocks import start_clock
 from solvent.runtime.pallets.tasks.pricing import checkpoint_bytes, state_bytes
 from solvent.runtime.pallets.tasks.speed import speed_in_gas, speed_in_operations
 from solvent.runtime.parameters import PRESETS
+from solvent.runtime.vm.gas import STEP_OVERHEAD
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, checked, submission
 from tests.support.chain import account
@@ -80,7 +81,7 @@ def test_only_workers_that_promise_the_speed_are_drawn() -> None:
     assert (market.solver, sorted(market.auditors())) == (SOLVERS[2], VERIFIERS[2:4])
 
 
-def test_a_disputes_replay_time_follows_the_speed() -> None:
+def test_a_disputes_replay_time_follows_the_speed_except_for_its_overhead() -> None:
     def allowed(speed: int) -> int:
         spec = replace(LONG, steps=10**7, checkpoint_interval=10**7, audits=1, verifiers=1, price_limit=10)
         market = Market(solvers=0, verifiers=0, spec=spec)
@@ -92,8 +93,10 @@ def test_a_disputes_replay_time_follows_the_speed() -> None:
         return start_clock(ctx, disputes.Dispute(**blank | parties), game).since - ctx.clock
 
     slow, fast = allowed(10**6), allowed(10**7)
-    assert fast == pytest.approx(slow / 10, abs=1)
-    assert fast > 1
+    overhead = allowed(10**15)
+    assert fast - overhead == pytest.approx((slow - overhead) / 10, abs=2)
+    assert fast > overhead + 1
+    assert overhead >= 10**7 * 2 * STEP_OVERHEAD // 10**9
 
 
 def test_checkpoints_leave_out_the_frozen_weights_that_a_task_starts_with() -> None:
