@@ -89,7 +89,8 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
         if moves:
             _play(session, head, moves)
             return True
-    if all_turns and session.chain.read(system.RUNTIME_VERSION) < REPLAY_FROM_REVEAL_SINCE:
+    has_other_deadline = before < math.inf
+    if all_turns and not has_other_deadline and session.chain.read(system.RUNTIME_VERSION) < REPLAY_FROM_REVEAL_SINCE:
         _replay_ahead(session, task_id, all_turns, player_of)
     return False
 
