@@ -32,7 +32,7 @@ class Risk:
     is_capped: bool
     """Whether ``total`` is a proxy's cap. Otherwise it is the account's present balance, free and held."""
     stakes: Loss | None
-    """What this role's jobs can stake at once. None without such jobs, or if the cap or the balance is no larger."""
+    """What this role's jobs can stake at once. None without such jobs, or if ``total`` is no larger."""
 
     def describe(self) -> str:
         """Return the risk in one line."""
@@ -60,10 +60,12 @@ def assess_risk(
     proxies = chain.read(caps.PROXIES, account) or ()
     cap = next((one.cap for one in proxies if one.kind == caps.WORKER), None)
     stakes = _bound_stakes(chain, account, role, bond, max_stake) if role in workers.ROLES else None
-    if stakes is not None and cap is not None and cap <= stakes.amount:
-        stakes = None  # the chain draws the account only within the cap, whichever key signs
-    if is_proxy and cap is not None:
-        return Risk(Loss(cap, "to lower it, give `solvent proxy add` a smaller --cap"), True, stakes)
+    if cap is not None:
+        capped = Loss(cap, "to lower it, give `solvent proxy add` a smaller --cap, and keep --bond within it")
+        if stakes is not None and cap <= stakes.amount:
+            stakes = None if is_proxy else capped  # the chain draws the account within the cap, whichever key signs
+        if is_proxy:
+            return Risk(capped, True, stakes)
 
     if chain.read(system.RUNTIME_VERSION) < proxy.SINCE:
         remedy = "this chain has no proxies to cap it, so keep less in the account"
@@ -88,13 +90,14 @@ def _bound_stakes(chain: Reader, account: bytes, role: str, bond: int, max_stake
     locked = record.locked if record else 0
     most = max(bond, bonded)  # a worker raises its bond to the option, and never lowers it
 
+    jobs = market.maximum_capacity
     has_terms = chain.read(system.RUNTIME_VERSION) >= CONSENT_SINCE
     if has_terms and max_stake is not None:
-        within_terms = locked + market.maximum_capacity * max_stake  # open jobs may be older than the option
+        within_terms = locked + jobs * max_stake  # open jobs may be older than the option
         if within_terms < most:
-            return Loss(within_terms, "to lower it, reduce --max-stake")
+            return Loss(within_terms, f"to lower it, reduce --max-stake, which holds for each of {jobs} jobs")
     if most > max(bonded, market.minimum_bond):
         return Loss(most, "to lower it, reduce --bond")
-    if has_terms and (effective_below := (most - locked) // market.maximum_capacity):
+    if has_terms and (effective_below := (most - locked) // jobs):
         return Loss(most, f"to lower it, set --max-stake below {show_amount(effective_below, 'down')}")
     return Loss(most, "no option lowers it")

@@ -203,6 +203,9 @@ def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: boo
         option = "" if role == "whistleblower" else f" --bond {Decimal(bond) / TOKEN:f}"
         is_proxy = isinstance(read_secret(f"@{out}"), ProxySeed)
         risk = assess_risk(client, setup.account, is_proxy, role, bond)
+        if risk.is_capped and risk.total.amount != bond:
+            cap = format_amount(risk.total.amount)
+            warn(f"the existing proxy keeps its cap of {cap}, and can bond no more; change it with solvent proxy add")
         setup.finish(as_json, f"solvent worker {role} --from @{out}{option}", risk)
 
 

@@ -137,7 +137,8 @@ def test_each_option_that_is_named_lowers_its_figure() -> None:
         assert (bonded.amount, bonded.remedy) == (BOND, "to lower it, set --max-stake below 31.25 SOLV")
         assert assess(market, max_stake=32 * TOKEN).stakes == bonded
         limited = assess(market, max_stake=31 * TOKEN).stakes
-        assert (limited.amount, limited.remedy) == (64 * 31 * TOKEN, "to lower it, reduce --max-stake")
+        assert limited.amount == 64 * 31 * TOKEN
+        assert limited.remedy == "to lower it, reduce --max-stake, which holds for each of 64 jobs"
 
         assert "`solvent proxy add --cap`" in assess(market).total.remedy
         market.use_proxy(SOLVER, cap=2 * BOND)
@@ -152,6 +153,8 @@ def test_the_accounts_own_key_is_not_capped_by_its_proxy() -> None:
         market.use_proxy(SOLVER, cap=BOND)
         risk = assess_risk(market.connection(SOLVER), account(SOLVER), False, "whistleblower", 0)
         assert (risk.total.amount, risk.is_capped, risk.stakes) == (market.wealth(SOLVER), False, None)
+        solver = assess_risk(market.connection(SOLVER), account(SOLVER), False, "solver", 2 * BOND)
+        assert (solver.total.amount, solver.stakes.amount) == (market.wealth(SOLVER), BOND)
 
 
 @pytest.mark.extended
