@@ -28,7 +28,7 @@ from solvent.ml.capture.hyperparameters import describe_hyperparameters
 from solvent.ml.capture.init.base_models import find_repository
 from solvent.ml.capture.init.initializers import find_scalar_bounds
 from solvent.ml.capture.optim.accumulation import MicroSteps, without_accumulation
-from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
+from solvent.ml.capture.optim.schedules import SchedulerClock, learning_rates, read_schedule
 from solvent.ml.capture.passes.features import extract_features_locally
 from solvent.ml.capture.passes.int8 import check_int8, describe_saving, with_int8
 from solvent.ml.capture.passes.local_layers import RemoteTraining
@@ -240,6 +240,7 @@ class _Capture:
             if trainer.schedulers:
                 with restoring_state(training):
                     rates, momenta = read_schedule(trainer.schedulers, optimizer, config.steps, config.interval)
+                training = replace(training, clock=SchedulerClock(trainer.schedulers, config.interval))
         with stage("tracing"):
             return self._trace(replace(training, objective=objective, rates=rates, momenta=momenta), train, test)
 

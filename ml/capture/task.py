@@ -9,12 +9,12 @@ State names: ``model.<name>`` for parameters and buffers, ``momentum.<name>`` fo
 ``mean.<name>`` and ``square.<name>`` for running means of gradients and of their squares, ``largest.<name>`` for
 AMSGrad's largest mean of squares and Adamax's largest gradient, ``sum.<name>`` for Adagrad's sum of squares,
 ``rows.<name>`` and ``columns.<name>`` for what Adafactor keeps of a matrix, ``accumulated.<name>`` for the sum of
-an update's gradients so far.
+an update's gradients so far, ``step.<name>`` for the number of updates of a parameter that some updates skip.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
@@ -28,6 +28,8 @@ from solvent.ml.capture.init.initializers import UnsupportedInitialiser, plan_in
 from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_accumulators
 from solvent.ml.capture.optim.initial_state import get_moment
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
+from solvent.ml.capture.optim.updates import Group
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.trace.functional_call import substituting_tensors, with_tensors
 from solvent.ml.capture.trace.lazy_weights import (
     as_state_array,
@@ -68,6 +70,28 @@ class CapturedTask:
     brought: dict[str, np.ndarray] = field(default_factory=dict)
     """The uploaded weights that ``init`` reads, by state name. Some share memory with the model, and a lazy
     weight in half precision is given as its bytes (`solvent.ml.capture.half_weights.build_start`)."""
+    groups: tuple[Group, ...] = ()
+    """The parameter groups that read the step scalars."""
+
+    def running_only(self, updates: Sequence[int]) -> CapturedTask:
+        """Return the task with the step scalars of a training that makes only these updates, in this order.
+
+        They keep their learning rates, but count as the first ones in bias corrections, as they would in PyTorch.
+        """
+        if is_compiling_as_0_5():  # it changed PyTorch's counts instead
+            return self
+        scalars = self.scalars.copy()
+        update_of_step = np.arange(len(scalars))
+        if ENDS in self.scalar_names:
+            ends = scalars[:, self.scalar_names.index(ENDS)] != 0
+            update_of_step = np.cumsum(ends) - ends
+        steps_of = [np.flatnonzero(update_of_step == update) for update in updates]
+        for group in {id(group): group for group in self.groups}.values():
+            assert group.compute_scalars is not None
+            for column, numbers in group.compute_scalars(updates).items():
+                for steps, number in zip(steps_of, numbers, strict=True):
+                    scalars[steps, self.scalar_names.index(group.columns[column])] = number
+        return replace(self, scalars=scalars)
 
     def check(self) -> tuple[CheckedProgram, CheckedProgram, CheckedProgram]:
         """(train, init, evaluation) as the chain sees them."""
@@ -109,12 +133,19 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     :raises ObjectiveError: if model, loss and fields do not match.
     """
     warn_if_torch_is_untested()
-    settings = read_optimizer(optimizer, model, clip_norm, steps, learning_rates, momenta)
-    if micro_steps is not None:
-        settings = replace(settings, columns=micro_steps.spread(settings.columns))
+
+    def read_settings(conditional: Container[str]) -> Optimizer:
+        settings = read_optimizer(optimizer, model, clip_norm, steps, learning_rates, momenta, conditional)
+        return settings if micro_steps is None else replace(settings, columns=micro_steps.spread(settings.columns))
+
+    settings = read_settings(())
     objective = find_objective(model, loss, [field.name for field in fields], preprocess, types)
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
-    train = _train_program(model, objective, fields, batch_size, settings, tensors)
+    train, conditional = _train_program(model, objective, fields, batch_size, settings, tensors)
+    # Only the trace shows which parameters need counters, and those are inputs of the program that it builds.
+    if conditional and (counting := read_settings(conditional)).buffers() != settings.buffers():
+        settings = counting
+        train, _ = _train_program(model, objective, fields, batch_size, settings, tensors)
     sums = {
         spec.name: spec.shape for spec in train.inputs if spec.kind == "state" and spec.name.startswith(ACCUMULATED)
     }
@@ -130,6 +161,7 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
         scalars=settings.table(),
         model_tensors={f"model.{name}": name for name in sorted(tensors)},
         brought=brought,
+        groups=tuple(settings.groups.values()),
     )
 
 
@@ -197,7 +229,8 @@ def _train_program(
     batch_size: int,
     settings: Optimizer,
     tensors: Mapping[str, Tensor],
-) -> Program:
+) -> tuple[Program, set[str]]:
+    """Build the program of a step. Also returns the parameters that a condition may keep it from using."""
     trained, parameters = settings.trained, dict(model.named_parameters())
     untouched: set[str] = set()
     conditional: list[str] = []
@@ -247,7 +280,8 @@ def _train_program(
     gradients = dict(zip(trained, results, strict=True))
     uses = dict(zip(conditional, others[len(buffers) :], strict=True))
     loss_ref, updated = emit_update(builder, settings, kept, loss_ref, gradients, untouched, uses)
-    return builder.program(state | updated, {"loss": builder.materialise(loss_ref).value}, sums)
+    program = builder.program(state | updated, {"loss": builder.materialise(loss_ref).value}, sums)
+    return program, set(conditional) - untouched
 
 
 def _named(batch: Sequence[Input], values: Sequence[Tensor]) -> dict[str, Tensor]:
@@ -319,9 +353,10 @@ def init_program(
     state = {source.name: value for value, source in enumerate(builder.inputs) if source.kind == "state"}
     for name in sorted(beginning.made):
         state[f"model.{name}"] = builder.materialise(beginning.made[name](builder)).value
+    counters = settings.counters()
     for name, shape in settings.buffers().items():
         if name not in moments:
-            state[name] = builder.constant(settings.start, shape).value
+            state[name] = builder.constant(counters.get(name, settings.start), shape).value
     state |= {name: builder.constant(0.0, shape).value for name, shape in (zeros or {}).items()}
     uploads = {f"model.{name}": _as_kept(name, tensor) for name, tensor in brought.items()}
     uploads |= {name: moment.detach().cpu().float().contiguous().numpy() for name, moment in moments.items()}

@@ -16,6 +16,8 @@ class ParameterState(NamedTuple):
 
     updates: int = 0
     tensors: Mapping[str, Tensor] = MappingProxyType({})
+    eta: float | None = None
+    """The rate that ASGD has computed for the next update."""
 
 
 _INITIAL_STATE = ContextVar[Mapping[str, ParameterState]]("carried", default=MappingProxyType({}))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -17,7 +18,23 @@ from torch import nn
 from solvent.ml.capture.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.sums import total
 from solvent.ml.capture.optim.initial_state import get_parameter_state
-from solvent.ml.capture.optim.updates import DEFINITIONS, MOMENTUM, Columns, Group, momentum_of, with_momentum
+from solvent.ml.capture.optim.step_counts import (
+    build_counting_definition,
+    compute_counters,
+    has_step_count,
+    is_rate_delayed,
+    reads_step_count,
+)
+from solvent.ml.capture.optim.updates import (
+    DEFINITIONS,
+    MOMENTUM,
+    Columns,
+    Definition,
+    Group,
+    momentum_of,
+    with_momentum,
+)
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operators_map import MAX_INPUTS
 
@@ -33,6 +50,14 @@ WITHOUT_DEFINITION = {
     "LBFGS": "its number of loss evaluations depends on the data, but a training step must be a static graph; use Adam",
     "SparseAdam": "all gradients are dense in Solvent, even those of nn.Embedding(sparse=True); use Adam",
 }
+SHARED_COUNT = (
+    "Release 0.5.0 counted all updates for parameters under a condition such as `if mask.any()`, whereas {} counts "
+    "only those that use a parameter. If any update skipped one of them, the result differs from PyTorch's."
+)
+EARLY_RATE = (
+    "Release 0.5.0 gave ASGD each new learning rate one update earlier than PyTorch does, so the result differs from "
+    "PyTorch's."
+)
 
 
 class UnsupportedOptimizer(SolventError):
@@ -60,6 +85,14 @@ class Optimizer:
     def buffers(self) -> dict[str, Shape]:
         """Return the names and shapes of the optimizer's state tensors."""
         return {f"{prefix}.{name}": shape for name in self.trained for prefix, shape in self._kept(name).items()}
+
+    def counters(self) -> dict[str, float]:
+        """Return the initial values of those state tensors that count a parameter's updates."""
+        return {
+            f"{prefix}.{name}": value
+            for name, group in self.groups.items()
+            for prefix, value in compute_counters(group, get_parameter_state(name)).items()
+        }
 
     def _kept(self, name: str) -> dict[str, Shape]:
         return self.groups[name].kept(self.shapes[name])
@@ -105,15 +138,17 @@ def read_optimizer(
     steps: int,
     rates: Rates | None = None,
     momenta: Momenta | None = None,
+    conditional: Container[str] = (),
 ) -> Optimizer:
     """Read every optimized parameter's options, and the table of step scalars. Raises `UnsupportedOptimizer`.
 
-    Without ``rates`` and ``momenta``, every group keeps its own.
+    Without ``rates`` and ``momenta``, every group keeps its own. An update may skip the ``conditional`` parameters.
     """
     if clip_norm is not None and not clip_norm > 0:
         raise UnsupportedOptimizer(f"the gradient clipping norm must be positive, got {clip_norm}")
     columns: Columns = {}
-    groups = {name: updates[0] for name, updates in read_groups(optimizer, model, columns, (steps, 1), rates, momenta)}
+    named_groups = read_groups(optimizer, model, columns, (steps, 1), rates, momenta, conditional)
+    groups = {name: updates[0] for name, updates in named_groups}
     if not groups:
         raise UnsupportedOptimizer(
             "the optimizer has none of the model's parameters; create it from model.parameters()"
@@ -128,6 +163,7 @@ def read_groups(
     updates: tuple[int, int],
     rates: Rates | None = None,
     momenta: Momenta | None = None,
+    conditional: Container[str] = (),
 ) -> Iterator[tuple[str, list[Group]]]:
     """For every parameter of the model that the optimizer holds, its group, once for each of a step's updates.
     ``updates``: how many there are in all, and in a step. Step scalars are entered in ``columns``."""
@@ -143,12 +179,32 @@ def read_groups(
         names = [
             name for name, parameter in model.named_parameters() if id(parameter) in owned and parameter.requires_grad
         ]
-        for done in sorted({get_parameter_state(name).updates for name in names}):
-            group_options = (
-                dict(options) if momenta is None else with_momentum(options, np.array([row[place] for row in momenta]))
-            )
-            group = _read_group(type(optimizer), group_options, course, columns, updates[1], done)
-            yield from ((name, group) for name in names if get_parameter_state(name).updates == done)
+        group_options = (
+            dict(options) if momenta is None else with_momentum(options, np.array([row[place] for row in momenta]))
+        )
+        alike: dict[tuple[bool, int], list[str]] = {}
+        for name in names:
+            counts = _needs_counters(type(optimizer), group_options, course, name, name in conditional)
+            # With counters, the earlier updates are in the state, and not in the table.
+            done = 0 if counts else get_parameter_state(name).updates
+            alike.setdefault((counts, done), []).append(name)
+        for (counts, done), members in sorted(alike.items()):
+            group = _read_group(type(optimizer), group_options, course, columns, updates[1], done, counts)
+            yield from ((name, group) for name in members)
+
+
+def _needs_counters(
+    kind: type[torch.optim.Optimizer], options: dict[str, Any], course: np.ndarray, name: str, is_conditional: bool
+) -> bool:
+    """Return whether a parameter counts its own updates (`solvent.ml.capture.optim.step_counts`)."""
+    is_delayed = is_rate_delayed(kind, options, course, get_parameter_state(name))
+    if not is_compiling_as_0_5():
+        return is_delayed or (is_conditional and has_step_count(kind, options))
+    if is_delayed:
+        note_fault(EARLY_RATE)
+    if is_conditional and reads_step_count(kind, options):
+        note_fault(SHARED_COUNT.format(kind.__name__))
+    return False
 
 
 def join_optimizers(
@@ -191,10 +247,11 @@ def _read_group(
     columns: Columns,
     in_a_step: int,
     done: int,
+    counts: bool,
 ) -> list[Group]:
     """A group with its columns, which it shares with groups that have the same numbers: once for each update in a
-    step. Its parameters have had ``done`` updates before."""
-    definition, momentum = DEFINITIONS[kind], momentum_of(options)
+    step. Its parameters have had ``done`` updates before, or each ``counts`` its own."""
+    momentum = momentum_of(options)
     if "betas" in options and not isinstance(momentum, np.ndarray):
         options["betas"] = tuple(float(beta) for beta in options["betas"])  # PyTorch takes tensors, too
     changes = isinstance(momentum, np.ndarray)
@@ -202,20 +259,41 @@ def _read_group(
         raise _no_such_momentum(kind, "that changes from step to step")
     if changes and "betas" not in options and not momentum.all():  # PyTorch leaves the buffer alone at these steps
         raise _no_such_momentum(kind, "that is 0 at some steps only")
-    whole = with_momentum(options, np.pad(momentum, (done, 0), "edge")) if changes else options
-    own = {name: column[done:] for name, column in definition.columns(whole, np.pad(course, (done, 0), "edge")).items()}
-    if changes:
-        own[MOMENTUM] = 1 - momentum if "betas" in options else momentum
-    if 2 + len(definition.kept(options, ())) + len(own) > MAX_INPUTS:
+    definition = DEFINITIONS[kind]
+    scalar_count = len(_compute_scalars(definition, options, course, 0, 1, 0, [0]))
+    if 2 + len(definition.kept(options, ())) + scalar_count > MAX_INPUTS:
         raise _no_such_momentum(kind, "that changes from step to step, combined with amsgrad and weight decay,")
-    return [
-        Group(
-            definition,
-            options,
-            {name: _column(columns, name, numbers[first::in_a_step]) for name, numbers in own.items()},
-        )
-        for first in range(in_a_step)
-    ]
+    if counts:
+        definition = build_counting_definition(kind)
+    groups = []
+    for first in range(in_a_step):
+        compute = partial(_compute_scalars, definition, options, course, done, in_a_step, first)
+        own = compute(range(len(course) // in_a_step))
+        names = {name: _column(columns, name, numbers) for name, numbers in own.items()}
+        groups.append(Group(definition, options, names, compute))
+    return groups
+
+
+def _compute_scalars(
+    definition: Definition,
+    options: dict[str, Any],
+    course: np.ndarray,
+    done: int,
+    in_a_step: int,
+    first: int,
+    steps: Sequence[int],
+) -> Columns:
+    """Return the scalars of update ``first`` of each step, in a training that runs only these ``steps``."""
+    updates = np.add.outer(np.asarray(steps) * in_a_step, np.arange(in_a_step)).ravel()
+    momentum = momentum_of(options)
+    scheduled: Columns = {}
+    if isinstance(momentum, np.ndarray):
+        momentum = momentum[updates]
+        scheduled[MOMENTUM] = 1 - momentum if "betas" in options else momentum
+        options = with_momentum(options, np.pad(momentum, (done, 0), "edge"))
+    whole = definition.columns(options, np.pad(course[updates], (done, 0), "edge"))
+    own = {name: column[done:] for name, column in whole.items()} | scheduled
+    return {name: column[first::in_a_step] for name, column in own.items()}
 
 
 def _no_such_momentum(kind: type[torch.optim.Optimizer], which: str) -> UnsupportedOptimizer:

@@ -7,6 +7,7 @@ values are read before every update.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
@@ -64,6 +65,38 @@ class RecordedSchedule:
     def changing_momenta(self) -> Momenta | None:
         """Return the momenta, or None if they are constant."""
         return self.momenta if len(set(self.momenta)) > 1 else None
+
+
+@dataclass
+class SchedulerClock:
+    """Steps the user's own schedulers for PyTorch's side of a comparison, which skips most steps. Mutable.
+
+    ``schedulers`` lists one as often as a step calls it. ``done`` counts the steps that they have been taken through.
+    """
+
+    schedulers: Sequence[LRScheduler]
+    interval: Interval = EVERY_STEP
+    is_stepped_by_user: bool = False
+    """Whether the user's step function calls them."""
+    done: int = 0
+
+    def begin_step(self, number: int) -> None:
+        """Step the schedulers as a loop has done before its step ``number``."""
+        for earlier in range(self.done + 1, number + 1):
+            if earlier % self.interval.steps < 1:
+                for scheduler in self.schedulers:
+                    scheduler.step()
+        self.done = number + 1 if self.is_stepped_by_user else number
+
+    @contextmanager
+    def restoring(self) -> Iterator[None]:
+        """Restore the schedulers after this block."""
+        done = self.done
+        try:
+            with PythonState(self.schedulers).restoring():
+                yield
+        finally:
+            self.done = done
 
 
 def learning_rates(rates: Any, steps: int) -> list[Row] | None:

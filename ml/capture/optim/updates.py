@@ -51,6 +51,8 @@ class Group:
     definition: Definition
     options: Options
     columns: Mapping[str, str]
+    compute_scalars: Callable[[Sequence[int]], Columns] | None = None
+    """Returns the definition's columns for a training that runs only these steps of the schedule."""
 
     def kept(self, shape: Shape) -> dict[str, Shape]:
         """State tensors of a parameter of this shape: the prefix of their names, and their shapes."""

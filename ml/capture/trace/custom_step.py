@@ -6,7 +6,7 @@ which are lowered to the exact updates of `solvent.ml.capture.optim.updates`. Ev
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -82,8 +82,8 @@ class Updates:
     groups: list[list[dict[str, Group]]] = field(default_factory=list)
 
     @classmethod
-    def read(cls, loop: Loop, steps: int) -> Updates:
-        """Read a loop's updates. Raises `UnsupportedOptimizer`."""
+    def read(cls, loop: Loop, steps: int, conditional: Container[str] = ()) -> Updates:
+        """Read a loop's updates, which may skip the ``conditional`` parameters. Raises `UnsupportedOptimizer`."""
         updates = cls()
         for place, (optimizer, course) in enumerate(zip(loop.optimizers, loop.courses, strict=True)):
             in_a_step = loop.updates(place)
@@ -91,7 +91,7 @@ class Updates:
             if in_a_step:
                 count, momenta = (steps * in_a_step, in_a_step), course.changing_momenta
                 for name, parameter_group in read_groups(
-                    optimizer, loop.model, updates.columns, count, course.rates, momenta
+                    optimizer, loop.model, updates.columns, count, course.rates, momenta, conditional
                 ):
                     for groups, group in zip(groups_by_update, parameter_group, strict=True):
                         groups[name] = group
@@ -109,18 +109,16 @@ def capture_loop(
     evaluation_batch: int | None = None,
 ) -> CapturedTask:
     """Capture a training whose step is the user's own, after `Loop.follow`. Raises what `capture_task` does."""
-    updates, tensors = Updates.read(loop, steps), loop.tensors
-    owners = [groups[0] for groups in updates.groups if groups]
-    twice = {
-        name for place, owner in enumerate(owners) for other in owners[:place] for name in owner.keys() & other.keys()
-    }
-    if twice:
-        raise ObjectiveError(f"{min(twice)} belongs to two optimizers, each with its own state; pass it to only one")
-    joined = {name: group for groups in owners for name, group in groups.items()}
-    columns = updates.columns or {"lr": np.zeros(steps)}  # a table has one at least
-    settings = join_optimizers(loop.model, joined, columns, loop.optimizers)
-    train = _train_program(loop, fields, batch_size, updates, settings)
-    init, brought = init_program(loop.model, settings, tensors, as_draws(initial), train=train)
+    updates = Updates.read(loop, steps)
+    settings = _join_updates(loop, updates, steps)
+    train, conditional = _train_program(loop, fields, batch_size, updates, settings)
+    if conditional:  # only the trace shows which parameters need counters, as in `capture_task`
+        updates = Updates.read(loop, steps, conditional)
+        counting = _join_updates(loop, updates, steps)
+        if counting.buffers() != settings.buffers():
+            settings = counting
+            train, _ = _train_program(loop, fields, batch_size, updates, settings)
+    init, brought = init_program(loop.model, settings, loop.tensors, as_draws(initial), train=train)
     return CapturedTask(
         train=train,
         init=init,
@@ -129,12 +127,27 @@ def capture_loop(
         scalars=settings.table(),
         model_tensors={f"model.{name}": name for name in sorted(loop.own_tensors)},
         brought=brought,
+        groups=tuple(group for of_optimizer in updates.groups for groups in of_optimizer for group in groups.values()),
     )
+
+
+def _join_updates(loop: Loop, updates: Updates, steps: int) -> Optimizer:
+    """Return the state and the step scalars of all optimizers. Raises `ObjectiveError` if they share a parameter."""
+    owners = [groups[0] for groups in updates.groups if groups]
+    twice = {
+        name for place, owner in enumerate(owners) for other in owners[:place] for name in owner.keys() & other.keys()
+    }
+    if twice:
+        raise ObjectiveError(f"{min(twice)} belongs to two optimizers, each with its own state; pass it to only one")
+    joined = {name: group for groups in owners for name, group in groups.items()}
+    columns = updates.columns or {"lr": np.zeros(steps)}  # a table has one at least
+    return join_optimizers(loop.model, joined, columns, loop.optimizers)
 
 
 def _train_program(
     loop: Loop, fields: Sequence[Field], batch_size: int, updates: Updates, settings: Optimizer
-) -> Program:
+) -> tuple[Program, set[str]]:
+    """Build the program of a step. Also returns the parameters that a condition may keep it from updating."""
     tensors, shapes = loop.tensors, settings.buffers()
     batch = [batch_input(spec, batch_size) for spec in fields if spec.name in loop.parts.fields]
     scalars = [Input(kind="scalar", name=name, dtype="f32", shape=()) for name in settings.columns]
@@ -151,18 +164,21 @@ def _train_program(
     kept = [spec for spec in builder.inputs if spec.kind == "state" and spec.name in shapes]
     named_inputs = [replace(spec, name=f"{spec.kind}:{spec.name}") for spec in (*batch, *kept, *scalars)]
     order = sorted(tensors)
+    conditional: set[str] = set()
 
     def step(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
         named = {source.name: value for source, value in zip(named_inputs, values, strict=True)}
         tracing = _Tracing(loop, list(flat), builder.groups, named)
         loss = tracing.run(state, {spec.name: named[f"batch:{spec.name}"] for spec in batch})
+        conditional.clear()  # an earlier trace may have been discarded
+        conditional.update(tracing.conditional)
         return [loss, *(tracing.state[name] for name in order), *(tracing.kept[spec.name] for spec in kept)]
 
     with training_mode(loop.model):
         loss, *after = lower_function(loop.model, builder, step, tensors, (), named_inputs, numbers)
     names = [*(f"model.{name}" for name in order), *(spec.name for spec in kept)]
     state = {name: builder.materialise(ref).value for name, ref in zip(names, after, strict=True)}
-    return builder.program(state, {"loss": builder.materialise(loss).value})
+    return builder.program(state, {"loss": builder.materialise(loss).value}), conditional
 
 
 class _Tracing:
@@ -178,6 +194,7 @@ class _Tracing:
         self.state: dict[str, Tensor] = {}
         self.kept = {name.removeprefix("state:"): tensor for name, tensor in named.items() if name.startswith("state:")}
         self.done = [0] * len(loop.optimizers)
+        self.conditional: set[str] = set()
 
     def run(self, state: Mapping[str, Tensor], batch: Mapping[str, Tensor]) -> Tensor:
         own = self.loop.tensors
@@ -232,6 +249,7 @@ class _Tracing:
             *after, new = torch.ops.solvent.update(place, tensors, numbers)
             use = find_use(parameter)
             if use is not None:
+                self.conditional.add(name)
                 new, *after = (
                     torch.where(use, updated, before)
                     for updated, before in zip((new, *after), (parameter, *tensors[2:]), strict=True)

@@ -20,7 +20,9 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.init.distributions import normal_of
 from solvent.ml.capture.optim.optimizers import Momenta, Rates
+from solvent.ml.capture.optim.schedules import SchedulerClock
 from solvent.ml.capture.optim.updates import nadam_momenta, with_momentum
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.tensor_copies import copy_tensor
 from solvent.ml.capture.trace.gamma import gamma_of, shares_of
 from solvent.ml.capture.trace.lazy_weights import (
@@ -59,6 +61,8 @@ class Trainable(ABC):
 
     model: nn.Module
     rates: Rates | None
+    clock: SchedulerClock | None = None
+    """The user's schedulers, if the rates are theirs. PyTorch then gets its rates from them, and not from ``rates``."""
 
     @property
     @abstractmethod
@@ -111,7 +115,10 @@ class Trainable(ABC):
 
 
 def place_in_schedule(optimizer: torch.optim.Optimizer, number: int, rates: Any, momenta: Any) -> None:
-    """Set an optimizer's learning rates and momenta, if given, to those of update ``number``."""
+    """Set the learning rates and momenta that the user has listed for update ``number``, if any.
+
+    The optimizer's state stays PyTorch's own. If updates are left out, `CapturedTask.running_only` adapts the program.
+    """
     for place, group in enumerate(optimizer.param_groups):
         if "capturable" in group:
             group["capturable"] = False  # it is for GPUs only
@@ -119,11 +126,18 @@ def place_in_schedule(optimizer: torch.optim.Optimizer, number: int, rates: Any,
             group["lr"] = rates[place] if isinstance(rates, Sequence) else rates
         if momenta is not None:
             group.update(with_momentum(group, momenta[place]))
+    if is_compiling_as_0_5():  # `solvent verify --task` repeats that release's comparison, which hid its shared count
+        set_step_counts(optimizer, number)
+
+
+def set_step_counts(optimizer: torch.optim.Optimizer, updates: int) -> None:
+    """Set the counters of every parameter that has some to their values after so many updates."""
+    for group in optimizer.param_groups:
         for kept in (optimizer.state.get(parameter, {}) for parameter in group["params"]):
-            if "step" in kept:  # a step that was jumped over counts in Adam's corrections
-                kept["step"] = torch.as_tensor(kept["step"]).new_tensor(number)
-            if "mu_product" in kept:  # and in NAdam's
-                kept["mu_product"] = kept["mu_product"].new_tensor(np.prod(nadam_momenta(group, number)))
+            if "step" in kept:
+                kept["step"] = torch.as_tensor(kept["step"]).new_tensor(updates)
+            if "mu_product" in kept:
+                kept["mu_product"] = kept["mu_product"].new_tensor(np.prod(nadam_momenta(group, updates)))
 
 
 @dataclass(frozen=True)
@@ -136,6 +150,7 @@ class Training(Trainable):
     clip_norm: float | None = None
     rates: Rates | None = None
     momenta: Momenta | None = None
+    clock: SchedulerClock | None = None
 
     @property
     def optimizers(self) -> Sequence[torch.optim.Optimizer]:
@@ -159,8 +174,11 @@ class Training(Trainable):
             return self.objective.compute(self.model, as_tensors(batch))
 
     def place(self, number: int) -> None:
-        """Set the optimizer to update ``number`` of its schedule."""
+        """Go forward to update ``number`` of the schedule."""
         rates, momenta = self.rates and self.rates[number], self.momenta and self.momenta[number]
+        if self.clock:
+            self.clock.begin_step(number)
+            rates = momenta = None
         place_in_schedule(self.optimizer, number, rates, momenta)
 
     def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
@@ -258,11 +276,13 @@ def restoring_state(training: Trainable) -> Iterator[None]:
         for optimizer in training.optimizers
     ]
     groups = [[dict(group) for group in optimizer.param_groups] for optimizer in training.optimizers]
+    # A scheduler writes into a learning rate that is a tensor.
+    rates = [(group["lr"], group["lr"].clone()) for own in groups for group in own if torch.is_tensor(group.get("lr"))]
     drawn, writes = torch.get_rng_state(), tuple(tensor._version for tensor in tensors.values())
     try:
         for tensor in tensors.values():
             tensor.grad = None
-        with PythonState(training.objects).restoring():
+        with PythonState(training.objects).restoring(), training.clock.restoring() if training.clock else nullcontext():
             yield
     finally:
         with torch.no_grad():
@@ -270,6 +290,8 @@ def restoring_state(training: Trainable) -> Iterator[None]:
                 tensor.copy_(numbers[name])
                 tensor.grad, requires_grad = gradients[name]
                 tensor.requires_grad_(requires_grad)
+            for rate, value in rates:
+                rate.copy_(value)
         torch._C._autograd._unsafe_set_version_counter(tuple(tensors.values()), writes)  # `initial` reads them
         for optimizer, entries, own_groups in zip(training.optimizers, kept, groups, strict=True):
             optimizer.state.clear()

@@ -1,7 +1,7 @@
 """The eager reference for a custom ``step``, which runs unchanged in plain PyTorch.
 
-Optimizers and schedulers are only observed: the order in which a step calls them determines each update's learning
-rate.
+Optimizers and schedulers are only observed: the order in which a step calls them determines the program's learning
+rates.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.optim.optimizers import Rates
-from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval, RecordedSchedule, run_schedules
+from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval, RecordedSchedule, SchedulerClock, run_schedules
 from solvent.ml.capture.optim.updates import momentum_of
 from solvent.ml.capture.trace.eager import (
     Batch,
@@ -61,6 +61,7 @@ class Loop(Trainable):
     """The user's objects behind a ``function`` that is not the user's."""
     backward_passes: int = 0
     """How often a step calls ``backward()``."""
+    clock: SchedulerClock | None = None
 
     @property
     def tensors(self) -> dict[str, Tensor]:
@@ -127,10 +128,12 @@ class Loop(Trainable):
             raise ObjectiveError("step() never calls optimizer.step(), so nothing would be trained")
         if not self.parts.schedulers and PythonState([self.function]).schedulers:
             raise ObjectiveError(RATES_IN_A_STEP)
-        if any(isinstance(stepped, LRScheduler) for stepped in called):
+        own_schedulers = [stepped for stepped in called if isinstance(stepped, LRScheduler)]
+        if own_schedulers:
             interval = EVERY_STEP
         else:
             called += self.parts.schedulers
+        clock = SchedulerClock(own_schedulers or self.parts.schedulers, interval, bool(own_schedulers))
         with restoring_state(self):
             courses = run_schedules(self.parts.schedulers, self.optimizers, called, steps, interval)
         return replace(
@@ -139,6 +142,7 @@ class Loop(Trainable):
             courses=tuple(courses),
             constants=tuple(outside.found),
             backward_passes=backward.call_count,
+            clock=clock,
         )
 
     @property
@@ -169,29 +173,15 @@ class Loop(Trainable):
 
     def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
         moved = [(weight, weight.detach() - before) for weight, before in nudge(self.model, roundings, number)]
-        done = dict.fromkeys(map(id, self.optimizers), 0)
-        places = {id(optimizer): place for place, optimizer in enumerate(self.optimizers)}
-
-        def placed(stepped: Stepped) -> Callable[..., Any]:
-            if not isinstance(stepped, torch.optim.Optimizer):
-                return _silent(stepped)
-            own, place = stepped.step, places[id(stepped)]
-
-            def step(*arguments: Any, **named: Any) -> Any:
-                update = number * self.updates(place) + done[id(stepped)]
-                course = self.courses[place]
-                momenta = course.changing_momenta
-                place_in_schedule(stepped, update, course.rates[update], momenta and momenta[update])
-                done[id(stepped)] += 1
-                return own(*arguments, **named)
-
-            return step
-
-        with (
-            SuppliedRandomNumbers(draws),
-            answering_steps([*self.optimizers, *self.parts.schedulers], placed),
-            suppressing_output(),
-        ):
+        if self.clock:
+            self.clock.begin_step(number)
+        for place, (optimizer, course) in enumerate(zip(self.optimizers, self.courses, strict=True)):
+            rates = momenta = None
+            if not self.clock:  # the user has listed the rates, and `as_loop` makes one update in a step
+                rates = course.rates[number]
+                momenta = course.changing_momenta and course.momenta[number]
+            place_in_schedule(optimizer, number * self.updates(place), rates, momenta)
+        with SuppliedRandomNumbers(draws), suppressing_output():
             value = float(self._run(as_tensors(batch)))
         with torch.no_grad():
             for parameter, noise in moved:
@@ -239,7 +229,7 @@ def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> L
         prepare=None,
     )
     course = RecordedSchedule([_as_row(row) for row in rates], [tuple(row) for row in momenta])
-    return Loop(parts, step, (optimizer,), (course,), within=tuple(training.objects))
+    return Loop(parts, step, (optimizer,), (course,), within=tuple(training.objects), clock=training.clock)
 
 
 def _as_row(row: float | Sequence[float]) -> float | tuple[float, ...]:

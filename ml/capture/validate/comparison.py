@@ -225,7 +225,7 @@ def compare_training(
     course = _plan(captured, training, data)
     is_long = step_time(check_program(captured.train)) > LONG_STEP
     steps = [(step, batch, True) for step, batch in zip(course.steps, course.batches, strict=True)]
-    program = partial(run_program, captured, training, steps, halves or {})
+    program = partial(run_program, captured.running_only(course.steps), training, steps, halves or {})
 
     def compare(plain: Trainable, batches: Sequence[Batch]) -> str | None:
         pytorch = partial(_by_pytorch, plain, replace_fields(course, batches=batches))

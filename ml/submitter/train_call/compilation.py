@@ -118,7 +118,7 @@ def _find_full_state(call: TrainingCall, optimizer_digest: str) -> bytes | None:
 def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start, base_id: bytes) -> Bundle | None:
     """Compile the training to continue a task's full state; None if that does not fit, as after unfreezing a layer."""
     client = call.payer.client
-    update_counts = {name: ParameterState(state.updates) for name, state in call.carried.items()}
+    update_counts = {name: state._replace(tensors={}) for name, state in call.carried.items()}
     bundle = _compile_with_state(call, objects, update_counts)
     if list_outdated_files(client, bundle, base_id):  # only a task with an init program can fix the current ones
         return None

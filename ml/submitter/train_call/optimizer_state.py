@@ -11,13 +11,14 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.optim import Optimizer
+from torch.optim import Adagrad, Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.optim.schedules import Interval
+from solvent.ml.capture.optim.step_counts import ETA, STEP
 from solvent.ml.capture.tensor_copies import copy_to_tensor
-from solvent.ml.capture.trace.eager import KEPT, place_in_schedule
+from solvent.ml.capture.trace.eager import KEPT, set_step_counts
 from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.submitter.outputs.results import MODEL, Trained
 from solvent.ml.submitter.train_call.user_objects import find_root
@@ -36,7 +37,8 @@ def read_optimizer_state(model: nn.Module, optimizer: Optimizer) -> dict[str, Pa
         tensors = {prefix: state[key] for key, prefix in KEPT.items() if state.get(key) is not None}
         updates = int(state.get("step", 1 if tensors else 0))
         if updates:
-            optimizer_state[name] = ParameterState(updates, tensors)
+            eta = float(state[ETA]) if ETA in state else None
+            optimizer_state[name] = ParameterState(updates, tensors, eta)
     return optimizer_state
 
 
@@ -60,7 +62,7 @@ def digest_optimizer_roots(
 
 def _digest(optimizer_state: Mapping[str, ParameterState], read: Callable[[Tensor], bytes | memoryview]) -> str:
     digest = hashlib.blake2b(digest_size=32)
-    for name, (updates, tensors) in sorted(optimizer_state.items()):
+    for name, (updates, tensors, _) in sorted(optimizer_state.items()):
         for prefix, tensor in sorted(tensors.items()):
             digest.update(f"{prefix}.{name} {updates} {tensor.dtype}".encode())
             digest.update(read(tensor))
@@ -72,6 +74,9 @@ def without_state(optimizer: Optimizer) -> Iterator[None]:
     """Make an optimizer start afresh in this block."""
     state = optimizer.state
     optimizer.state = defaultdict(dict)
+    if type(optimizer) is Adagrad and optimizer.defaults["initial_accumulator_value"]:  # its sums do not start at 0
+        groups = [dict(group) for group in optimizer.param_groups]
+        optimizer.state = Adagrad(groups, **optimizer.defaults).state
     try:
         yield
     finally:
@@ -106,9 +111,15 @@ def load_optimizer(
             if name is None:
                 continue
             total_updates = optimizer_state.get(name, ParameterState()).updates + updates
+            if f"{STEP}.{name}" in trained.state:  # updates may have skipped it
+                total_updates = round(float(trained.state[f"{STEP}.{name}"]))
+            if not total_updates:
+                continue
             state = dict(probe(parameter.dim(), total_updates))
             for key in state.keys() - KEPT.keys():  # each parameter needs counters of its own
                 state[key] = state[key].clone()
+            if f"{ETA}.{name}" in trained.state:
+                state[ETA].fill_(float(trained.state[f"{ETA}.{name}"]))
             for key in state.keys() & KEPT.keys():
                 array = trained.state[f"{KEPT[key]}.{name}"]
                 moment = copy_to_tensor(array)
@@ -127,11 +138,13 @@ def _probe_state(optimizer_class: Any, group: Mapping[str, Any], dimensions: int
     """Return the state of a one-element parameter after ``updates`` steps: it has PyTorch's keys and counters."""
     probe = nn.Parameter(torch.zeros((1,) * dimensions, dtype=torch.float32, device="cpu"))
     options = {name: value for name, value in group.items() if name != "param_names"}
+    if "capturable" in options:
+        options["capturable"] = False  # it is for GPUs only
     optimizer = optimizer_class([options | {"params": [probe]}])
     probe.grad = torch.ones_like(probe)
-    for _ in range(2):  # the first step creates the counters
-        place_in_schedule(optimizer, updates - 1, None, None)
-        optimizer.step()
+    optimizer.step()  # this creates the counters
+    set_step_counts(optimizer, updates - 1)
+    optimizer.step()
     return {key: value for key, value in optimizer.state[probe].items() if value is not None}
 
 
