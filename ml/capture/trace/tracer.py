@@ -41,6 +41,7 @@ from solvent.ml.capture.trace.masks import Selecting
 from solvent.ml.capture.trace.objective import ObjectiveError
 from solvent.ml.capture.trace.packed_sequences import packing
 from solvent.ml.capture.trace.repeated_calls import reusing_equal_calls
+from solvent.ml.capture.trace.rewinding import refusing_rewinds
 from solvent.ml.capture.trace.source_lines import keeping_whole_stacks, locate, locate_error
 from solvent.ml.progress import stage
 from solvent.runtime.vm.program import Input
@@ -187,6 +188,7 @@ def _trace(
         asking_every_expert(),
         without_branches(),
         by_definition(),
+        refusing_rewinds(model),
         torch.backends.mkldnn.flags(enabled=False),
     ):
         try:
