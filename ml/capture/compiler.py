@@ -23,6 +23,7 @@ from solvent.ml.capture.devices import on_cpu as on_cpu
 from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.library_versions import naming_untested_versions
 from solvent.ml.capture.garbage import collecting_only_new_objects
+from solvent.ml.capture.guesses import describe_guesses
 from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
 from solvent.ml.capture.hyperparameters import describe_hyperparameters
 from solvent.ml.capture.init.base_models import find_repository
@@ -159,6 +160,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1, *, cache
         notes = [
             batches,
             *find_suspicious_settings(training, train, config.arrangement.recording if config.arrangement else None),
+            *describe_guesses(config, training),
             capture.dropped,
             describe_saving(captured, final) if config.int8 else "",
             compared.note,

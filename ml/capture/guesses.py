@@ -1,0 +1,37 @@
+"""What Solvent has to guess about a loop that it does not see. No comparison can check that, so the user is told."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from solvent.ml.capture.config import Supervised, TrainingConfig
+from solvent.ml.capture.trace.eager import Trainable
+
+SWITCHED = (
+    "The model is in eval(), and is trained in train() mode: dropout is on, and batch norm updates its statistics "
+    "even if it is frozen. To keep layers in eval(), call model.train() first and then eval() on them."
+)
+
+
+def describe_guesses(config: TrainingConfig, training: Trainable) -> Iterator[str]:
+    """Yield a note for each guess about the user's loop. A library's trainer has its own loop, and needs none."""
+    if config.arrangement and config.arrangement.recording.own_loop:
+        return
+    schedulers = _list_unstepped(config, training)
+    if schedulers and not config.interval.is_said:
+        names = " and ".join(type(scheduler).__name__ for scheduler in schedulers)
+        yield (
+            f"Solvent steps {names} after every batch. If your loop does so after every epoch, pass "
+            'schedule_interval="epoch" (in a task file: SCHEDULE_INTERVAL).'
+        )
+    if not any(layer.training for layer in training.model.modules()):
+        yield SWITCHED
+
+
+def _list_unstepped(config: TrainingConfig, training: Trainable) -> Sequence[Any]:
+    """Return the schedulers that no code of the user's steps."""
+    if isinstance(config.trainer, Supervised):
+        return config.trainer.schedulers
+    clock = training.clock
+    return clock.schedulers if clock and not clock.is_stepped_by_user else ()

@@ -1,0 +1,84 @@
+"""The comparison uses the user's own optimizer and scheduler, and what it cannot check is reported as a guess."""
+
+from __future__ import annotations
+
+from functools import wraps
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from torch import nn, optim
+
+from solvent.ml.capture.compiler import compile_task
+from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.training.bundle import Bundle
+
+pytestmark = pytest.mark.extended
+X = torch.sin(torch.arange(64.0)).reshape(16, 4)
+
+
+def build() -> tuple[nn.Sequential, optim.Optimizer]:
+    model = nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 4))
+    return model, optim.Adam(model[1].parameters(), 0.01)
+
+
+def compile_loop(model: nn.Module, optimizer: optim.Optimizer, folder: Path, **settings: Any) -> Bundle:
+    return compile_task(
+        from_objects(model, nn.MSELoss(), optimizer, (X, X), steps=20, batch_size=4, **settings), folder
+    )
+
+
+@pytest.mark.parametrize("interval", [None, "step", "epoch"])
+def test_a_note_says_when_the_scheduler_steps_unless_the_user_has(interval: str | None, tmp_path: Path) -> None:
+    model, optimizer = build()
+    scheduler = optim.lr_scheduler.ExponentialLR(optimizer, 0.9)
+    note = compile_loop(model, optimizer, tmp_path, scheduler=scheduler, schedule_interval=interval).comparison_note
+    assert ("steps ExponentialLR after every batch" in note) == (interval is None)
+    assert "eval()" not in note
+    assert (scheduler.last_epoch, optimizer.param_groups[0]["lr"]) == (0, 0.01)
+
+
+def test_a_note_says_that_a_model_is_switched_out_of_eval(tmp_path: Path) -> None:
+    model, optimizer = build()
+    assert "is trained in train() mode" in compile_loop(model.eval(), optimizer, tmp_path / "all").comparison_note
+    model.train()[0].eval()
+    assert "train() mode" not in compile_loop(model, optimizer, tmp_path / "one").comparison_note
+
+
+def test_pytorch_counts_its_own_steps_when_the_comparison_skips_to_the_highest_rate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model, optimizer = build()
+    seen = []
+    step = optim.Adam.step
+
+    @wraps(step)
+    def watch(self: optim.Adam) -> None:
+        if model[1].weight.grad is not None:
+            seen.append((scheduler.last_epoch, int(self.state[model[1].weight].get("step", 0))))
+        step(self)
+
+    monkeypatch.setattr(optim.Adam, "step", watch)
+    scheduler = optim.lr_scheduler.LinearLR(optimizer, 0.1, total_iters=15)
+    assert compile_loop(model, optimizer, tmp_path, scheduler=scheduler).compared_steps == 5
+    assert {(15, 3), (16, 4)} <= set(seen)
+
+
+def test_a_scheduler_that_changes_more_than_the_compiler_reads_is_refused(tmp_path: Path) -> None:
+    class GrowingEpsilon(optim.lr_scheduler.ConstantLR):
+        def get_lr(self) -> Any:
+            self.optimizer.param_groups[0]["eps"] = 1e-8 + self.last_epoch
+            return super().get_lr()
+
+    model, optimizer = build()
+    with pytest.raises(DifferentTraining):
+        compile_loop(model, optimizer, tmp_path, scheduler=GrowingEpsilon(optimizer))
+
+
+def test_a_learning_rate_that_is_a_tensor_keeps_its_value(tmp_path: Path) -> None:
+    model, _ = build()
+    optimizer = optim.SGD(model.parameters(), torch.tensor(0.5))
+    compile_loop(model, optimizer, tmp_path, scheduler=optim.lr_scheduler.ExponentialLR(optimizer, 0.9))
+    assert optimizer.param_groups[0]["lr"] == 0.5
