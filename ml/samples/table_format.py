@@ -13,11 +13,13 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import dropwhile
 from pathlib import Path
 from typing import IO
 
+from solvent.ml.samples.stray_quotes import ON_STRAY_QUOTE, find_stray_quote
 from solvent.ml.training.datasets.errors import DataMalformed
 
 SNIFFED_BYTES = 1 << 18
@@ -83,6 +85,7 @@ def detect_format(path: Path) -> TableFormat:
     encoding, text = _read_start(path)
     separator_line = SEPARATOR_LINE.match(text.split("\n", 1)[0])
     separator = separator_line[1] if separator_line else _find_separator(text)
+    _refuse_stray_quote(path, encoding, separator)
     rows = list(number_rows(io.StringIO(text, newline=""), separator))
     if separator_line:
         rows = rows[1:]
@@ -104,6 +107,20 @@ def detect_format(path: Path) -> TableFormat:
         raise DataMalformed(f"{path} has column names on line {line}, and no rows below them")
     decimal = _find_decimal(path, body, separator)
     return TableFormat(path, encoding, separator, decimal, columns, body[0][0])
+
+
+def _refuse_stray_quote(path: Path, encoding: str, separator: str) -> None:
+    opener = gzip.open if path.suffix.lower() == ".gz" else open
+    try:
+        with opener(path, "rt", encoding=encoding, errors="replace", newline="") as file:
+            fault = find_stray_quote(file, separator, _is_number)
+    except (OSError, EOFError) as error:
+        raise DataMalformed(f"{path} cannot be read: {error}") from None
+    if fault:
+        report = ON_STRAY_QUOTE.get()
+        if report is None:
+            raise DataMalformed(f"in {path}, {fault}")
+        report(f"In {path}, {fault}.")
 
 
 def _name_columns(row_above: list[str] | None, body: list[list[str]]) -> tuple[str, ...]:
@@ -194,7 +211,10 @@ def _find_separator(text: str) -> str:
     """
 
     def evenness(separator: str) -> tuple[float, float, int]:
-        rows = [row for _, row in number_rows(io.StringIO(text, newline=""), separator)]
+        rows = []
+        with suppress(csv.Error):  # an open quote makes a cell longer than the parser allows
+            for _, row in number_rows(io.StringIO(text, newline=""), separator):
+                rows.append(row)
         width, count = Counter(map(len, rows)).most_common(1)[0] if rows else (0, 0)
         if width < 2:
             return 0.0, 0.0, 0

@@ -23,7 +23,10 @@ WORDS = {"true": 1.0, "false": 0.0}
 
 def read_text(path: Path) -> Columns:
     """Read a file's columns as numbers or text. Raises `DataMalformed` with the line and the value."""
-    form = detect_format(path)
+    try:
+        form = detect_format(path)
+    except csv.Error as error:
+        raise DataMalformed(f"{path} is not a valid table: {error}") from None
     twice = next((name for place, name in enumerate(form.columns) if name and name in form.columns[:place]), None)
     if twice is not None:
         raise DataMalformed(f"{path} has two columns called {twice!r}")

@@ -1,0 +1,65 @@
+"""Find a quote in a text table that joins several rows into one cell. Parsers drop those rows without an error."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from contextvars import ContextVar
+
+ON_STRAY_QUOTE = ContextVar[Callable[[str], None] | None]("on_stray_quote", default=None)
+"""If set, it gets the fault, and the table is read without the swallowed rows, as release 0.5.0 read it."""
+QUOTED = r' *"(?:[^"]|"")*+"'
+"""A cell from its opening quote to its closing one."""
+ADVICE = 'remove the quote, or put the whole cell in quotes and double those inside, as in """Great value"'
+
+
+def find_stray_quote(lines: Iterable[str], separator: str, is_number: Callable[[str], bool]) -> str | None:
+    """Describe the first quote that swallows the rows below it, starting with its line; None if there is none.
+
+    A cell may have line breaks. A quote that stays within its line loses no row, so it is not reported.
+    """
+    mark = re.escape(separator)
+    cell = rf'(?:{QUOTED}|(?! *"))[^{mark}]*+'
+    closed_row = re.compile(rf"{cell}(?:{mark}{cell})*+")
+    record: list[str] = []
+    first = 0
+    for number, line in enumerate(lines, 1):
+        if not record:
+            if '"' in line and not closed_row.fullmatch(line):
+                record = [line]
+                first = number
+            continue
+        if line.strip():
+            record.append(line)
+        if '"' not in line or not closed_row.fullmatch(f'"{line}'):
+            continue
+        if _joins_rows(record, separator, is_number):
+            return f"line {first:,} has a quote that joins the rows up to line {number:,} into one cell: {ADVICE}"
+        record = []
+    if len(record) > 1:
+        return f"line {first:,} has a quote that is never closed, so all later rows would be lost: {ADVICE}"
+    return None
+
+
+def _joins_rows(lines: list[str], separator: str, is_number: Callable[[str], bool]) -> bool:
+    """Return whether the lines of one record are rather rows of their own."""
+    mark = re.escape(separator)
+    quoted_cell = re.compile(rf"(?<![^{mark}]){QUOTED}(?= *(?:{mark}|[\r\n]*\Z))")
+
+    def split(text: str) -> list[str]:
+        emptied = quoted_cell.sub(lambda cell: re.sub(rf'[{mark}\r\n"]', "", cell[0]), text)
+        return emptied.rstrip("\r\n").split(separator)
+
+    cells = split("".join(lines))
+    if any("\n" in cell or "\r" in cell for cell in cells):  # its closing quote is in the middle of a cell
+        return True
+    rows = [split(line) for line in lines]
+    if len(cells) < 2 or any(len(row) != len(cells) for row in rows):
+        return False
+    if separator == "\t":
+        return True
+    # Lines of prose may have the right number of commas by chance, but hardly with a number in the same place.
+    numbers = max(sum(is_number(cell.strip('" ')) for cell in column) for column in zip(*rows, strict=True))
+    if not numbers:
+        return len(rows) > 2
+    return numbers >= max(2, len(rows) - 1)  # one may be the header
