@@ -17,12 +17,15 @@ Columns = Mapping[str, Sequence[float]]
 """Each table's numbers by its column's name, row after row."""
 
 
-def compute_metrics(scorer: str, columns: Columns, rows: int) -> dict[str, float]:
-    """Return the metrics of a scorer's columns, the main one first."""
+def compute_metrics(scorer: str, columns: Columns, rows: int, version: int = 2) -> dict[str, float]:
+    """Return the metrics of a scorer's columns, the main one first.
+
+    :param version: that of a score's statement. 2 has scikit-learn's formulas; 1 has others for ``rmse`` and ``r2``.
+    """
     if scorer == CLASSIFICATION:
         return _score_classes(columns["label"], columns["predicted"]) | {"loss": _sum(columns["loss"]) / rows}
     if scorer == REGRESSION:
-        return _score_numbers(columns["target"], columns["predicted"], rows)
+        return _score_numbers(columns["target"], columns["predicted"], rows, version)
     log_likelihood = _sum(columns["log_likelihood"])
     tokens = _sum(columns["tokens"])
     loss = _divide(-log_likelihood, tokens)
@@ -51,19 +54,25 @@ def _score_classes(labels: Sequence[float], predictions: Sequence[float]) -> dic
     return metrics
 
 
-def _score_numbers(targets: Sequence[float], predictions: Sequence[float], rows: int) -> dict[str, float]:
-    """R² is the mean of each output's own."""
+def _score_numbers(targets: Sequence[float], predictions: Sequence[float], rows: int, version: int) -> dict[str, float]:
+    """RMSE and R² are the means of each output's own. In version 1, RMSE is the root of ``mse``."""
     width = len(targets) // rows
     errors = [predicted - target for predicted, target in zip(predictions, targets, strict=True)]
+    roots = []
     unexplained = []
     for output in range(width):
         mean = _sum(targets[output::width]) / rows
         variation = _sum_squares(target - mean for target in targets[output::width])
-        unexplained.append(_divide(_sum_squares(errors[output::width]), variation))
+        squared_error = _sum_squares(errors[output::width])
+        roots.append(math.sqrt(squared_error / rows))
+        if version > 1 and variation == 0 and rows > 1 and math.isfinite(squared_error):
+            unexplained.append(float(squared_error > 0))  # R² of a constant is 1 if it is predicted exactly, else 0
+        else:
+            unexplained.append(_divide(squared_error, variation))
     mse = _sum_squares(errors) / len(errors)
     return {
         "mse": mse,
-        "rmse": math.sqrt(mse),
+        "rmse": _sum(roots) / width if version > 1 else math.sqrt(mse),
         "mae": _sum(map(abs, errors)) / len(errors),
         "r2": 1 - _sum(unexplained) / width,
     }

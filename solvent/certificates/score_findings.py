@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from solvent.certificates.evidence import quote, show_hash
 from solvent.certificates.findings import Findings, count, warn_of_pools
 from solvent.certificates.metrics import show_metrics
@@ -22,6 +24,11 @@ def describe_score(score: Score) -> Findings:
         findings.unconfirmed.append(
             f"The certificate lacks the checkpoints of {name_score(score)}, so it does not show that the weights "
             "stayed the same, or that the tables began empty. Write it again from an archive node."
+        )
+    if score.version == 1 and score.depends_on_version:
+        findings.warnings.append(
+            f"The rmse and r2 of {name_score(score)} follow the formulas of release 0.5.0. Those of scikit-learn give "
+            f"{show_metrics(replace(score, version=2).metrics)}."
         )
     unreplayed = len(task.segments) - len(task.replayed)
     if unreplayed:

@@ -15,7 +15,7 @@ import sys
 from array import array
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from hashlib import sha256
 from pathlib import Path
@@ -56,6 +56,8 @@ from solvent.runtime.trees import root_of_joined
 FOLDER = "evaluations"
 STATEMENT_PATH = re.compile(rf"{FOLDER}/[0-9a-f]{{16}}\.json")
 PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v1"
+PREDICATE_TYPES = {1: PREDICATE_TYPE, 2: "urn:solvent:evaluation-certificate:v2"}
+"""The types of statements, by the version of `compute_metrics` that gives their metrics."""
 MAX_EVALUATIONS = 64
 CELL_BYTES = 4
 MAX_RESULTS_BYTES = 3 * CELL_BYTES * MAX_CELLS
@@ -72,6 +74,7 @@ class Score:
     :ivar results: The scorer's tables as little-endian float32, one after the other.
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
+    :ivar version: The version of its statement, which fixes the formulas of its metrics.
     """
 
     certified: Certified
@@ -79,6 +82,7 @@ class Score:
     results: bytes
     weights_root: bytes
     dataset: str
+    version: int = 2
 
     @property
     def task(self) -> SettledTask:
@@ -109,7 +113,15 @@ class Score:
         if sys.byteorder == "big":
             for column in columns.values():
                 column.byteswap()
-        return compute_metrics(self.scorer, columns, self.rows)
+        return compute_metrics(self.scorer, columns, self.rows, self.version)
+
+    @property
+    def depends_on_version(self) -> bool:
+        """Whether the formulas of the other version give other metrics."""
+        if self.scorer != REGRESSION:
+            return False
+        other = replace(self, version=2 if self.version == 1 else 1)
+        return repr(other.metrics) != repr(self.metrics)  # as text, NaN equals NaN
 
 
 class ScoreStatement(NamedTuple):
@@ -139,7 +151,8 @@ def list_statements(paths: Iterable[str]) -> list[str]:
 
 def encode_score(score: Score, evidence: Evidence) -> bytes:
     """Return the text of a score's statement. Raises `InvalidCertificate` if it exceeds the limits of its readers."""
-    document = _build_document(score)
+    # Readers of release 0.5.0 know only version 1.
+    document = _build_document(score if score.depends_on_version else replace(score, version=1))
     document["predicate"]["evidence"] = b64encode(encode(evidence)).decode()
     text = json.dumps(document, indent=1).encode() + b"\n"
     split_statement(text)
@@ -165,7 +178,7 @@ def _build_document(score: Score) -> dict[str, Any]:
     return {
         "_type": STATEMENT_TYPE,
         "subject": _build_subject(score.path, score.results),
-        "predicateType": PREDICATE_TYPE,
+        "predicateType": PREDICATE_TYPES[score.version],
         "predicate": predicate,
     }
 
@@ -177,8 +190,8 @@ def _build_subject(statement_path: str, results: bytes) -> list[dict[str, Any]]:
 def read_statement(folder: Path, path: str) -> ScoreStatement:
     """Parse the statement at a path of a stranger's folder. Raises `InvalidCertificate`."""
     document, evidence = split_statement(read_file(folder, path, MAX_BYTES))
-    is_known = document.keys() == STATEMENT_KEYS and document["predicateType"] == PREDICATE_TYPE
-    require(is_known, f"it is not of type {PREDICATE_TYPE}; a later release of Solvent may read it")
+    is_known = document.keys() == STATEMENT_KEYS and document["predicateType"] in PREDICATE_TYPES.values()
+    require(is_known, f"it is not of type {PREDICATE_TYPE} or v2; a later release of Solvent may read it")
     require(path == name_statement(evidence.task), "it is not named after its task")
     return ScoreStatement(path, document, evidence)
 
@@ -199,6 +212,8 @@ def verify_score(folder: Path, statement: ScoreStatement, model: Mapping[str, Le
             scorer = dataset = ""
     require(scorer in COLUMNS and DATASET_NAME.fullmatch(dataset), "it names no valid scorer or dataset")
     score = prove_score(verify_evidence(statement.evidence), scorer, results, model, dataset)
+    if document["predicateType"] == PREDICATE_TYPE:
+        score = replace(score, version=1)
     validate_claims(document, _build_document(score), "statement")
     return score
 

@@ -18,6 +18,15 @@ def test_f1_counts_each_class_that_occurs() -> None:
     assert metrics == pytest.approx({"accuracy": 4 / 5, "macro_f1": (2 / 3 + 1 + 0) / 3, "loss": 3})
 
 
+def test_regression_averages_its_outputs_as_scikit_learn_does_and_version_1_keeps_its_formulas() -> None:
+    columns = {"target": [0, 5, 7, 4, 5, 7], "predicted": [1, 5, 9, 3, 5, 5]}
+    metrics = compute_metrics("regression", columns, 2)
+    assert (metrics["rmse"], metrics["r2"]) == pytest.approx(((1 + 0 + 2) / 3, (0.75 + 1 + 0) / 3))
+    released = compute_metrics("regression", columns, 2, version=1)
+    assert released["rmse"] == math.sqrt(10 / 6)
+    assert math.isnan(released["r2"])
+
+
 def test_the_order_of_the_rows_changes_no_bit() -> None:
     columns = {"log_likelihood": [-1e16, -1, -1], "tokens": [1e16, 1, 1], "correct": [0, 1, 1]}
     reversed_columns = {name: column[::-1] for name, column in columns.items()}
