@@ -14,6 +14,7 @@ from trl import SFTConfig, SFTTrainer
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop, loop
+from solvent.ml.capture.frontends.trainers.guards.transcript import read_options
 from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples.recording import Recorder
@@ -55,6 +56,13 @@ def test_a_classifier_with_dropout_and_warm_up_agrees(tmp_path: Path) -> None:
     assert compile_trainer(trainer, tmp_path).compared_steps == 3
     assert all(map(torch.equal, before, trainer.model.parameters()))
     assert not trainer.state.global_step
+
+
+def test_a_default_that_loading_adds_to_an_optimizer_is_not_taken_for_a_changed_option() -> None:
+    optimizer = torch.optim.Adafactor([torch.zeros(2, requires_grad=True)])
+    before = read_options(optimizer)
+    optimizer.load_state_dict(optimizer.state_dict())
+    assert read_options(optimizer) == before
 
 
 @pytest.mark.thorough

@@ -61,7 +61,8 @@ def read_options(optimizer: Optimizer) -> dict[str, Any]:
     groups = optimizer.param_groups
     options = {RATE: [float(group["lr"]) for group in groups]}
     for name in optimizer.defaults:
-        if name != "lr":
+        # `load_state_dict` adds defaults that no group has, such as `differentiable` for Adafactor.
+        if name != "lr" and any(name in group for group in groups):
             options[f"the optimizer's {name}"] = [_as_plain(group.get(name)) for group in groups]
     return options
 
