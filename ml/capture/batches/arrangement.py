@@ -6,7 +6,7 @@ step reads the batch that was recorded for it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -27,6 +27,28 @@ from solvent.runtime.vm.job import DataSource
 Fields = Mapping[str, Array]
 Step = tuple[float, Callable[[], Fields]]
 """The weight of a step's loss, and a function that makes its batch: all batches at once may not fit in memory."""
+
+
+@dataclass(frozen=True, order=True)
+class Change:
+    """A way in which stored batches differ from the recorded ones, and what makes it harmless or unnecessary."""
+
+    cause: str
+    remedy: str
+
+
+PADDING = Change("padding to the longest batch", "make model and loss ignore padding, or pad all batches to one length")
+FILLING = Change("the rows that fill short batches", "leave short batches out with drop_last=True")
+PACKING = Change("packing sequences into rows", "average every term of the loss over the labelled tokens only")
+
+
+@dataclass(frozen=True)
+class Trial:
+    """Weighted batches as they were ``recorded``, and as they are ``stored`` after some ``changes``."""
+
+    changes: frozenset[Change]
+    recorded: Sequence[tuple[float, Fields]]
+    stored: Sequence[tuple[float, Fields]]
 
 
 @dataclass(frozen=True)
@@ -53,11 +75,28 @@ class Arrangement:
     """What the user must know before paying."""
     inexact: frozenset[int] = frozenset()
     """The updates that differ from the recorded ones by more than rounding; ``notes`` says why."""
+    difference: str = ""
+    """How many updates are ``inexact``, why, and by how much; empty if none is."""
+    trials: tuple[Trial, ...] = ()
+    """What shows, at any weights, whether the stored batches train as the recorded ones do."""
+    loss: Callable[..., Tensor] | None = None
+    """The loss of a model and a batch of the ``trials``."""
 
     def batch(self, step: int) -> dict[str, Array]:
         """Return the batch of a step, as the program reads it."""
         rows = self.order[step * self.batch_size : (step + 1) * self.batch_size]
         return {name: array[rows] for name, array in self.data.fields.items()}
+
+
+def describe_changes(changes: Collection[Change]) -> tuple[str, str]:
+    """Return the causes and the remedies of some changes, each as part of a sentence."""
+    ordered = sorted(changes)
+    return " and ".join(change.cause for change in ordered), "; and ".join(change.remedy for change in ordered)
+
+
+def show_gap(gap: float) -> str:
+    """Format a relative distance of gradients."""
+    return f"{gap:.1%}" if gap < 0.1 else f"{gap:,.0%}"
 
 
 def count_rows(fields: Fields) -> int:

@@ -4,29 +4,45 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import TypeVar
 
 import numpy as np
 import torch
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
-from solvent.ml.capture.batches.arrangement import Arrangement, Fields, Step, count_elements, count_rows, store
+from solvent.ml.capture.batches.arrangement import (
+    FILLING,
+    PACKING,
+    PADDING,
+    Arrangement,
+    Change,
+    Fields,
+    Step,
+    Trial,
+    count_elements,
+    count_rows,
+    describe_changes,
+    show_gap,
+    store,
+)
 from solvent.ml.capture.batches.packing import (
     MASK,
     TOKENS,
-    Packing,
     build_cost,
     choose_packing,
     list_spans,
     plan_packing,
 )
 from solvent.ml.capture.batches.padding import Padding, choose_padding, find_shapes, observe_padding
-from solvent.ml.capture.batches.partial_batches import Filling, borrow_rows, choose_filling
+from solvent.ml.capture.batches.partial_batches import Filling, borrow_rows, choose_filling, should_ignore_borrowed
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
 from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, without_bounds
+from solvent.ml.capture.batches.trials import Finding, build_trials, run_trial
 from solvent.ml.capture.builder import Shape
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording
 from solvent.ml.training.datasets.data import Dataset
@@ -55,6 +71,17 @@ REPEATED = (
     "{count:,} of {total:,} batches have fewer than {size:,} rows, which are repeated: the gradients are the same, but "
     "batch norm's running variance differs slightly; drop_last=True leaves them out."
 )
+FILLED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and the rows that fill them change the loss at "
+    "other weights or in some batches; drop_last=True leaves them out."
+)
+BUFFERED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and filling them may change the buffer {name}, "
+    "which the model writes to; drop_last=True leaves them out."
+)
+DIFFERS = "This training {verb} from PyTorch's in {count:,} of {total:,} updates, because of {causes}."
+GAP = "Where it was measured, that changes an update's gradient by up to {}."
+Form = TypeVar("Form")
 
 
 def arrange(
@@ -90,12 +117,10 @@ def arrange(
     needs_probe = may_pack or not has_one_shape
     checking = probing(recording, model, loss, optimizer) if needs_probe else nullcontext()
     with stage("arranging the batches"), checking as probe:
-        packing = None
-        if may_pack and probe:
-            packing = choose_packing(recording.updates, probe, int8)
-        if packing is not None:
-            return _note_outliers(_pack(recording, packing, held_out), model)
-        return _note_outliers(pad(recording, shapes, probe, may_weigh), model)
+        generic = probe.with_generic_weights() if probe and not is_compiling_as_0_5() else probe
+        packed = _pack(recording, generic, held_out, int8) if may_pack and generic else None
+        arranged = packed or pad(recording, shapes, generic, may_weigh)
+        return _note_outliers(replace(arranged, loss=loss), model)
 
 
 def _note_outliers(arranged: Arrangement, model: nn.Module) -> Arrangement:
@@ -150,10 +175,19 @@ def _find_uneven_field(batches: Sequence[Fields]) -> str | None:
     return None
 
 
-def _pack(recording: Recording, packing: Packing, held_out: Sequence[Fields]) -> Arrangement:
+def _pack(recording: Recording, probe: Probe, held_out: Sequence[Fields], int8: bool) -> Arrangement | None:
+    """Pack the sequences of each update; None if that would change the training."""
+    probe = replace(probe, passed=[])  # the caller's must not keep the trial of a packing that fails later
+    chosen = choose_packing(recording.updates, probe, int8)
+    if chosen is None:
+        return None
     longest_held_out = max((span.length for fields in held_out for span in list_spans(fields)), default=0)
-    packing = replace(packing, length=max(packing.length, longest_held_out))
-    arranged = store(recording, [packing.apply(update) for update in recording.updates])
+    packing = replace(chosen, length=max(chosen.length, longest_held_out))
+    steps = [packing.apply(update) for update in recording.updates]
+    trials = build_trials(probe, steps, dict.fromkeys(range(len(steps)), frozenset({PACKING})))
+    if not all(finding.agrees for finding in _run_trials(probe, trials).values()):
+        return None
+    arranged = store(recording, steps)
     tokens = sum(span.length for batch in recording.batches for span in list_spans(batch.fields))
 
     def as_samples(fields: Fields) -> Fields:
@@ -166,23 +200,123 @@ def _pack(recording: Recording, packing: Packing, held_out: Sequence[Fields]) ->
         return samples
 
     padding = 1 - tokens / (len(arranged.steps) * packing.length)
-    return replace(arranged, is_packed=True, as_samples=as_samples, padding=padding)
+    return replace(
+        arranged, is_packed=True, as_samples=as_samples, padding=padding, trials=(*trials.values(), *probe.passed)
+    )
+
+
+def _run_trials(probe: Probe, trials: Mapping[int, Trial]) -> dict[int, Finding]:
+    if is_compiling_as_0_5():
+        return {}
+    return {number: run_trial(probe, trial) for number, trial in trials.items()}
+
+
+def _choose_form(choose: Callable[[Probe], Form | None], probe: Probe) -> tuple[Form | None, bool]:
+    """Return a form that is right at every point, or else at the present weights, and whether it is the latter."""
+    form = choose(probe)
+    if form is not None or not probe.generic_weights:
+        return form, False
+    form = choose(probe.at_present_weights())
+    return form, form is not None
+
+
+@dataclass
+class _Changes:
+    """The updates whose batches `pad` has changed, each as often as it has such a batch. Mutable."""
+
+    padded: list[int] = field(default_factory=list)
+    filled: list[int] = field(default_factory=list)
+    borrowed: list[int] = field(default_factory=list)
+
+    def list_by_update(self) -> dict[int, frozenset[Change]]:
+        """Return the changes of each update that has any."""
+        changes: dict[int, frozenset[Change]] = {}
+        for change, numbers in ((PADDING, self.padded), (FILLING, self.filled + self.borrowed)):
+            for number in numbers:
+                changes[number] = changes.get(number, frozenset()) | {change}
+        return changes
 
 
 def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, may_weigh: bool) -> Arrangement:
     """Pad the fields to ``shapes``, and fill batches that have fewer rows. What changes the training gets a note."""
     batches = [batch.fields for batch in recording.batches]
     size = max(map(count_rows, batches))
-    checked_padding = choose_padding(batches, shapes, probe) if shapes and probe else None
+    checked_padding = None
+    fillings: dict[tuple[bool, bool], Filling | None] = {}
+    doubted = set[Change]()  # right where the form was chosen, but not everywhere
+    if probe and shapes:
+        checked_padding, is_doubted = _choose_form(partial(choose_padding, batches, shapes), probe)
+        if is_doubted:
+            doubted.add(PADDING)
     padding = checked_padding or observe_padding(batches, shapes)
-    fillings = _choose_fillings(batches, size, probe, may_weigh) if probe else {}
-    has_batch_norm = probe is not None and _has_batch_norm(probe.model)
+    if probe:
+        fillings, is_doubted = _choose_fillings(batches, size, probe, may_weigh)
+        if is_doubted:
+            doubted.add(FILLING)
+    updates, changes = _list_steps(recording, padding, fillings, probe)
 
-    latest_full = next(fields for fields in batches if count_rows(fields) == size)
+    wrong = {
+        PADDING: set() if checked_padding else set(changes.padded),
+        FILLING: set(changes.borrowed),
+    }
+    trials = build_trials(probe, updates, changes.list_by_update()) if probe else {}
+    findings = _run_trials(probe, trials) if probe else {}
+    # A single change shows its fault first, and then explains that of an update with two.
+    for number in sorted(findings, key=lambda number: len(trials[number].changes)):
+        is_explained = any(change in doubted or number in wrong[change] for change in trials[number].changes)
+        if not findings[number].agrees and not is_explained:
+            doubted |= trials[number].changes
+
+    notes = []
+    if shapes and (not checked_padding or PADDING in doubted):
+        verb = "are" if len(shapes) > 1 else "is"
+        effect = "changes the loss" if probe else "may change the loss"
+        if checked_padding:
+            effect += " at other weights or in some batches"
+        notes.append(PADDED.format(names=f"{', '.join(shapes)} {verb}", effect=effect))
+    if changes.borrowed:
+        reason = "the loss is not a mean or a sum over single rows" if probe and may_weigh else "a step has one shape"
+        notes.append(BORROWED.format(count=len(changes.borrowed), total=len(batches), size=size, reason=reason))
+    if changes.filled and FILLING in doubted:
+        notes.append(FILLED.format(count=len(changes.filled), total=len(batches), size=size))
+    elif changes.filled and probe and _has_batch_norm(probe.model):
+        notes.append(REPEATED.format(count=len(changes.filled), total=len(batches), size=size))
+        wrong[FILLING].update(changes.filled)
+    elif changes.filled and probe and probe.written_buffers:
+        name = min(probe.written_buffers)
+        notes.append(BUFFERED.format(count=len(changes.filled), total=len(batches), size=size, name=name))
+        doubted.add(FILLING)
+
+    is_certain = bool(wrong[FILLING] or (wrong[PADDING] and probe))
+    for change, numbers in ((PADDING, changes.padded), (FILLING, changes.filled)):
+        if change in doubted:
+            wrong[change].update(numbers)
+    gap = max((finding.gap for finding in findings.values()), default=0.0)
+
+    arranged = store(recording, updates)
+    used = sum(measure_tokens(fields, shapes)[0] for fields in batches)
+    full = next(fields for fields in batches if count_rows(fields) == size)
+    _, positions_per_step = measure_tokens(padding.apply(full), shapes)
+    return replace(
+        arranged,
+        as_samples=padding.apply,
+        padding=1 - used / max(1, len(arranged.steps) * positions_per_step),
+        notes=tuple(notes),
+        inexact=frozenset(wrong[PADDING] | wrong[FILLING]),
+        difference=_describe_difference(wrong, len(updates), is_certain and not doubted, gap),
+        trials=(*trials.values(), *(probe.passed if probe else ())),
+    )
+
+
+def _list_steps(
+    recording: Recording, padding: Padding, fillings: Mapping[tuple[bool, bool], Filling | None], probe: Probe | None
+) -> tuple[list[list[Step]], _Changes]:
+    """Return the steps of each update. A short batch without a filling borrows rows of the latest full one."""
+    size = max(count_rows(batch.fields) for batch in recording.batches)
+    latest_full = next(batch.fields for batch in recording.batches if count_rows(batch.fields) == size)
+    ignores_borrowed = False
     updates: list[list[Step]] = []
-    inexact: set[int] = set()
-    borrowed = 0
-    repeated = 0
+    changes = _Changes()
     for number, update in enumerate(recording.updates):
         update_steps: list[Step] = []
         for batch in update.batches:
@@ -194,35 +328,27 @@ def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, 
                 steps = [(1.0, partial(dict, fields))]
             elif filling := fillings.get(_kind(rows, size)):
                 steps = filling.apply(fields, size)
-                if has_batch_norm:
-                    repeated += 1
-                    inexact.add(number)
+                changes.filled.append(number)
             else:
-                steps = [(1.0, partial(_borrow, padding, fields, latest_full))]
-                borrowed += 1
-                inexact.add(number)
+                if probe and not changes.borrowed and not is_compiling_as_0_5():
+                    ignores_borrowed = should_ignore_borrowed(padding.apply(fields), padding.apply(latest_full), probe)
+                steps = [(1.0, partial(_borrow, padding, fields, latest_full, ignores_borrowed))]
+                changes.borrowed.append(number)
             update_steps += [(batch.weight * weight, partial(_padded, padding, make)) for weight, make in steps]
-            is_padded = any(fields[name].shape[1:] != shape for name, shape in shapes.items())
-            if is_padded and not checked_padding:
-                inexact.add(number)
+            if any(fields[name].shape[1:] != shape for name, shape in padding.shapes.items()):
+                changes.padded.append(number)
         updates.append(update_steps)
+    return updates, changes
 
-    notes = []
-    if shapes and not checked_padding:
-        verb = "are" if len(shapes) > 1 else "is"
-        effect = "changes the loss" if probe else "may change the loss"
-        notes.append(PADDED.format(names=f"{', '.join(shapes)} {verb}", effect=effect))
-    if borrowed:
-        reason = "the loss is not a mean or a sum over single rows" if probe and may_weigh else "a step has one shape"
-        notes.append(BORROWED.format(count=borrowed, total=len(batches), size=size, reason=reason))
-    if repeated:
-        notes.append(REPEATED.format(count=repeated, total=len(batches), size=size))
 
-    arranged = store(recording, updates)
-    used = sum(measure_tokens(fields, shapes)[0] for fields in batches)
-    _, positions_per_step = measure_tokens(padding.apply(latest_full), shapes)
-    share = 1 - used / max(1, len(arranged.steps) * positions_per_step)
-    return replace(arranged, as_samples=padding.apply, padding=share, notes=tuple(notes), inexact=frozenset(inexact))
+def _describe_difference(wrong: Mapping[Change, set[int]], total: int, is_certain: bool, gap: float) -> str:
+    """Say how many updates are ``wrong``, why, and by how much. The notes say what would make them equal."""
+    count = len(set[int]().union(*wrong.values()))
+    if not count:
+        return ""
+    causes, _ = describe_changes([change for change, numbers in wrong.items() if numbers])
+    difference = DIFFERS.format(verb="differs" if is_certain else "may differ", count=count, total=total, causes=causes)
+    return f"{difference} {GAP.format(show_gap(gap))}" if gap else difference
 
 
 def _has_batch_norm(model: nn.Module) -> bool:
@@ -233,8 +359,8 @@ def _padded(padding: Padding, make: Callable[[], Fields]) -> Fields:
     return padding.apply(make())
 
 
-def _borrow(padding: Padding, short: Fields, full: Fields) -> Fields:
-    return borrow_rows(padding.apply(short), padding.apply(full))
+def _borrow(padding: Padding, short: Fields, full: Fields, is_ignored: bool) -> Fields:
+    return borrow_rows(padding.apply(short), padding.apply(full), is_ignored)
 
 
 def _kind(rows: int, size: int) -> tuple[bool, bool]:
@@ -244,15 +370,20 @@ def _kind(rows: int, size: int) -> tuple[bool, bool]:
 
 def _choose_fillings(
     batches: Sequence[Fields], size: int, probe: Probe, may_weigh: bool
-) -> dict[tuple[bool, bool], Filling | None]:
-    """Choose a filling for each `_kind` of short batch.
+) -> tuple[dict[tuple[bool, bool], Filling | None], bool]:
+    """Choose a filling for each `_kind` of short batch, and return whether one is right only at the present weights.
 
     The batch that is probed is the smallest of those with the most rows, since a single row shows little.
     """
     ranked = sorted(batches, key=lambda fields: (-count_rows(fields), count_elements(fields)))
     full = ranked[0]
     short = {_kind(count_rows(fields), size): fields for fields in reversed(ranked) if count_rows(fields) < size}
-    return {kind: choose_filling(fields, full, probe, may_weigh) for kind, fields in short.items()}
+    fillings = {}
+    has_doubted = False
+    for kind, fields in short.items():
+        fillings[kind], is_doubted = _choose_form(partial(choose_filling, fields, full, may_weigh=may_weigh), probe)
+        has_doubted |= is_doubted
+    return fillings, has_doubted
 
 
 def describe_batches(arranged: Arrangement | None, data: Dataset, skips_padding: bool = False) -> tuple[float, str]:

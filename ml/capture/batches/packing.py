@@ -16,7 +16,7 @@ from unittest import mock
 import numpy as np
 from torch import Tensor, nn
 
-from solvent.ml.capture.batches.arrangement import Fields, Step, count_elements, take_rows
+from solvent.ml.capture.batches.arrangement import PACKING, Fields, Step, Trial, count_elements, take_rows
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, agree
 from solvent.ml.samples.recording import MicroBatch, Update
@@ -213,6 +213,7 @@ def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) 
     for is_sum in (is_likely_sum, not is_likely_sum):
         weights = [1.0, 1.0] if is_sum else shares
         if agree(packed, zip(weights, unpacked, strict=True)):
+            probe.passed.append(Trial(frozenset({PACKING}), list(zip(weights, probed, strict=True)), [(1, row)]))
             return plan_packing(updates, probe.model, is_sum, int8)
     return None
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 from torch import nn
 
-from solvent.ml.capture.batches.arrangement import Fields, count_elements, count_rows, take_rows
+from solvent.ml.capture.batches.arrangement import PADDING, Fields, Trial, count_elements, count_rows, take_rows
 from solvent.ml.capture.batches.probe import Probe, agree
 from solvent.ml.capture.builder import Shape
 from solvent.ml.samples.sample_fields import Array
@@ -133,8 +133,9 @@ def choose_padding(batches: Sequence[Fields], shapes: Mapping[str, Shape], probe
         probed = batch
         expected = probe.measure(batch)
     for candidate in candidates:
-        outcome = probe.measure(candidate.apply(probed, PROBED_PADDING))
-        if agree(expected, [(1, outcome)]):
+        padded = candidate.apply(probed, PROBED_PADDING)
+        if agree(expected, [(1, probe.measure(padded))]):
+            probe.passed.append(Trial(frozenset({PADDING}), [(1, probed)], [(1, padded)]))
             return candidate
     return None
 

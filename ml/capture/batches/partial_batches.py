@@ -12,7 +12,7 @@ from functools import partial
 
 import numpy as np
 
-from solvent.ml.capture.batches.arrangement import Fields, Step, count_rows, take_rows
+from solvent.ml.capture.batches.arrangement import FILLING, Fields, Step, Trial, count_rows, take_rows
 from solvent.ml.capture.batches.padding import IGNORED, is_labels
 from solvent.ml.capture.batches.probe import Outcome, Probe, agree
 from solvent.ml.capture.validate.short_batches import LARGE_MODEL
@@ -65,7 +65,7 @@ def choose_filling(short: Fields, full: Fields, probe: Probe, may_weigh: bool) -
     """
     rows = count_rows(short)
     size = count_rows(full)
-    is_large = sum(parameter.numel() for parameter in probe.model.parameters()) >= LARGE_MODEL
+    is_large = probe.parameter_count >= LARGE_MODEL
     expected_by_blocks: dict[int, Outcome] = {}
     for filling in _list_fillings(short, size):
         if not may_weigh and [weight for weight, _ in filling.apply(short, size)] != [1]:
@@ -81,8 +81,10 @@ def choose_filling(short: Fields, full: Fields, probe: Probe, may_weigh: bool) -
         if filling.blocks not in expected_by_blocks:
             expected_by_blocks[filling.blocks] = probe.measure(batch)
         expected = expected_by_blocks[filling.blocks]
-        parts = ((weight, probe.measure(make())) for weight, make in filling.apply(batch, slots))
+        filled = [(weight, make()) for weight, make in filling.apply(batch, slots)]
+        parts = ((weight, probe.measure(fields)) for weight, fields in filled)
         if expected is not None and agree(expected, parts):
+            probe.passed.append(Trial(frozenset({FILLING}), [(1, batch)], filled))
             return filling
     return None
 
@@ -96,10 +98,31 @@ def _list_fillings(short: Fields, size: int) -> Iterator[Filling]:
             yield Filling(is_sum=True, blocks=blocks)
 
 
-def borrow_rows(short: Fields, full: Fields) -> Fields:
-    """Fill a batch with the last rows of a full one, whose rows have the same shape."""
+def should_ignore_borrowed(short: Fields, full: Fields, probe: Probe) -> bool:
+    """Return whether borrowed rows must lose their labels, because the loss divides by the batch's own count of them.
+
+    Such a count is a scalar field, as ``num_items_in_batch`` is. The rows of both batches have the same shape.
+    """
+    has_scalar = any(not array.ndim for array in short.values())
+    if not has_scalar or not any(is_labels(name, array) for name, array in short.items()):
+        return False
+    few = take_rows(short, range(min(count_rows(short), PROBED_ROWS // 2)))
+    more = take_rows(full, range(min(count_rows(full), PROBED_ROWS)))
+    measure = probe.at_present_weights().measure
+    wanted = measure(few)
+    labelled = measure(borrow_rows(few, more))
+    unlabelled = measure(borrow_rows(few, more, is_ignored=True))
+    if wanted is None or labelled is None or unlabelled is None:
+        return False
+    return bool(abs(unlabelled[0] - wanted[0]) < abs(labelled[0] - wanted[0]))
+
+
+def borrow_rows(short: Fields, full: Fields, is_ignored: bool = False) -> Fields:
+    """Fill a batch with the last rows of a full one, whose rows have the same shape, and optionally no labels."""
     filled = dict(short)
     for name, array in short.items():
         if array.ndim:
             filled[name] = np.concatenate([array, full[name][len(array) :]])
+        if is_ignored and is_labels(name, array):
+            filled[name][len(array) :] = IGNORED
     return filled

@@ -1,15 +1,18 @@
 """`Probe`: runs the user's loss on two forms of a batch, to tell whether they train alike.
 
 Nothing is assumed about what a loss does with padding, filler rows or positions. A form is used only if the loss and
-its gradients stay the same.
+its gradients stay the same. That is checked away from the start too, at generic weights and with extreme random draws:
+a term such as the distance to a base model is 0 at first, and ``rand < 0.15`` never holds for a constant half.
 """
 
 from __future__ import annotations
 
+import math
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass, field, replace
+from statistics import NormalDist
 from typing import Any
 
 import numpy as np
@@ -17,26 +20,35 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from solvent.ml.capture.batches.arrangement import Fields
+from solvent.ml.capture.batches.arrangement import Fields, Trial
 from solvent.ml.capture.devices import on_cpu
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.trace.eager import Training, restoring_state
 from solvent.ml.capture.trace.eager_step import suppressing_output
 from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.capture.trace.wrappers import disabling_wrappers
-from solvent.ml.samples.recording import Recording
+from solvent.ml.samples.recording import Recording, seeded
 
 BatchLoss = Callable[[nn.Module, dict[str, Any]], Tensor]
 """The loss of a model and a batch."""
 Outcome = np.ndarray | None
-"""A loss followed by a sample of its gradients; None if the batch is rejected, or these are not finite."""
+"""A loss followed by a sample of its gradients; None if the batch is rejected, or these are not finite.
+
+An outcome of several points has a row for each, the present weights first. A later row that is not finite is all NaN.
+"""
 SAMPLED = 4096
 """About how many elements of each gradient are compared."""
 LOSS_TOLERANCE = 1e-4
 """The relative difference between losses that counts as rounding."""
 GRADIENT_TOLERANCE = 1e-3
 """The relative distance between gradients that counts as rounding."""
+MIN_DEVIATION = 0.1
+"""The least noise that makes a tensor generic. Many start as zeros."""
+LOW_DRAW = 0.001
+HIGH_DRAW = 0.999
+"""The quantiles of extreme random numbers."""
 
 
 @dataclass(frozen=True)
@@ -48,19 +60,92 @@ class Probe:
     recording: Recording
     has_weights: bool
     """False for a model on the meta device, which is only priced. Every form is then taken to be right."""
+    generic_weights: Sequence[Tensor] = ()
+    """Other values of the trained parameters, at which each batch is run too."""
+    passed: list[Trial] = field(default_factory=list)
+    """Mutable: the trials by which forms were chosen."""
+    written_buffers: set[str] = field(default_factory=set)
+    """Mutable: the names of the buffers that a pass has changed."""
+
+    @property
+    def trained(self) -> list[nn.Parameter]:
+        """The parameters that have gradients."""
+        return [parameter for parameter in self.model.parameters() if parameter.requires_grad]
+
+    @property
+    def parameter_count(self) -> int:
+        """The number of elements in all parameters."""
+        return sum(parameter.numel() for parameter in self.model.parameters())
+
+    def with_generic_weights(self) -> Probe:
+        """Return a probe that also measures with noise on each trained tensor, as large as the tensor's own values."""
+        if not self.has_weights:
+            return self
+        generator = torch.Generator().manual_seed(0)
+        generic = []
+        for parameter in self.trained:
+            values = parameter.detach()
+            deviation = max(float(values.norm()) / math.sqrt(values.numel() or 1), MIN_DEVIATION)
+            noise = torch.randn(values.shape, generator=generator, dtype=values.dtype)
+            generic.append(noise.mul_(deviation).add_(values))
+        return replace(self, generic_weights=generic)
+
+    def at_present_weights(self) -> Probe:
+        """Return a probe that measures only at the model's own weights."""
+        return replace(self, generic_weights=())
 
     def measure(self, fields: Fields) -> Outcome:
-        """Run a batch forward and backward, with every random number the same."""
+        """Run a batch forward and backward at each point, with every random number the same."""
         if not self.has_weights:
             return np.zeros(1)
-        trained = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
+        present = self._run(fields, ConstantRandomFloats())
+        if present is None or not self.generic_weights:
+            return present
+        with _replacing_values(self.trained, self.generic_weights):
+            low_draws = _ExtremeRandomFloats(LOW_DRAW)
+            low = self._run(fields, low_draws)
+            high = self._run(fields, _ExtremeRandomFloats(HIGH_DRAW)) if low_draws.has_drawn else low
+        unknown = np.full_like(present, np.nan)
+        return np.stack([unknown if row is None else row for row in (present, low, high)])
+
+    def _run(self, fields: Fields, draws: ConstantRandomFloats) -> Outcome:
+        trained = self.trained
         try:
-            with torch.enable_grad(), ConstantRandomFloats():
-                loss = self.loss(self.model, self.recording.as_given(fields)).reshape(())
-            gradients = torch.autograd.grad(loss, trained, allow_unused=True)
+            with nullcontext() if is_compiling_as_0_5() else _repeatable(self.model, self.written_buffers):
+                with torch.enable_grad(), draws:
+                    loss = self.loss(self.model, self.recording.as_given(fields)).reshape(())
+                gradients = torch.autograd.grad(loss, trained, allow_unused=True)
         except Exception:
             return None
         return sample_outcome(loss, trained, gradients)
+
+
+@contextmanager
+def _replacing_values(tensors: Sequence[Tensor], values: Sequence[Tensor]) -> Iterator[None]:
+    """Give tensors other values in this block, without a copy."""
+    own = [tensor.data for tensor in tensors]
+    try:
+        for tensor, other in zip(tensors, values, strict=True):
+            tensor.data = other
+        yield
+    finally:
+        for tensor, data in zip(tensors, own, strict=True):
+            tensor.data = data
+
+
+@contextmanager
+def _repeatable(model: nn.Module, written: set[str]) -> Iterator[None]:
+    """Keep a pass from changing the next by the integers that it draws, or by the buffers that it has ``written``."""
+    buffers = [(name, buffer, buffer.clone()) for name, buffer in model.named_buffers()]
+    try:
+        with seeded(0):
+            yield
+    finally:
+        with torch.no_grad():
+            for name, buffer, values in buffers:
+                if buffer.layout == torch.strided and not torch.equal(buffer, values):
+                    written.add(name)
+                    buffer.copy_(values)
 
 
 def sample_outcome(loss: Tensor, trained: Sequence[Tensor], gradients: Sequence[Tensor | None]) -> Outcome:
@@ -78,20 +163,47 @@ def _sample(tensor: Tensor) -> Tensor:
     return flat[::stride]
 
 
-def agree(wanted: Outcome, parts: Iterable[tuple[float, Outcome]]) -> bool:
-    """Return whether a weighted sum of outcomes is the ``wanted`` one, up to rounding."""
+def add_outcomes(parts: Iterable[tuple[float, Outcome]]) -> Outcome:
+    """Return the weighted sum of outcomes."""
     total = np.zeros(1)
     for weight, part in parts:
         if part is None:
-            return False
+            return None
         total = total + weight * part
-    if wanted is None:
+    return total
+
+
+def agree(wanted: Outcome, parts: Iterable[tuple[float, Outcome]]) -> bool:
+    """Return whether a weighted sum of outcomes is the ``wanted`` one, up to rounding."""
+    total = add_outcomes(parts)
+    if wanted is None or total is None:
         return False
-    loss_error = abs(total[0] - wanted[0])
-    if loss_error > LOSS_TOLERANCE * max(abs(wanted[0]), LOSS_TOLERANCE):
-        return False
-    gradient_error = np.linalg.norm((total - wanted)[1:])
-    return bool(gradient_error <= GRADIENT_TOLERANCE * np.linalg.norm(wanted[1:]))
+    for wanted_row, row in _pair_points(wanted, total):
+        loss_error = abs(row[0] - wanted_row[0])
+        gradient_error = np.linalg.norm((row - wanted_row)[1:])
+        has_same_loss = loss_error <= LOSS_TOLERANCE * max(abs(wanted_row[0]), LOSS_TOLERANCE)
+        if not (has_same_loss and gradient_error <= GRADIENT_TOLERANCE * np.linalg.norm(wanted_row[1:])):
+            return False
+    return True
+
+
+def measure_gap(wanted: Outcome, actual: Outcome, tolerance: float = GRADIENT_TOLERANCE) -> float:
+    """Return the relative distance of the gradients at the first point where it exceeds the tolerance; else 0."""
+    if wanted is None or actual is None:
+        return 0.0
+    for wanted_row, row in _pair_points(wanted, actual):
+        distance = np.linalg.norm((row - wanted_row)[1:])
+        size = np.linalg.norm(wanted_row[1:]) or distance
+        if distance > tolerance * size:
+            return float(distance / size)
+    return 0.0
+
+
+def _pair_points(wanted: np.ndarray, actual: np.ndarray) -> Iterator[tuple[np.ndarray, np.ndarray]]:
+    """Yield both outcomes at each point where the ``wanted`` one is known."""
+    for wanted_row, row in zip(np.atleast_2d(wanted), np.atleast_2d(actual), strict=True):
+        if not np.isnan(wanted_row[0]):
+            yield wanted_row, row
 
 
 @contextmanager
@@ -123,6 +235,35 @@ class ConstantRandomFloats(TorchDispatchMode):
         if is_drawn and result.is_floating_point():
             return result.fill_(0.5)
         return result
+
+
+class _ExtremeRandomFloats(ConstantRandomFloats):  # type: ignore[no-untyped-call]
+    """Makes uniform and normal numbers, and coin flips, those of one ``quantile``. Mutable."""
+
+    def __init__(self, quantile: float) -> None:
+        super().__init__()
+        self.quantile = quantile
+        self.has_drawn = False
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = super().__torch_dispatch__(func, types, args, kwargs)
+        if torch.Tag.nondeterministic_seeded not in func.tags:
+            return result
+        name = func._schema.name.removeprefix("aten::")
+        if name in ("rand", "rand_like"):
+            value = self.quantile
+        elif name == "uniform_":
+            low = args[1] if len(args) > 1 else 0.0
+            high = args[2] if len(args) > 2 else 1.0
+            value = low + self.quantile * (high - low)
+        elif name in ("randn", "randn_like", "normal", "normal_"):
+            value = NormalDist().inv_cdf(self.quantile)
+        elif name == "bernoulli":  # not dropout's `bernoulli_`: a mask of zeros would hide all that precedes it
+            value = float(self.quantile < 0.5)
+        else:
+            return result
+        self.has_drawn = True
+        return result.fill_(value)
 
 
 SameDraws = ConstantRandomFloats

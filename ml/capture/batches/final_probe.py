@@ -1,0 +1,69 @@
+"""The last probe of a training's batches, at its final weights.
+
+A term of the loss may be 0 wherever it is probed before the training, as a penalty beyond a threshold is.
+"""
+
+from __future__ import annotations
+
+import torch
+
+from solvent.ml.capture.batches.arrangement import Change, Trial, describe_changes, show_gap
+from solvent.ml.capture.batches.probe import Probe, measure_gap, probing
+from solvent.ml.capture.batches.trials import CHEAP, estimate_cost, measure_side, measure_stored
+from solvent.ml.capture.config import Supervised, TrainingConfig
+from solvent.ml.capture.trace.eager import nudge
+from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.progress import stage
+
+ROUNDINGS = 16
+"""The rounding errors by which weights are perturbed, to learn how much of a gradient is noise."""
+MARGIN = 4
+"""How many times that noise a difference must be."""
+DIFFERS = (
+    "The trained model differs from what PyTorch would have trained, because of {causes}: at the final weights, that "
+    "changes an update's gradient by up to {gap}. To train the same, {remedies}."
+)
+
+
+def describe_final_difference(config: TrainingConfig) -> str:
+    """Describe how the stored batches change the gradient at the model's weights; empty if no trial shows that."""
+    arranged = config.arrangement
+    trainer = config.trainer
+    if arranged is None or arranged.loss is None or not arranged.trials or not isinstance(trainer, Supervised):
+        return ""
+    gaps: dict[frozenset[Change], float] = {}
+    model = unwrap(trainer.model)
+    with (
+        stage("checking the trained model"),
+        probing(arranged.recording, model, arranged.loss, trainer.optimizer) as probe,
+    ):
+        tried = set[frozenset[Change]]()
+        for trial in arranged.trials:
+            if estimate_cost(probe, trial) > CHEAP:
+                if trial.changes in tried:
+                    continue
+                tried.add(trial.changes)
+            if gap := _measure_beyond_rounding(probe, trial):
+                gaps[trial.changes] = max(gap, gaps.get(trial.changes, 0.0))
+    if not gaps:
+        return ""
+    # An update with several changes blames them all, unless one of them differs alone.
+    culprits = [changes for changes in gaps if not any(other < changes for other in gaps)]
+    causes, remedies = describe_changes(frozenset[Change]().union(*culprits))
+    return DIFFERS.format(causes=causes, gap=show_gap(max(gaps.values())), remedies=remedies)
+
+
+def _measure_beyond_rounding(probe: Probe, trial: Trial) -> float:
+    """Return the gap of a trial, or 0 if rounding explains it: near a minimum, a gradient is mostly rounding."""
+    wanted = measure_side(probe, trial.recorded)
+    stored = measure_stored(probe, trial)
+    gap = measure_gap(wanted, stored)
+    if not gap:
+        return 0.0
+    weights = nudge(probe.model, ROUNDINGS, seed=0)
+    noise = measure_gap(wanted, measure_side(probe, trial.recorded), tolerance=0.0)
+    with torch.no_grad():
+        for parameter, values in weights:
+            parameter.copy_(values)
+    nudge(probe.model, 0, seed=0)  # ends the perturbation of lazy weights
+    return gap if gap > MARGIN * noise else 0.0

@@ -1,0 +1,122 @@
+"""Trials of whole updates: PyTorch runs an update's batches as they were recorded, and as the task stores them.
+
+The probes that choose a form see a few rows. Trials check the choice on updates of each kind, and measure what differs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+import numpy as np
+
+from solvent.ml.capture.batches.arrangement import PACKING, Change, Fields, Step, Trial, count_elements, count_rows
+from solvent.ml.capture.batches.packing import MASK, TOKENS, without_cache
+from solvent.ml.capture.batches.probe import Outcome, Probe, add_outcomes, agree, measure_gap
+from solvent.ml.capture.validate.short_batches import LARGE_MODEL
+from solvent.ml.samples.recording import Recording
+
+CHEAP = 1e9
+"""The `estimate_cost` of a trial up to which more updates are tried, and at generic weights too."""
+MAX_COST = 1e11
+"""The `estimate_cost` of a trial above which it would take longer than a few seconds, and is left out."""
+MAX_TOKENS = 8192
+"""The tokens of a step above which its logits may not fit in memory."""
+SPREAD = 6
+"""How many cheap trials are spread over the training, in addition to those of each kind."""
+
+
+class Finding(NamedTuple):
+    """The result of a trial. ``gap`` is the distance of the gradients, relative to the recorded batches' gradient."""
+
+    agrees: bool
+    gap: float
+
+
+def choose_updates(recording: Recording, numbers: Collection[int]) -> list[int]:
+    """Return, in order, those of the ``numbers`` with the fewest rows, the most padding, the widest rows, and last."""
+    if not numbers:
+        return []
+    rows = {}
+    widths = {}
+    for number in sorted(numbers):
+        batches = [batch.fields for batch in recording.updates[number].batches]
+        rows[number] = min(map(count_rows, batches))
+        widths[number] = [_measure_width(fields) for fields in batches]
+    fewest_rows = min(rows, key=rows.__getitem__)
+    most_padded = min(widths, key=lambda number: min(widths[number]))
+    widest = max(widths, key=lambda number: max(widths[number]))
+    return sorted({fewest_rows, most_padded, widest, max(numbers)})
+
+
+def _measure_width(fields: Fields) -> float:
+    """Return the mean size of a batch's rows, without their padding if a mask shows it."""
+    masks = [array for name, array in fields.items() if name.endswith(MASK)]
+    size = sum(map(np.count_nonzero, masks)) if masks else count_elements(fields)
+    return size / count_rows(fields)
+
+
+def build_trials(
+    probe: Probe, steps: Sequence[Sequence[Step]], changes: Mapping[int, frozenset[Change]]
+) -> dict[int, Trial]:
+    """Return affordable trials by update, for some of the updates that have ``changes``.
+
+    :param steps: the stored steps of each update.
+    """
+    if not changes or not probe.has_weights or probe.parameter_count >= LARGE_MODEL:
+        return {}
+
+    def build(number: int) -> Trial:
+        recorded = [(batch.weight, batch.fields) for batch in probe.recording.updates[number].batches]
+        stored = [(weight, make()) for weight, make in steps[number]]
+        return Trial(changes[number], recorded, stored)
+
+    trials = {number: build(number) for number in choose_updates(probe.recording, changes)}
+    if all(estimate_cost(probe, trial) <= CHEAP for trial in trials.values()):
+        for number in sorted(changes)[:: len(changes) // SPREAD + 1]:
+            trials[number] = build(number)
+    return {number: trial for number, trial in trials.items() if _is_affordable(probe, trial)}
+
+
+def _is_affordable(probe: Probe, trial: Trial) -> bool:
+    batches = [fields for _, fields in (*trial.recorded, *trial.stored)]
+    return estimate_cost(probe, trial) <= MAX_COST and max(map(_count_positions, batches)) <= MAX_TOKENS
+
+
+def estimate_cost(probe: Probe, trial: Trial) -> float:
+    """Return the parameters times the positions of a trial's batches, which its time is roughly proportional to."""
+    return probe.parameter_count * sum(_count_positions(fields) for _, fields in (*trial.recorded, *trial.stored))
+
+
+def _count_positions(fields: Fields) -> int:
+    """Return the tokens of a batch, or else its rows."""
+    tokens = [
+        array.size
+        for name, array in fields.items()
+        if name.endswith(TOKENS) or (array.ndim == 2 and array.dtype.kind == "i")
+    ]
+    return max(tokens, default=count_rows(fields))
+
+
+def run_trial(probe: Probe, trial: Trial) -> Finding:
+    """Compare both sides of a trial. They count as equal if PyTorch has no finite result for the recorded one."""
+    if estimate_cost(probe, trial) > CHEAP:
+        probe = probe.at_present_weights()
+    wanted = measure_side(probe, trial.recorded)
+    if wanted is None:
+        return Finding(True, 0.0)
+    stored = measure_stored(probe, trial)
+    return Finding(agree(wanted, [(1.0, stored)]), measure_gap(wanted, stored))
+
+
+def measure_side(probe: Probe, batches: Iterable[tuple[float, Fields]]) -> Outcome:
+    """Return the outcome of an update with these weighted batches."""
+    return add_outcomes((weight, probe.measure(fields)) for weight, fields in batches)
+
+
+def measure_stored(probe: Probe, trial: Trial) -> Outcome:
+    """Return the outcome of a trial's stored side, with the loss that the task computes."""
+    if PACKING in trial.changes:
+        probe = replace(probe, loss=without_cache(probe.loss))
+    return measure_side(probe, trial.stored)
