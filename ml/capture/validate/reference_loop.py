@@ -2,12 +2,13 @@
 
 The loop runs its first updates on its own batches. The program runs as a solver runs it, from the stored samples in the
 task's order. So whatever recording, padding, packing, weighting or tracing get wrong shows as a difference.
+Then the same is done for later updates of each kind, on their recorded batches.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from itertools import chain, islice, repeat
@@ -19,8 +20,10 @@ from torch import nn
 from torch.utils.data import BatchSampler, DataLoader
 
 from solvent.ml.capture.batches.arrangement import Arrangement
+from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.half_weights import Halves
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.task import CapturedTask, training_mode
 from solvent.ml.capture.trace.eager import Trainable, Training, nudge
 from solvent.ml.capture.trace.eager_step import suppressing_output
@@ -65,6 +68,15 @@ SHARE_OF_TRAINING = 10
 """Of long updates, at most one in so many is compared."""
 NOT_RUN = "Your own loop was not run, because {}: the comparison used single batches as they are stored."
 UNKNOWN = "the cause is unknown"
+NOT_RECORDED = (
+    "your loop does something that its recording lacks, or yields other batches each time, as with a random generator "
+    "of its own or a stream that can be read only once; draw from the global generators of PyTorch, NumPy or Python, "
+    "and keep the loss the same in all steps"
+)
+NOT_FOR_ALL_BATCHES = (
+    "the first updates agree, so something depends on a batch's shape or values; pad all batches to one length, and "
+    "use drop_last=True"
+)
 
 
 def compare_recording(
@@ -89,11 +101,13 @@ def compare_recording(
     if obstacle := _find_obstacle(captured, arranged, updates):
         return Compared(0, NOT_RUN.format(obstacle))
     try:
-        loop = trainer_loop or _build_plain_loop(config, training, arranged.recording, updates)
+        loop = trainer_loop or _build_plain_loop(config, training, range(updates))
         is_long = _is_long(captured, arranged)
         compared = captured if unpadded is None else replace(captured, train=unpadded)
-        steps = _compare(compared, training, data, halves, loop, updates, is_long)
-        return Compared(steps, is_unpadded=unpadded is not None)
+        _compare(compared, training, data, halves, loop, range(updates), is_long)
+        if not is_long and not is_compiling_as_0_5():  # for long updates, the trials of the arrangement must do
+            _compare_later_updates(config, compared, training, data, halves, updates)
+        return Compared(updates, is_unpadded=unpadded is not None)
     except CapturedTensorsLeaked:
         return Compared(0)
     except PyTorchFails as error:
@@ -102,6 +116,21 @@ def compare_recording(
         if trainer_loop:
             raise
         return Compared(0, NOT_RUN.format("a plain call of model and loss fails without Solvent's conversions"))
+
+
+def _compare_later_updates(
+    config: TrainingConfig, captured: CapturedTask, training: Training, data: Dataset, halves: Halves, first: int
+) -> None:
+    """Compare updates of each kind from number ``first`` on, except those that are known to differ."""
+    arranged = config.arrangement
+    assert arranged is not None
+    later = set(range(first, len(arranged.recording.updates))) - arranged.inexact
+    if not later:
+        return
+    numbers = [0, *choose_updates(arranged.recording, later)]
+    loop = _build_plain_loop(config, training, numbers)
+    with suppress(PyTorchFails):  # a plain call may need Solvent's conversions, or the trainer around it
+        _compare(captured.running_only(numbers), training, data, halves, loop, numbers, is_long=False)
 
 
 def _is_long(captured: CapturedTask, arranged: Arrangement) -> bool:
@@ -146,18 +175,24 @@ def _compare(
     data: Dataset,
     halves: Halves,
     loop: OwnLoop,
-    updates: int,
+    numbers: Sequence[int],
     is_long: bool,
-) -> int:
-    """Compare the first ``updates`` of a loop with the program, and return their number. Raises `DifferentTraining`."""
+) -> None:
+    """Compare a loop that makes the updates with these ``numbers`` with the program. Raises `DifferentTraining`."""
+    updates = len(numbers)
+    are_first = numbers == range(updates)
     batch_size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
     checked = check_program(captured.train)
     job = standalone_job(checked, captured.scalar_names)
     source = DataSource(RECORDED_ORDER, len(data), data.layout, RECORDED_ORDER, batch_size)
     job = codec.replace(job, data=source, scalar_rows=len(captured.scalars))
     inputs = JobInputs(job, data.fields, captured.scalars)
-    update_ends = find_update_ends(captured.scalar_names, captured.scalars.astype("<f4").tobytes())[:updates]
-    steps = [(step, inputs.batch(step), step + 1 in update_ends) for step in range(update_ends[-1])]
+    bounds = [0, *find_update_ends(captured.scalar_names, captured.scalars.astype("<f4").tobytes())]
+    steps = [
+        (step, inputs.batch(step), step + 1 == bounds[number + 1])
+        for number in numbers
+        for step in range(bounds[number], bounds[number + 1])
+    ]
     with_constant_rng = replace(captured, train=with_constant_draws(captured.train))
     sides = ComparedRuns(
         training,
@@ -171,21 +206,19 @@ def _compare(
 
     def validate() -> None:
         if is_long:
-            return validate_static_on_trial(training, first)
-        return validate_static(training, first.fields, ())
+            validate_static_on_trial(training, first)
+        elif are_first:  # once is enough
+            validate_static(training, first.fields, ())
 
     with stage("comparing with PyTorch"):
         difference = find_difference(sides, validate)
         if difference is None:
-            return updates
+            return
         cause = find_cause(training, take_trial(training, first) if is_long else first.fields, ())
     if cause.startswith(UNKNOWN):
-        cause = (
-            "your loop does something that its recording lacks, or yields other batches each time, as with a random "
-            "generator of its own or a stream that can be read only once; draw from the global generators of PyTorch, "
-            "NumPy or Python, and keep the loss the same in all steps"
-        )
-    raise DifferentTraining(f"{OTHERWISE}: compared with your own loop, {difference}; {cause}")
+        cause = NOT_RECORDED if are_first else NOT_FOR_ALL_BATCHES
+    reference = "your own loop" if are_first else f"its updates {', '.join(str(number + 1) for number in numbers)}"
+    raise DifferentTraining(f"{OTHERWISE}: compared with {reference}, {difference}; {cause}")
 
 
 def _run_loop(
@@ -228,12 +261,14 @@ def _run_loop(
 # -- The plain loop over a loader -------------------------------------------------------------------------------------
 
 
-def _build_plain_loop(config: TrainingConfig, training: Training, recording: Recording, count: int) -> OwnLoop:
-    """Return the loop over a loader's batches, or over those of a recording that has only its own loss."""
+def _build_plain_loop(config: TrainingConfig, training: Training, numbers: Sequence[int]) -> OwnLoop:
+    """Return the loop that makes the updates with these ``numbers``. A loader's first batches are read again."""
+    assert config.arrangement is not None
+    recording = config.arrangement.recording
     optimizer = training.optimizer
     model = training.model
     objective = training.objective
-    updates = [update.batches for update in recording.updates[:count]]
+    updates = [recording.updates[number].batches for number in numbers]
 
     def call(fields: Mapping[str, np.ndarray]) -> torch.Tensor:
         if config.given:
@@ -241,13 +276,13 @@ def _build_plain_loop(config: TrainingConfig, training: Training, recording: Rec
         assert objective.loss is not None
         return objective.loss(model, recording.as_given(fields))
 
-    if config.given:
-        first_batches = _read_first_batches(config.given.data, config.given.seed, recording, count)
+    if config.given and numbers == range(len(numbers)):
+        first_batches = _read_first_batches(config.given.data, config.given.seed, recording, len(numbers))
         updates = [(MicroBatch(fields),) for fields in first_batches]
 
     def loop(_: int, after_update: Callable[[float], None], around: Callable[[], Any]) -> None:
         with training_mode(model), torch.enable_grad():
-            for number, batches in enumerate(updates):
+            for number, batches in zip(numbers, updates, strict=True):
                 training.place(number)
                 optimizer.zero_grad()
                 total = 0.0
