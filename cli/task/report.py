@@ -114,10 +114,13 @@ def show_payments(task: Task, names: Names | None = None, printer: Printer = STD
         printer.say(f"It cost its submitter {show_amount(paid_for(task))} after refunds.")
 
 
-def say_compiled(compared_steps: int, comparison_note: str, weights: Weights | None) -> None:
+def say_compiled(compared_steps: int, comparison_note: str, weights: Weights | None, difference: str = "") -> None:
     """Print the result of the comparison with PyTorch, and which initial weights are uploaded."""
-    if compared_steps:
-        say(f"Trains the same as PyTorch, over {compared_steps} {pluralize(compared_steps, 'step')}.")
+    if difference:
+        say(difference)
+    elif compared_steps:
+        steps = f"{compared_steps} {pluralize(compared_steps, 'step')}"
+        say(f"Trains the same as PyTorch, over {steps}. Random draws, such as dropout, are the task's own.")
     if comparison_note:
         say(comparison_note)
     if weights and weights.brought:
@@ -205,7 +208,7 @@ def _show_start(offer: Offer) -> None:
         say(part)
     # Weights that workers fetch from a hub are not uploaded; `needs.base_model` reports those.
     weights = None if offer.options.base_url else _find_initial_weights(offer)
-    say_compiled(bundle.compared_steps, bundle.comparison_note, weights)
+    say_compiled(bundle.compared_steps, bundle.comparison_note, weights, bundle.difference)
     if bundle.unpadding_note:
         say(bundle.unpadding_note)
     if offer.spec.base and uses_int8(check_bytes(bundle.record.train)):

@@ -279,6 +279,11 @@ class Bundle:
         return str(self._comparison().get("note", ""))
 
     @property
+    def difference(self) -> str:
+        """Return how many updates are known to differ from PyTorch's, and why; empty if none is."""
+        return str(self._comparison().get("difference", ""))
+
+    @property
     def unpadding_note(self) -> str:
         """Return a note on what this form of the program saves; empty if it computes the padding."""
         padded = self.padded.record.train
@@ -568,9 +573,10 @@ def save_local_tensors(folder: Path, weights: Mapping[str, np.ndarray]) -> None:
     write_atomically(folder / LOCAL_TENSORS_FILE, encode_tensors(weights), PRIVATE)
 
 
-def save_comparison(folder: Path, steps: int, note: str = "", padding: float = 0) -> None:
-    """Save the number of steps on which a bundle's program matched PyTorch, the notes, and the share of padding."""
-    write_atomically(folder / COMPARISON_FILE, json.dumps({"steps": steps, "note": note, "padding": padding}).encode())
+def save_comparison(folder: Path, steps: int, note: str = "", padding: float = 0, difference: str = "") -> None:
+    """Save how many steps of a bundle matched PyTorch, the notes, the share of padding, and any known difference."""
+    comparison = {"steps": steps, "note": note, "padding": padding, "difference": difference}
+    write_atomically(folder / COMPARISON_FILE, json.dumps(comparison).encode())
 
 
 def save_bundle(

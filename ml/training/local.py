@@ -73,6 +73,8 @@ class Outline:
     """A note on how the comparison's PyTorch run differed from the user's code, if it did."""
     weights: Weights
     """Which initial weights are uploaded, and which are drawn from the task's seed."""
+    difference: str = ""
+    """How many updates are known to differ from PyTorch's, and why; empty if none is."""
 
 
 def outline(bundle: Bundle) -> Outline:
@@ -108,6 +110,7 @@ def outline(bundle: Bundle) -> Outline:
         data_note=bundle.data_note,
         comparison_note=f"{bundle.comparison_note} {bundle.unpadding_note}".strip(),
         weights=weights,
+        difference=bundle.difference,
     )
 
 

@@ -1,0 +1,40 @@
+"""What is known, before any comparison, to differ between a task and the user's training."""
+
+from __future__ import annotations
+
+from torch.utils.data import DataLoader
+
+from solvent.ml.capture.config import TrainingConfig
+
+INT8 = (
+    "This training differs from PyTorch's in all {count:,} updates, because linear layers multiply in int8; "
+    'matmul="float32" trains the same.'
+)
+NO_SHORT_BATCH = (
+    "This training differs from PyTorch's in {count:,} of {total:,} updates: each epoch of the loader ends with a "
+    "batch of {rest:,}, which the task fills up to {size:,} with samples of the next epoch. A batch size that "
+    "divides {samples:,} trains the same."
+)
+
+
+def describe_difference(config: TrainingConfig, uses_int8: bool) -> str:
+    """Say how many updates differ from those of the user's own loop, and why; empty if none is known to."""
+    sentences = [
+        config.arrangement.difference if config.arrangement else _describe_short_batches(config),
+        INT8.format(count=config.steps) if uses_int8 else "",
+    ]
+    return " ".join(filter(None, sentences))
+
+
+def _describe_short_batches(config: TrainingConfig) -> str:
+    """Describe the last batches of a shuffling loader. A task that shuffles the samples itself has only full ones."""
+    loader = config.given.data if config.given else None
+    if not isinstance(loader, DataLoader) or loader.drop_last:
+        return ""
+    samples = len(config.train)
+    size = config.batch_size
+    rest = samples % size
+    epochs = config.steps * size // samples
+    if not rest or not epochs:
+        return ""
+    return NO_SHORT_BATCH.format(count=epochs, total=config.steps, rest=rest, size=size, samples=samples)
