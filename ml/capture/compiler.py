@@ -49,6 +49,7 @@ from solvent.ml.capture.trace.step_arguments import find_parts
 from solvent.ml.capture.trace.wrappers import disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training, comparing_once
+from solvent.ml.capture.validate.known_differences import describe_difference
 from solvent.ml.capture.validate.model_checks import describe_dropped, find_suspicious_settings, validate_built
 from solvent.ml.capture.validate.reference_loop import compare_recording
 from solvent.ml.capture.validate.reference_step import ReferenceStep
@@ -157,6 +158,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1, *, cache
         record = narrow_record(record, formats_of(halves)) if unpadded and not compared.is_unpadded else cheapest
         if unpadded and compared.is_unpadded:
             padding, batches = describe_batches(config.arrangement, config.train, skips_padding=True)
+        difference = describe_difference(config, uses_int8=final.train != captured.train)
         notes = [
             batches,
             *find_suspicious_settings(training, train, config.arrangement.recording if config.arrangement else None),
@@ -180,7 +182,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1, *, cache
         save_bundle(folder, record, train.fields, test.fields, scalars, cache_state(start) if caches_weights else start)
         if capture.local:
             save_local_tensors(folder, capture.home)
-        save_comparison(folder, compared.steps, " ".join(filter(None, notes)), padding)
+        save_comparison(folder, compared.steps, " ".join(filter(None, notes)), padding, difference)
         save_repository(folder, find_repository(objects))
         save_scalar_bounds(folder, find_scalar_bounds(training.model, updated))
         save_data_note(folder, config.train.note)
