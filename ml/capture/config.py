@@ -106,6 +106,8 @@ class TrainingConfig:
     """The file with the user's code. While it is unchanged, the comparison with PyTorch is not repeated."""
     processor: Any = None
     """The tokenizer or processor that made the samples. The task fixes the files of its ``save_pretrained``."""
+    rearrange: Callable[[], TrainingConfig] | None = None
+    """If there is an ``arrangement``: returns this training with the same recording arranged again."""
 
     def __post_init__(self) -> None:
         validate_sizes(self.steps, self.batch_size, len(self.train))

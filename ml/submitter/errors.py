@@ -77,6 +77,10 @@ class NothingTrained(UserWarning):
     """A call of `solvent.train` left the model as it was, because the model already held that call's result."""
 
 
+class TrainingDiffers(UserWarning):
+    """The model that a call of `solvent.train` has loaded is not, or may not be, what PyTorch would have trained."""
+
+
 WrongRequest = InvalidRequest
 """The name of `InvalidRequest` in releases up to 0.4.0."""
 

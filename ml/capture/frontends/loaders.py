@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -54,6 +55,7 @@ class Recorded:
 
     def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
         """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
+        rearrange = partial(self.configure, trainer, **settings)
         originals = replace(self.given, loss=getattr(trainer, "loss", None))
         held_out = self._list_held_out()
         if isinstance(trainer, CustomStep):
@@ -83,6 +85,7 @@ class Recorded:
             steps=self.steps,
             batch_size=arranged.batch_size,
             arrangement=arranged,
+            rearrange=rearrange,
             given=originals,
             **settings,
         )

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 from solvent.client import Client
@@ -21,8 +20,7 @@ from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training, read_live_task
 from solvent.ml.submitter.train_call.fingerprint import read_fingerprint
 from solvent.ml.submitter.train_call.identity import decode_spec
-from solvent.ml.submitter.train_call.user_objects import UserObjects
-from solvent.ml.training.bundle import Bundle
+from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.terminal import print_line
 
@@ -30,13 +28,6 @@ SHUFFLED = (
     "Release 0.2.0 submitted this training, and shuffled the loader's samples. Another `name` trains on the loader's "
     "own batches."
 )
-
-
-class _ShuffledObjects(UserObjects):
-    """The user's objects as 0.2.0 read them. That is not the loader's order, so it is not compared with PyTorch."""
-
-    def compile(self, folder: Path) -> Bundle:
-        return self.compile_quietly(folder)
 
 
 def find_shuffled_training(
@@ -79,7 +70,7 @@ def find_shuffled_training(
 
 def _identify_shuffled(call: TrainingCall, arguments: Sequence[Any], settings: Mapping[str, Any]) -> RequestedTraining:
     with seeded(call.seed.value):
-        objects = _ShuffledObjects.of(*arguments, is_released=True, **settings)
+        objects = QuietObjects.of(*arguments, is_released=True, **settings)
     requested = _identify(call, objects)
     # This fingerprint will be stored with the task. The mark keeps the task in `list_released`.
     fingerprint = replace(requested.identity.fingerprint, is_released=True)

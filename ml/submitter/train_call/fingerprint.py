@@ -17,6 +17,7 @@ import torch
 
 from solvent.ml.capture.init.initializers import list_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.trace.eager import Training, restoring_state
 from solvent.ml.capture.trace.operation_digest import digest_operations
 from solvent.ml.capture.validate.short_batches import list_shorter
@@ -80,11 +81,19 @@ class Fingerprint:
     """The tensors that have their layer's default initialisation, if the model has frozen ones (`list_fresh`)."""
     is_released: bool = False
     """Whether the call's loader was read as 0.2.0 did (`solvent.ml.submitter.compat.shuffled_calls`)."""
+    is_after_0_5: bool = False
+    """Whether the call was not compiled as releases up to 0.5.0 did (`solvent.ml.submitter.compat.earlier_calls`)."""
 
 
 def read_fingerprint(task_id: bytes) -> Fingerprint | None:
     """Return the fingerprint of a task that `solvent.train` submitted from this machine. 0.2.0 wrote none."""
     return read_record(tasks_folder() / task_id.hex() / FINGERPRINT_FILE, Fingerprint)
+
+
+def is_from_earlier_release(task_id: bytes) -> bool:
+    """Return whether release 0.5.0, or an earlier one, compiled a task that `solvent.train` submitted."""
+    fingerprint = read_fingerprint(task_id)
+    return fingerprint is None or not fingerprint.is_after_0_5
 
 
 def write_fingerprint(folder: Path, fingerprint: Fingerprint) -> None:
@@ -118,6 +127,7 @@ def take_fingerprint(
             compiler=digest_sources(*COMPILER),
             compiled=digest_compiled(account, request, bundle),
             fresh=" ".join(fresh),
+            is_after_0_5=not is_compiling_as_0_5(),
         )
 
 

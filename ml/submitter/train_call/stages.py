@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from typing import Any
 
 from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
+from solvent.ml.submitter.compat.earlier_calls import requesting_training
 from solvent.ml.submitter.compat.shuffled_calls import find_shuffled_training
 from solvent.ml.submitter.errors import NothingTrained
 from solvent.ml.submitter.outputs.results import Trained
@@ -19,7 +21,7 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.deduplication import identify_training
+from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
@@ -45,39 +47,49 @@ def train_model(
     prepared_loader = data if plain_optimizer is not optimizer else None
     arguments = (call.model, loss, plain_optimizer, data)
 
-    with keeping_epoch(prepared_loader):
+    def describe() -> UserObjects:
         # 1. Describe. A repeated call records the same batches, because it finds the first call's seed.
-        objects = call.describe(arguments, settings)
+        return call.describe(arguments, settings)
 
-        requested = find_shuffled_training(call, objects, arguments, settings)  # only for tasks of release 0.2.0
-        if requested is None:
-            # 2. Compile, and compare a few steps with PyTorch. A refusal costs nothing, and leaves at most weights in
-            # the cache.
-            compiled = compile_training(call, objects)
+    def identify(objects: UserObjects) -> RequestedTraining:
+        shuffled = find_shuffled_training(call, objects, arguments, settings)  # only for tasks of release 0.2.0
+        if shuffled is not None:
+            return shuffled
 
-            # 3. Identify. The fingerprint is what a repeated call has in common with the first one.
-            requested = identify_training(call, objects, compiled, default_name=type(call.model).__name__)
-        objects = requested.objects
+        # 2. Compile, and compare a few steps with PyTorch. A refusal costs nothing, and leaves at most weights in the
+        # cache.
+        compiled = compile_training(call, objects)
 
-        # 4. Price. If an earlier call has paid for this training, its run is reopened instead. A new run writes its
-        # journal once the price is accepted, and has paid nothing yet.
-        run = open_run(call, requested)
+        # 3. Identify. The fingerprint is what a repeated call has in common with the first one.
+        return identify_training(call, objects, compiled, default_name=type(call.model).__name__)
 
-    # 5. Run. This is the only stage that pays. The task's id and fingerprint are on disk before it is sent, so after
-    # a crash stage 4 finds the task and does not submit another.
-    trained = follow_round(run, 0, _build_bar(run))
+    with ExitStack() as stack:
+        with keeping_epoch(prepared_loader):
+            requested = stack.enter_context(requesting_training(call, describe, identify))
+            objects = requested.objects
 
-    # 6. Load. The weights change only now, so a call that was interrupted before starts from the same ones again.
-    call.load(trained, objects.trainer.optimizer, objects.config.steps)
-    call.finish()
-    if call.advances:
-        call.advance(data, settings["scheduler"], objects.config)
-        advance_epoch(prepared_loader, objects.config.steps)
-    _report_result(run, trained, objects, metrics)
-    _report_repetition(call, run, trained)
+            # 4. Price. If an earlier call has paid for this training, its run is reopened instead. A new run writes
+            # its journal once the price is accepted, and has paid nothing yet.
+            run = open_run(call, requested)
 
-    # 7. Certify. This costs nothing, so it can be repeated if it fails.
-    call.certify()
+        # 5. Run. This is the only stage that pays. The task's id and fingerprint are on disk before it is sent, so
+        # after a crash stage 4 finds the task and does not submit another.
+        trained = follow_round(run, 0, _build_bar(run))
+
+        # 6. Load. The weights change only now, so a call that was interrupted before starts from the same ones again.
+        call.load(trained, objects.trainer.optimizer, objects.config.steps)
+        call.finish()
+        if call.advances:
+            call.advance(data, settings["scheduler"], objects.config)
+            advance_epoch(prepared_loader, objects.config.steps)
+        _report_result(run, trained, objects, metrics)
+        _report_repetition(call, run, trained)
+
+        # 7. Certify. This costs nothing, so it can be repeated if it fails.
+        call.certify()
+
+    # 8. Probe again. A term of the loss that was 0 at the start may count padding or filler rows by now.
+    objects.warn_of_final_difference()
 
 
 def _build_bar(run: Run) -> TrainingBar:

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
 from solvent.client import Client
 from solvent.errors import RpcFailed
@@ -20,6 +21,8 @@ from solvent.following import fetch_losses
 from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.garbage import collect_earlier_trainings, collecting_only_new_objects
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.submitter.compat.earlier_calls import continuing_earlier_release, requesting_training
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.plan import CheckpointStops, Stops
@@ -27,7 +30,7 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.compilation import compile_training, read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.deduplication import identify_training
+from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
@@ -67,32 +70,62 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
     with collecting_only_new_objects():
         checkpoint = loop.find_checkpoint()
         if checkpoint is None:
-            objects = UserObjects(loop.record(call.seed.value, call.seed.first, **settings))
-            result = _run_and_load(call, loop, Position(_open_run(call, loop, objects)))
+            outcome = _train(call, loop, partial(_describe, call, loop, call.seed.value, settings))
         else:
-            result = _train_from_checkpoint(call, loop, checkpoint, settings)
+            outcome = _train_from_checkpoint(call, loop, checkpoint, settings)
         call.certify()
-    return result
+        if outcome.objects is not None:
+            outcome.objects.warn_of_final_difference()
+    return outcome.result
 
 
-def _train_from_checkpoint(call: TrainingCall, loop: LibraryLoop, checkpoint: Any, settings: Mapping[str, Any]) -> Any:
+class _Outcome(NamedTuple):
+    """What the library's call returns, and the objects that were trained, if any."""
+
+    result: Any
+    objects: UserObjects | None
+
+
+def _describe(call: TrainingCall, loop: LibraryLoop, seed: int, settings: Mapping[str, Any]) -> UserObjects:
+    return UserObjects(loop.record(seed, call.seed.first, **settings))
+
+
+def _train(call: TrainingCall, loop: LibraryLoop, describe: Callable[[], UserObjects], **extras: str) -> _Outcome:
+    """Record, compile, compare, identify and price the loop, and run it."""
+    with requesting_training(call, describe, partial(_identify, call, loop)) as requested:
+        loop.adopt(requested.objects.config)
+        if not loop.may_alter_model():
+            call.certified.tried_format = read_tried_format(requested.identity.bundle)
+        run = open_run(call, replace(requested, may_intervene=loop.may_intervene()), **extras)
+        return _Outcome(_run_and_load(call, loop, Position(run)), requested.objects)
+
+
+def _train_from_checkpoint(
+    call: TrainingCall, loop: LibraryLoop, checkpoint: Any, settings: Mapping[str, Any]
+) -> _Outcome:
     """Load a checkpoint, and continue the run that wrote it, or else start a run from it."""
     _require_settled(call.payer.client, loop, checkpoint)
     with resetting_weights_on_error(loop.model):
         optimizer_state = loop.load_checkpoint(checkpoint)
         if optimizer_state is None:
             print_line("The checkpoint is at the end of the training. It is loaded, and nothing is paid.")
-            return loop.finish_without_updates()
+            return _Outcome(loop.finish_without_updates(), None)
         call = replace(call, has_checkpoint=True)  # this finds the origin of the loaded weights
 
         with resetting_optimizer_on_error(loop.optimizer):
             interrupted = InterruptedRuns(call, loop, settings)
             loop.optimizer.load_state_dict(dict(optimizer_state))
-            objects = UserObjects(loop.record(call.seed.first, call.seed.first, **settings))
-            position = interrupted.resume()
-            if position is None:
-                position = Position(_open_run(call, loop, objects, **interrupted.extras))
-            return _run_and_load(call, loop, position)
+            describe = partial(_describe, call, loop, call.seed.first, settings)
+            if interrupted.has_candidates:
+                # The run has its own batches and program. This recording only prepares the replay.
+                with compiling_as_0_5() if interrupted.has_earlier_release else nullcontext():
+                    objects = describe()
+                position = interrupted.resume()
+                if position is not None:
+                    faults = position.earlier_faults
+                    with nullcontext() if faults is None else continuing_earlier_release(faults):
+                        return _Outcome(_run_and_load(call, loop, position), objects)
+            return _train(call, loop, describe, **interrupted.extras)
 
 
 def _require_settled(client: Client, loop: LibraryLoop, checkpoint: Any) -> None:
@@ -108,13 +141,8 @@ def _require_settled(client: Client, loop: LibraryLoop, checkpoint: Any) -> None
         )
 
 
-def _open_run(call: TrainingCall, loop: LibraryLoop, objects: UserObjects, **extras: str) -> Run:
-    """Compile, compare, identify and price the recorded loop."""
-    compiled = compile_training(call, objects)
-    requested = identify_training(call, objects, compiled, loop.label, loop.stops)
-    if not loop.may_alter_model():
-        call.certified.tried_format = read_tried_format(compiled.bundle)
-    return open_run(call, replace(requested, may_intervene=loop.may_intervene()), **extras)
+def _identify(call: TrainingCall, loop: LibraryLoop, objects: UserObjects) -> RequestedTraining:
+    return identify_training(call, objects, compile_training(call, objects), loop.label, loop.stops)
 
 
 def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:

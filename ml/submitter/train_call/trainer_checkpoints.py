@@ -9,21 +9,29 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from operator import eq
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.submitter.compat.earlier_calls import REARRANGED, is_arranged_alike
 from solvent.ml.submitter.engine.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.deduplication import read_live_task
-from solvent.ml.submitter.train_call.fingerprint import Fingerprint, read_fingerprint, take_fingerprint
+from solvent.ml.submitter.train_call.fingerprint import (
+    Fingerprint,
+    is_from_earlier_release,
+    read_fingerprint,
+    take_fingerprint,
+)
 from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests
 from solvent.ml.submitter.train_call.open_run import reopen
 from solvent.ml.submitter.train_call.optimizer_state import (
@@ -49,6 +57,15 @@ class Position:
     run: Run
     parts: int = 0
     updates: int = 0
+    earlier_faults: Sequence[str] | None = None
+    """What is wrong with a resumed run that a release up to 0.5.0 compiled; None for any other run."""
+
+
+class _Script(NamedTuple):
+    """The digests of what a loop trains without its checkpoint, and the faults of 0.5.0's way to compile that."""
+
+    digests: set[str]
+    earlier_faults: Sequence[str] | None = None
 
 
 @dataclass(frozen=True)
@@ -64,6 +81,10 @@ class _Candidate:
     @property
     def script_seed(self) -> int:
         return int(self.journal.extras.get(SCRIPT_SEED, self.journal.extras["seed"]))
+
+    @property
+    def is_from_earlier_release(self) -> bool:
+        return is_from_earlier_release(self.journal.rounds[0].ranking[0].task)
 
     def read_script(self) -> set[str]:
         """Return the digests of the run's script. A run that began without a checkpoint has its own fingerprint."""
@@ -85,9 +106,15 @@ class InterruptedRuns:
         self._call = call
         self._loop = loop
         self._candidates = list(_list_candidates(call))
-        self._seeds = [candidate.script_seed for candidate in self._candidates] or [call.seed.first]
-        self._scripts = {seed: _identify_script(call, loop, seed, settings) for seed in set(self._seeds)}
-        """Seed -> the digests of the script that is running now, recorded under that seed."""
+        self._seed = self._candidates[0].script_seed if self._candidates else call.seed.first
+        readings = {(candidate.script_seed, candidate.is_from_earlier_release) for candidate in self._candidates}
+        self._scripts = {
+            (seed, as_earlier): _identify_script(call, loop, seed, as_earlier, settings)
+            for seed, as_earlier in sorted({(self._seed, False), *readings})
+        }
+        """The script that is running now, by the seed of its recording and by whether it was compiled as 0.5.0 did."""
+        self.has_candidates = bool(self._candidates)
+        self.has_earlier_release = any(as_earlier for _, as_earlier in readings)
 
     def resume(self) -> Position | None:
         """Reopen the run that wrote the checkpoint, if any. The optimizer must have the checkpoint's state."""
@@ -97,20 +124,20 @@ class InterruptedRuns:
             cache(partial(digest, call.carried)) for digest in (digest_optimizer_roots, digest_optimizer_state)
         ]
         for candidate in self._candidates:
-            is_same_script = not self._scripts[candidate.script_seed].isdisjoint(candidate.read_script())
-            if not is_same_script:
+            script = self._scripts[candidate.script_seed, candidate.is_from_earlier_release]
+            if script.digests.isdisjoint(candidate.read_script()):
                 continue
             if any(candidate.has_optimizer_state(digest()) for digest in digests):
                 position = _reopen_at_checkpoint(call, candidate, self._loop.stops)
                 if position is not None:
-                    return position
+                    return replace(position, earlier_faults=script.earlier_faults)
         return None
 
     @property
     def extras(self) -> dict[str, str]:
         """The journal entries by which a new run from this checkpoint is found when it is interrupted in turn."""
-        seed = self._seeds[0]
-        return {SCRIPT: " ".join(sorted(self._scripts[seed])), SCRIPT_SEED: str(seed)}
+        digests = self._scripts[self._seed, False].digests
+        return {SCRIPT: " ".join(sorted(digests)), SCRIPT_SEED: str(self._seed)}
 
 
 def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
@@ -137,22 +164,27 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
                 yield _Candidate(folder, journal, parts, partial(has_optimizer_state, task_id))
 
 
-def _identify_script(call: TrainingCall, loop: LibraryLoop, seed: int, settings: Mapping[str, Any]) -> set[str]:
-    """Return the digests of what the loop trains without its checkpoint; none if that has one part or is refused."""
+def _identify_script(
+    call: TrainingCall, loop: LibraryLoop, seed: int, as_earlier: bool, settings: Mapping[str, Any]
+) -> _Script:
+    """Identify what the loop trains without its checkpoint. It has no digests if it has one part or is refused."""
     checkpoint = loop.checkpoint
     loop.checkpoint = None
     try:
         with without_state(loop.optimizer):
-            config = loop.record(seed, call.seed.first, **settings)
-            if len(loop.stops) <= 1:
-                return set()
-            objects = UserObjects(config).with_initial(build_placeholder_init(unwrap(call.model)))
-            bundle = objects.compile_quietly(call.folder / f"script-{seed}")
-            account = account_of(call.payer.seed)
-            request = call.payer.request
-            return _digest_script(take_fingerprint(objects, account, request, bundle, None, call.origin.weights))
+            with compiling_as_0_5() if as_earlier else nullcontext() as faults:
+                config = loop.record(seed, call.seed.first, **settings)
+                if len(loop.stops) <= 1:
+                    return _Script(set())
+                objects = UserObjects(config).with_initial(build_placeholder_init(unwrap(call.model)))
+                bundle = objects.compile_quietly(call.folder / f"script-{seed}")
+                account = account_of(call.payer.seed)
+                fingerprint = take_fingerprint(objects, account, call.payer.request, bundle, None, call.origin.weights)
+            if faults is not None and not is_arranged_alike(config, objects.rearranged().config):
+                faults.append(REARRANGED)
+            return _Script(_digest_script(fingerprint), faults)
     except SolventError:
-        return set()
+        return _Script(set())
     finally:
         loop.checkpoint = checkpoint
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import warnings
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -14,6 +15,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from solvent.ml.capture.batches.final_probe import describe_final_difference
 from solvent.ml.capture.compiler import compile_task, on_cpu
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.capture.frontends.objects import WrongLength, from_objects
@@ -25,7 +27,7 @@ from solvent.ml.capture.trace.operation_digest import bytes_of
 from solvent.ml.capture.trace.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.progress import stage
-from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.weights.start_weights import describe_drawn, describe_weights
@@ -36,6 +38,7 @@ from solvent.terminal import print_line
 
 __getattr__ = forward(__name__)
 
+SAME = "The network would train the same as PyTorch, apart from random draws such as dropout: {} steps agree."
 SCORED_AT_ONCE = 250
 """The batch size with which metrics are evaluated."""
 ROOTS_PREFIX = "roots:"
@@ -65,6 +68,10 @@ class UserObjects:
         """Return the same training with other distributions of initial weights."""
         return replace(self, config=replace(self.config, initial=initial))
 
+    def rearranged(self) -> UserObjects:
+        """Return the same training, with its recorded batches arranged again if it has any."""
+        return UserObjects(self.config.rearrange() if self.config.rearrange else self.config)
+
     def compile(self, folder: Path) -> Bundle:
         """Compile the training, and print how it compares with PyTorch. The objects are not changed.
 
@@ -82,8 +89,11 @@ class UserObjects:
         drawn_unasked = tuple(name for name in drawn if name not in drawn_on_request)
         if drawn_unasked:
             print_line(describe_drawn(drawn_unasked))
-        if bundle.compared_steps:
-            print_line(f"The network would train the same as PyTorch: {bundle.compared_steps} steps agree.")
+        if bundle.difference:
+            agreement = f" Apart from that, {bundle.compared_steps} steps agree." if bundle.compared_steps else ""
+            print_line(bundle.difference + agreement)
+        elif bundle.compared_steps:
+            print_line(SAME.format(bundle.compared_steps))
         if bundle.comparison_note:
             print_line(bundle.comparison_note)
         return bundle
@@ -92,6 +102,11 @@ class UserObjects:
         """Do as `compile`, without comparing the training with PyTorch."""
         with stage("compiling"):
             return compile_task(replace(self.config, compare=False), folder, caches_weights=True)
+
+    def warn_of_final_difference(self) -> None:
+        """Warn if the stored batches change the gradient at the weights that the model has now."""
+        if difference := describe_final_difference(self.config):
+            warnings.warn(difference, TrainingDiffers, stacklevel=1)
 
     def build_training(self, data: Dataset) -> Training:
         """Return the model, the optimizer, and the objective that hands them a batch of ``data``."""
@@ -137,6 +152,13 @@ class UserObjects:
         if targets.dtype == torch.int32:  # PyTorch's losses take class indices as int64
             targets = targets.long()
         return {name: float(metric(torch.cat(outputs), targets)) for name, metric in metrics.items()}
+
+
+class QuietObjects(UserObjects):
+    """The user's objects as an earlier release read them, to find its task. They are not compared with PyTorch."""
+
+    def compile(self, folder: Path) -> Bundle:
+        return self.compile_quietly(folder)
 
 
 def digest_weights(model: nn.Module) -> str:

@@ -424,11 +424,17 @@ class LibraryLoop(ABC):
         settings = {"source_file": getattr(sys.modules["__main__"], "__file__", None), **settings}
         (clip_norm,) = self._observed.clip_norms
         config = from_recording(recording, self.model, self.loss, self.optimizer, clip_norm=clip_norm, **settings)
-        _validate_whole_gradients(self._guard.traced_hooks, config.arrangement.steps if config.arrangement else None)
-        is_exact = config.arrangement is not None and not config.arrangement.inexact
-        self._has_batch_losses = is_exact and len(recording.batches) == len(recording.updates)
-        self.monitored_loss = self._find_monitored_loss()
+        self.adopt(config)
         return config
+
+    def adopt(self, config: TrainingConfig) -> None:
+        """Prepare the replay for the latest recording, as ``config`` arranges it. Raises `UnsupportedTrainer`."""
+        arranged = config.arrangement
+        assert arranged is not None
+        _validate_whole_gradients(self._guard.traced_hooks, arranged.steps)
+        has_single_batches = len(arranged.recording.batches) == len(arranged.recording.updates)
+        self._has_batch_losses = has_single_batches and not arranged.inexact
+        self.monitored_loss = self._find_monitored_loss()
 
     def _list_stops(self, updates: int) -> tuple[int, ...]:
         return tuple(sorted({updates, *self._reads} - {0}))

@@ -1,0 +1,139 @@
+"""Recognising the `solvent.train` calls that release 0.5.0, or an earlier one, has paid for.
+
+Today such a script may compile to other samples or another program, and so would pay again, or it may be refused. So
+on a machine with tasks of those releases, a call is first compiled as they did (`solvent.ml.capture.release_0_5`).
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import numpy as np
+
+from solvent.ml.capture.config import TrainingConfig
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.submitter.engine.task_names import Note, read_notes
+from solvent.ml.submitter.errors import TrainingDiffers
+from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.deduplication import RequestedTraining, read_live_task
+from solvent.ml.submitter.train_call.fingerprint import is_from_earlier_release, read_fingerprint
+from solvent.ml.submitter.train_call.identity import decode_spec
+from solvent.ml.submitter.train_call.optimizer_state import without_state
+from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects
+from solvent.runtime.errors import SolventError
+from solvent.terminal import print_line
+
+Identify = Callable[[UserObjects], RequestedTraining]
+"""Compiles a call's objects, and takes their fingerprint."""
+
+MAY_DIFFER = (
+    "Release 0.5.0 or an earlier one submitted this training, and its result may differ from PyTorch's. {faults} "
+    "Another `name` starts a new training."
+)
+REARRANGED = "It packed, padded or filled the batches in a way that can change the loss."
+REFUSED = "Today it would be refused: {}."
+
+
+@contextmanager
+def requesting_training(
+    call: TrainingCall, describe: Callable[[], UserObjects], identify: Identify
+) -> Iterator[RequestedTraining]:
+    """Yield a call's training: as an earlier release compiled it if that has paid for it, or else as it compiles today.
+
+    The rest of the call belongs in this block, so that no new refusal can come between the user and a paid result.
+    """
+    notes = _read_earlier_notes(call)
+    if not notes:
+        yield identify(describe())
+        return
+
+    # The data is read only once if possible: a stream, or a loader with a state, would give other batches again.
+    with compiling_as_0_5() as faults:
+        objects = describe()
+        is_misread = bool(faults)
+        paid = _find_paid(call, objects, notes, identify)
+    if paid is None:
+        yield identify(describe() if is_misread else objects.rearranged())
+        return
+
+    if not paid.identity.fingerprint.is_released:  # 0.2.0 did not train on the loader's batches, and the call says so
+        faults += _find_further_faults(call, objects, may_compare=not faults)
+    with continuing_earlier_release(faults):
+        yield paid
+
+
+@contextmanager
+def continuing_earlier_release(faults: Sequence[str]) -> Iterator[None]:
+    """Compile as 0.5.0 did in this block, and report the ``faults`` of the run that the block continues."""
+    message = MAY_DIFFER.format(faults=" ".join(faults))
+    if faults:
+        print_line(message)  # further parts of the run may be paid for next
+    with compiling_as_0_5():
+        yield
+    if faults:
+        warnings.warn(message, TrainingDiffers, stacklevel=1)
+
+
+def is_arranged_alike(earlier: TrainingConfig, today: TrainingConfig) -> bool:
+    """Return whether two arrangements of a recording have the same samples, with the same weights."""
+    if earlier.arrangement is None or today.arrangement is None:
+        return True
+    has_same_weights = np.array_equal(earlier.arrangement.steps.weights, today.arrangement.steps.weights)
+    return has_same_weights and earlier.train.root == today.train.root
+
+
+def _read_earlier_notes(call: TrainingCall) -> dict[bytes, Note]:
+    """Return the notes of the tasks that an earlier release's `solvent.train` sent, under the call's name if any."""
+    chain = call.payer.client.genesis_hash().hex()
+    notes = {}
+    for task_id, note in read_notes():
+        names = (None, note.name, note.name.removesuffix(".1"), f"0x{task_id.hex()}")  # "mnist.1" is a first part
+        is_from_train_call = note.training and note.spec
+        if note.chain == chain and is_from_train_call and call.own_name in names and is_from_earlier_release(task_id):
+            notes[task_id] = note
+    return notes
+
+
+def _find_paid(
+    call: TrainingCall, objects: UserObjects, notes: dict[bytes, Note], identify: Identify
+) -> RequestedTraining | None:
+    """Return the training of the ``objects`` if it is one of the tasks with these ``notes``, and that is alive."""
+    candidates = {
+        task_id
+        for task_id, note in notes.items()
+        if _may_have_trained(task_id, note, objects.config) and read_live_task(call.payer.client, task_id)
+    }
+    if not candidates:
+        return None
+    try:
+        requested = identify(QuietObjects(objects.config))
+    except SolventError:  # then the earlier release could not train it either
+        return None
+    earlier = requested.earlier_task
+    return requested if earlier is not None and earlier.task_id in candidates else None
+
+
+def _may_have_trained(task_id: bytes, note: Note, config: TrainingConfig) -> bool:
+    """Return whether a task has as many samples as a training, which spares compiling most calls twice."""
+    fingerprint = read_fingerprint(task_id)
+    if fingerprint is None or fingerprint.is_released:  # 0.2.0 read loaders differently
+        return True
+    return decode_spec(note).data.sample_count == len(config.train)
+
+
+def _find_further_faults(call: TrainingCall, earlier: UserObjects, may_compare: bool) -> list[str]:
+    """Return what today's probes and comparison find wrong with a training, as sentences."""
+    try:
+        today = earlier.rearranged()
+        if not is_arranged_alike(earlier.config, today.config):
+            return [REARRANGED]
+        if may_compare:
+            with TemporaryDirectory(dir=call.folder) as folder, without_state(today.trainer.optimizer):
+                today.compile(Path(folder))
+    except SolventError as refusal:
+        return [REFUSED.format(refusal)]
+    return []

@@ -1,0 +1,196 @@
+"""What padding and filler rows change is found away from the start too, and is said with its cause and size."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+from torch.nn.functional import cross_entropy
+from torch.utils.data import DataLoader, TensorDataset
+
+from solvent.ml.capture import compiler
+from solvent.ml.capture.batches.final_probe import describe_final_difference
+from solvent.ml.capture.batches.trials import choose_updates
+from solvent.ml.capture.config import TrainingConfig
+from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.frontends.recordings import from_recording
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.submitter.train_call.user_objects import UserObjects
+from tests.ml.capture.batches.recorded import record
+
+X = torch.sin(torch.arange(84.0) ** 2).reshape(21, 4)
+Y = (X[:, 0] > 0).long()
+ROWS = [{"x": x, "labels": y} for x, y in zip(X, Y, strict=True)]
+Loss = Callable[[Tensor, Tensor], Tensor]
+Term = Callable[[Tensor], Tensor]
+
+
+def build_linear() -> nn.Linear:
+    model = nn.Linear(4, 2)
+    for parameter in model.parameters():
+        nn.init.zeros_(parameter)
+    return model
+
+
+def describe_rows(model: nn.Module, loss: Loss, **options: Any) -> TrainingConfig:
+    """Describe a training on batches of 8, 8 and 5 rows."""
+    loader = DataLoader(ROWS, 8, **options)
+    return from_objects(model, loss, torch.optim.SGD(model.parameters(), 0.1), loader, epochs=2)
+
+
+def penalise_large_logits(logits: Tensor, labels: Tensor) -> Tensor:
+    return cross_entropy(logits, labels) + (logits.abs() - 3).relu().pow(2).mean()
+
+
+class Tagger(nn.Module):
+    """Its loss ignores padding, except for a ``term`` of all logits. These are 0 at first."""
+
+    def __init__(self, term: Term) -> None:
+        super().__init__()
+        self.term = term
+        self.words = nn.Embedding(5, 3)
+        nn.init.zeros_(self.words.weight)
+
+    def forward(self, tokens: Tensor, labels: Tensor) -> Tensor:
+        logits = self.words(tokens)
+        return cross_entropy(logits.flatten(0, 1), labels.flatten()) + self.term(logits)
+
+
+def describe_texts(model: nn.Module, widths: tuple[int, ...] = (3, 9, 4, 2, 5)) -> TrainingConfig:
+    texts = [torch.arange(2 * width).reshape(2, width) % 4 + 1 for width in widths]
+    updates = [[({"tokens": tokens, "labels": tokens % 3}, 1.0)] for tokens in texts]
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    return from_recording(record(updates), model, lambda model, batch: model(**batch), optimizer)
+
+
+def test_a_penalty_that_starts_at_zero_gets_a_filling_that_is_right_later() -> None:
+    def loss(logits: Tensor, labels: Tensor) -> Tensor:
+        return cross_entropy(logits, labels) + logits.pow(2).mean()
+
+    model = build_linear()
+    config = describe_rows(model, loss)
+    assert not config.arrangement.inexact
+    assert config.train.fields["labels"].min() == 0
+    assert not model.weight.any()
+    with compiling_as_0_5():
+        assert describe_rows(model, loss).train.fields["labels"].min() == -100
+
+
+@pytest.mark.parametrize(
+    "term",
+    [
+        lambda logits: logits.pow(2).mean(),
+        lambda logits: ((torch.rand(logits.shape) < 0.15) * (logits - 1).pow(2)).sum(),
+        lambda logits: ((torch.rand_like(logits) > 0.9) * (logits - 1).pow(2)).sum(),
+        lambda logits: ((torch.randn_like(logits) < -1) * (logits - 1).pow(2)).sum(),
+    ],
+    ids=["zero at first", "low draws", "high draws", "normal draws"],
+)
+def test_a_term_over_padding_that_the_start_hides_is_named(term: Term) -> None:
+    arranged = describe_texts(Tagger(term)).arrangement
+    assert arranged.inexact == {0, 2, 3, 4}
+    assert re.match(r"This training may differ .* in 4 of 5 updates, because of padding .* \d+%", arranged.difference)
+    assert "pad all batches to one length" in arranged.notes[0]
+
+
+def test_a_term_that_only_much_padding_changes_is_found_in_the_most_padded_update() -> None:
+    model = Tagger(lambda logits: logits[:, 8:].sum())
+    assert describe_texts(model).arrangement.inexact == {0, 2, 3, 4}
+
+
+def test_padding_that_the_loss_ignores_is_no_difference_at_any_weights() -> None:
+    model = Tagger(lambda logits: 0 * logits.sum())
+    config = describe_texts(model)
+    assert config.arrangement.difference == ""
+    nn.init.normal_(model.words.weight)
+    assert describe_final_difference(config) == ""
+
+
+def test_a_late_penalty_on_filler_rows_is_found_at_the_final_weights() -> None:
+    model = build_linear()
+    config = describe_rows(model, penalise_large_logits)
+    assert config.arrangement.difference == describe_final_difference(config) == ""
+
+    model.weight.data = torch.tensor([[-6.0, 1, 1, 1], [6, -1, -1, -1]])
+    final = model.weight.detach().clone()
+    assert re.search(r"fill short batches: .* by up to [\d.]+%.* drop_last=True", describe_final_difference(config))
+    assert torch.equal(model.weight, final)
+
+
+def test_rounding_at_a_minimum_is_no_difference() -> None:
+    model = nn.Linear(4, 1)
+    solution = torch.tensor([[0.3, -0.7, 1.1, 0.9]])
+    loader = DataLoader(TensorDataset(X, X @ solution.T + 0.1), 8)
+    config = from_objects(model, nn.MSELoss(), torch.optim.SGD(model.parameters(), 0.1), loader, epochs=1)
+    model.weight.data = solution * (1 + 2e-7)
+    model.bias.data = torch.tensor([0.1])
+    assert describe_final_difference(config) == ""
+
+
+def test_a_buffer_that_filling_may_change_is_named() -> None:
+    model = nn.utils.spectral_norm(nn.Linear(4, 2))
+    arranged = describe_rows(model, lambda logits, labels: (logits[:, 0] - labels).pow(2).mean()).arrangement
+    assert arranged.inexact == {2, 5}
+    assert "the buffer weight_" in arranged.notes[0]
+
+
+def test_borrowed_rows_have_no_labels_if_the_batch_has_its_own_count_of_them() -> None:
+    def loss(model: nn.Module, batch: dict[str, Tensor]) -> Tensor:
+        logits = model(batch["x"])
+        return cross_entropy(logits, batch["labels"], reduction="sum") / batch["count"] + logits.var(0).sum() / 100
+
+    batches = [{"x": x, "labels": y, "count": len(y)} for x, y in zip(X.split(8), Y.split(8), strict=True)]
+    model = nn.Linear(4, 2)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    config = from_recording(record([[(batch, 1.0)] for batch in batches]), model, loss, optimizer)
+    assert config.arrangement.inexact == {2}
+    assert config.arrangement.batch(2)["labels"].tolist() == [*Y[16:].tolist(), -100, -100, -100]
+    with compiling_as_0_5():
+        assert config.rearrange().arrangement.batch(2)["labels"].min() == 0
+
+
+def test_updates_are_chosen_by_kind() -> None:
+    shapes = [(4, 5), (4, 2), (4, 5), (1, 5), (4, 9), (4, 5), (4, 5)]
+    recording = record([[({"x": torch.ones(shape)}, 1.0)] for shape in shapes])
+    assert choose_updates(recording, range(7)) == [1, 3, 4, 6]
+
+
+@pytest.mark.extended
+def test_a_program_that_is_wrong_only_in_the_last_update_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    capture = compiler.capture_task
+    wrong_rates = [0.1] * 8 + [0.2]
+    monkeypatch.setattr(compiler, "capture_task", lambda *x, **y: capture(*x, **y | {"learning_rates": wrong_rates}))
+    model = build_linear()
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    loader = DataLoader(ROWS, 8)
+    config = from_objects(model, cross_entropy, optimizer, loader, epochs=3, learning_rates=[0.1] * 9)
+    with pytest.raises(DifferentTraining, match="compared with its updates 1, 6, 9"):
+        compiler.compile_task(config, tmp_path)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("has_norm", "options", "line"),
+    [
+        (False, {}, r"The network would train the same as PyTorch, apart from random draws .*: 5 steps agree\."),
+        (True, {"drop_last": True}, "The network would train the same as PyTorch"),
+        (True, {}, r"This training differs from PyTorch's in 2 of 6 updates, .* by up to [\d.]+%(.|\n)*drop_last=True"),
+        (False, {"shuffle": True}, "This training differs from PyTorch's in 2 of 6 updates: .* divides 21"),
+    ],
+)
+def test_the_line_before_paying_says_the_same_only_if_no_update_is_known_to_differ(
+    has_norm: bool, options: dict[str, bool], line: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    model = nn.Sequential(nn.BatchNorm1d(4) if has_norm else nn.Identity(), nn.Linear(4, 2))
+    UserObjects(describe_rows(model, cross_entropy, **options)).compile(tmp_path)
+    printed = "".join(capsys.readouterr())
+    assert re.search(line, printed)
+    assert ("the same as PyTorch" in printed) == ("the same as PyTorch" in line)

@@ -1,0 +1,94 @@
+"""A script that release 0.5.0 has paid for is found, is not locked out, and is told if its training was wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+from torch.nn.functional import cross_entropy
+from torch.utils.data import DataLoader, TensorDataset, default_collate
+
+import solvent
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.submitter.errors import TrainingDiffers
+from solvent.runtime.errors import SolventError
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.extended
+X = torch.sin(torch.arange(84.0) ** 2).reshape(21, 4)
+ROWS = TensorDataset(X, (X[:, 0] > 0).long())
+Loss = Callable[[Tensor, Tensor], Tensor]
+
+
+@pytest.fixture
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
+        yield opened
+
+
+def train(notebook: Notebook, loss: Loss, rate: float = 0.1, collate: Any = None, **keywords: Any) -> Tensor:
+    model = nn.Linear(4, 2)
+    for parameter in model.parameters():
+        nn.init.zeros_(parameter)
+    optimizer = torch.optim.SGD(model.parameters(), rate)
+    solvent.train(
+        model, loss, optimizer, DataLoader(ROWS, 8, collate_fn=collate), epochs=2, **notebook.terms | keywords
+    )
+    return model.weight.detach()
+
+
+def penalise_logits(logits: Tensor, labels: Tensor) -> Tensor:
+    return cross_entropy(logits, labels) + logits.pow(2).mean()
+
+
+def test_a_script_whose_batches_are_arranged_otherwise_today_is_told_and_pays_only_under_another_name(
+    notebook: Notebook,
+) -> None:
+    with compiling_as_0_5(), pytest.warns(TrainingDiffers, match="at the final weights"):
+        paid = train(notebook, penalise_logits, compare=False)
+    for _ in range(2):
+        with pytest.warns(TrainingDiffers) as warned:
+            assert torch.equal(train(notebook, penalise_logits), paid)
+        assert ["Release 0.5.0" in str(warning.message) for warning in warned] == [True, False]
+    assert len(notebook.tasks) == 1
+
+    assert not torch.equal(train(notebook, penalise_logits, name="right"), paid)
+    assert len(notebook.tasks) == 2
+
+
+def test_a_new_refusal_locks_no_paid_script_out(notebook: Notebook) -> None:
+    def rewind(logits: Tensor, labels: Tensor) -> Tensor:
+        with torch.random.fork_rng(devices=[]):
+            noise = torch.rand_like(logits)
+        return cross_entropy(logits + noise - torch.rand_like(logits), labels)
+
+    with compiling_as_0_5():
+        paid = train(notebook, rewind, compare=False)
+    with pytest.warns(TrainingDiffers, match="Release 0.5.0.*generator"):
+        assert torch.equal(train(notebook, rewind), paid)
+    with pytest.raises(SolventError, match="generator"):
+        train(notebook, rewind, rate=0.2)
+    assert len(notebook.tasks) == 1
+
+
+def test_a_script_that_was_right_gets_no_warning_and_another_one_reads_its_loader_no_more_often(
+    notebook: Notebook,
+) -> None:
+    reads = []
+
+    def collate(rows: list[Any]) -> Any:
+        reads.append(len(rows))
+        return default_collate(rows)
+
+    with compiling_as_0_5():
+        paid = train(notebook, cross_entropy, collate=collate, compare=False)
+    first_reads = len(reads)
+    train(notebook, cross_entropy, rate=0.2, collate=collate, compare=False)
+    assert len(reads) == 2 * first_reads
+    assert torch.equal(train(notebook, cross_entropy, collate=collate), paid)
+    assert len(notebook.tasks) == 2
