@@ -36,6 +36,7 @@ from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
 from solvent.ml.capture.passes.unpadding import unpad_program
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.reloading import check_reloading
 from solvent.ml.capture.saving import describe_format
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
@@ -154,7 +155,9 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1, *, cache
         compared = Compared(0, "" if has_weights else ON_META)
         if config.compare and has_weights:
             compare = partial(capture.compare, captured, unpadded, training, train, halves)
-            compared = comparing_once(cheapest, scalars, start, config.source_file, compare)
+            # What passes the comparison of 0.5.0 must not be cached as passing today's.
+            cached_for = None if is_compiling_as_0_5() else config.source_file
+            compared = comparing_once(cheapest, scalars, start, cached_for, compare)
         record = narrow_record(record, formats_of(halves)) if unpadded and not compared.is_unpadded else cheapest
         if unpadded and compared.is_unpadded:
             padding, batches = describe_batches(config.arrangement, config.train, skips_padding=True)
@@ -244,6 +247,7 @@ class _Capture:
             if trainer.schedulers:
                 with restoring_state(training):
                     rates, momenta = read_schedule(trainer.schedulers, optimizer, config.steps, config.interval)
+            if trainer.schedulers and not is_compiling_as_0_5():
                 training = replace(training, clock=SchedulerClock(trainer.schedulers, config.interval))
         with stage("tracing"):
             return self._trace(replace(training, objective=objective, rates=rates, momenta=momenta), train, test)

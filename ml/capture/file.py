@@ -18,7 +18,8 @@ from solvent.ml.capture.compiler import compile_task, describe_error
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.frontends.overrides import choosing_options, parse_overrides
 from solvent.ml.capture.init.provenance import forget_origins
-from solvent.ml.capture.process import fail, report_to_parent, warn, warn_parent
+from solvent.ml.capture.process import fail, report_fault, report_to_parent, warn, warn_parent
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.task_file import from_settings, from_task_file
 from solvent.ml.capture.trace.wrappers import disabling_wrappers
 from solvent.ml.progress import reporting
@@ -106,6 +107,7 @@ def main() -> None:
         "--report-progress", action="store_true", help="report progress to the parent process on stderr"
     )
     parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
+    parser.add_argument("--as-0-5", action="store_true", help="compile as release 0.5.0 did, and list its faults")
     parser.add_argument("--as-script", action="store_true", help="keep the initial weights that a script would have")
     parser.add_argument("--for-verification", action="store_true", help="accept a trainer that picks its result")
     parser.add_argument("--cache-weights", action="store_true", help="write large weights into the cache of weights")
@@ -115,7 +117,8 @@ def main() -> None:
         settings = Settings(**json.loads(arguments.archive)) if arguments.archive else None
         figures = parse_overrides(arguments.figures)
         sizes = arguments.steps, arguments.batch_size
-        with reporting(report_to_parent) if arguments.report_progress else nullcontext():
+        with reporting(report_to_parent) if arguments.report_progress else nullcontext(), ExitStack() as stack:
+            faults = stack.enter_context(compiling_as_0_5()) if arguments.as_0_5 else []
             capture_file(
                 arguments.file,
                 arguments.folder,
@@ -129,6 +132,8 @@ def main() -> None:
                 arguments.for_verification,
                 arguments.cache_weights,
             )
+        for fault in faults:
+            report_fault(fault)
     except SolventError as error:
         fail(str(error))
     except SystemExit as error:

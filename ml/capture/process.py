@@ -20,10 +20,13 @@ from functools import cache
 from pathlib import Path
 from typing import NoReturn
 
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
 from solvent.ml.progress import Progress, stage
 
 PROGRESS, REASON, WARNING = "\x1d", "\x1e", "\x1f"
 """Mark one line of JSON, the error that ends the capture, and a warning of one line."""
+FAULT = "\x1c"
+"""Marks a line with a fault that `compiling_as_0_5` has collected."""
 logger = logging.getLogger("solvent.capture")
 
 # -- In the parent ----------------------------------------------------------------------------------------------------
@@ -32,6 +35,8 @@ logger = logging.getLogger("solvent.capture")
 def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
     """Run `solvent.ml.capture.file` on a file, relaying its stages and warnings; returns why it failed, if it did."""
     command = [sys.executable, "-m", "solvent.ml.capture.file", str(file), *arguments, "--report-progress"]
+    if is_compiling_as_0_5():
+        command.append("--as-0-5")
     paths = [str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH", "")]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, paths)), "OMP_NUM_THREADS": "1"}
     with subprocess.Popen(
@@ -43,6 +48,8 @@ def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
         except BaseException:
             process.kill()
             raise
+    for fault in re.findall(f"{FAULT}(.*)\n", printed):
+        note_fault(fault)
     return find_reason(process.returncode, printed) if process.returncode else None
 
 
@@ -114,6 +121,11 @@ def report_to_parent(progress: Progress) -> None:
 def warn_parent(text: str) -> None:
     """Send a warning to `relay`."""
     os.write(2, f"{WARNING}{text}\n".encode())
+
+
+def report_fault(sentence: str) -> None:
+    """Send a fault of release 0.5.0's program to `run_capture`."""
+    os.write(2, f"{FAULT}{' '.join(sentence.split())}\n".encode())
 
 
 def fail(reason: str) -> NoReturn:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from dataclasses import replace as replace_fields
 from functools import partial
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from solvent.certificates.findings import KEPT_FORMAT, STATED_FORMAT, Findings, 
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.init.warm_start import find_common, inherit
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.certificates.formats import confirm_format, is_same_init
 from solvent.ml.certificates.parts import cut_inputs_of, is_cut, list_parts, list_steps
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
@@ -45,6 +47,7 @@ UNALTERED_MODEL = (
     "The task file does not patch a library's code, nor a model's private attributes. The check that a model loads as "
     "it was built compares layers, settings and tensors, and a tokenizer's output for a few texts."
 )
+AS_RELEASED = "The task file was compiled as in release 0.5.0, since it gives another task today, or is refused."
 
 
 def _list_uncut_parts(certified: Certified) -> list[SettledTask]:
@@ -55,8 +58,51 @@ def _list_uncut_parts(certified: Certified) -> list[SettledTask]:
 def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     """Open a compiled folder, or compile a task file: as it is, or else with the certified steps and batch size.
 
+    If that is not the certified task, the file is also compiled as release 0.5.0 did, and the closer result is taken.
+
     :raises CaptureFailed: The file does not compile.
     """
+    if source.is_dir():
+        return _open_as_certified(verified, source, scratch)
+    last = _list_uncut_parts(verified.certified)[-1]
+    today: Bundle | None = None
+    today_verified = replace_fields(verified, findings=Findings())
+    try:
+        today = _open_as_certified(today_verified, source, scratch)
+    except CaptureFailed as error:
+        refusal = error
+    # A merge has no training step to compare with. `_confirm_shards` tries both compilers.
+    if today is None or not (last.origins or all(_list_matches(today, last.spec))):
+        earlier_verified = replace_fields(verified, findings=Findings())
+        with suppress(CaptureFailed), compiling_as_0_5() as faults:
+            earlier = _open_as_certified(earlier_verified, source, scratch / "0.5.0")
+            if today is None or _list_matches(earlier, last.spec) > _list_matches(today, last.spec):
+                _add_findings(verified.findings, earlier_verified.findings)
+                _warn_of_release(verified.findings, faults)
+                return earlier
+    if today is None:
+        raise refusal
+    _add_findings(verified.findings, today_verified.findings)
+    return today
+
+
+def _list_matches(bundle: Bundle, spec: TaskSpec) -> tuple[bool, bool, bool]:
+    """Return whether a bundle has a task's samples, its whole training, and its step scalars."""
+    return bundle.record.data_root == spec.data.root, _is_same_training(bundle, spec), _has_scalars(bundle, spec)
+
+
+def _add_findings(findings: Findings, more: Findings) -> None:
+    findings.assumed += more.assumed
+    findings.unconfirmed += more.unconfirmed
+
+
+def _warn_of_release(findings: Findings, faults: list[str]) -> None:
+    warning = " ".join([AS_RELEASED, *faults])
+    if warning not in findings.warnings:
+        findings.warnings.append(warning)
+
+
+def _open_as_certified(verified: Verified, source: Path, scratch: Path) -> Bundle:
     last = _list_uncut_parts(verified.certified)[-1]
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
     halves = find_halves({**layout_of(_map_model(verified)), **omitted})
@@ -274,6 +320,11 @@ def _confirm_cut_parts(certified: Certified, bundle: Bundle) -> None:
 def _confirm_shards(verified: Verified, bundle: Bundle, source: Path) -> dict[bytes, Bundle]:
     certified = verified.certified
     shards = rebuild_bundles(certified, source, bundle) if source.is_file() else {}
+    if not shards and source.is_file():
+        with compiling_as_0_5() as faults:
+            shards = rebuild_bundles(certified, source, bundle)
+        if shards:
+            _warn_of_release(verified.findings, faults)
     if not shards:
         verified.findings.unconfirmed.append(
             "Cannot confirm the program or the data: the shards could not be built again from this task. That needs "

@@ -1,13 +1,15 @@
 """Continue a task of release 0.2.0, which shuffled the samples of loaders whose batches are now recorded.
 
 A task file with such a loader compiles to other data than its task has, and so would not resume the task's schedule.
-It is compiled again as that release read it (`solvent.ml.samples.released_loaders`).
+It is compiled again as that release read it (`solvent.ml.samples.released_loaders`). So is a file whose
+unfinished schedule release 0.5.0 compiled otherwise (`solvent.ml.capture.release_0_5`).
 """
 
 from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
@@ -15,8 +17,9 @@ from typing import TYPE_CHECKING
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.capture.process import warn
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
-from solvent.ml.submitter.inputs.schedule_parts import resumes
+from solvent.ml.submitter.inputs.schedule_parts import has_same_steps, resumes
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.inputs.task_files import capture, is_url, open_compiled
 from solvent.ml.training.updates import RECORDED, RECORDED_ORDER
@@ -27,13 +30,14 @@ if TYPE_CHECKING:
     from solvent.ml.submitter.inputs.task_files import Source
     from solvent.ml.training.bundle import Bundle
 
-    Recompile = Callable[[Path], Bundle]
-    """Compiles a task file into a folder, with its loader read as 0.2.0 did."""
+    Recompile = Callable[..., Bundle]
+    """Compiles a task file into a folder, with its loader read as 0.2.0 did unless ``is_released=False``."""
 
 STAYS_SHUFFLED = (
     "It was trained on shuffled samples, as release 0.2.0 read this loader, and continues so. Start at step 0 "
     "(--first-step 0, or first_step=0) to train on the loader's own batches."
 )
+STAYS_AS_COMPILED = "Release 0.5.0 or an earlier one compiled this file otherwise, and its schedule continues so."
 
 
 def find_released_base(client: Client, start: Start) -> TaskSpec | None:
@@ -73,14 +77,42 @@ def plan_recompile(source: Source, steps: int | None, batch_size: int | None, *o
     """Return the function that compiles a task file as 0.2.0 did; None if ``source`` is compiled already."""
     if not isinstance(source, str | Path) or is_url(source) or Path(source).is_dir():
         return None
-    return lambda folder: capture(Path(source), folder, steps, batch_size, figures=overrides, is_released=True)
+    return partial(capture, Path(source), steps=steps, batch_size=batch_size, figures=overrides, is_released=True)
 
 
 def match_base(client: Client, start: Start, bundle: Bundle, recompile: Recompile | None, folder: Path) -> Bundle:
-    """Return the bundle that continues the task of ``start``: ``bundle``, or the one that 0.2.0 compiled its file to.
+    """Return the bundle that continues the task of ``start``: ``bundle``, or an earlier release's of its file.
 
     The latter replaces ``folder``. Raises `InvalidRequest` if it is undecidable whether the schedule resumes.
     """
+    matched = _match_shuffled(client, start, bundle, recompile, folder)
+    if matched is not bundle or recompile is None:
+        return matched
+    return _match_0_5(client, start, bundle, recompile, folder)
+
+
+def _match_0_5(client: Client, start: Start, bundle: Bundle, recompile: Recompile, folder: Path) -> Bundle:
+    if not isinstance(start.continues, bytes) or start.first_step == 0:
+        return bundle
+    base: Task | None = client.read(tasks.TASKS, start.continues)
+    if base is None or has_same_steps(bundle, base.spec):
+        return bundle
+    if base.spec.first_step + base.spec.steps >= base.spec.scalar_rows:  # a new schedule gets today's program
+        return bundle
+    with TemporaryDirectory(dir=folder.parent) as scratch, compiling_as_0_5() as faults:
+        try:
+            released = recompile(Path(scratch) / "task", is_released=False)
+        except CaptureFailed:
+            return bundle
+        if not has_same_steps(released, base.spec):
+            return bundle
+        shutil.rmtree(folder)
+        released.folder.rename(folder)
+    warn(f"task 0x{start.continues.hex()}", " ".join([STAYS_AS_COMPILED, *faults]))
+    return open_compiled(folder)
+
+
+def _match_shuffled(client: Client, start: Start, bundle: Bundle, recompile: Recompile | None, folder: Path) -> Bundle:
     if RECORDED not in bundle.record.scalar_names:  # it has no recorded batches, so 0.2.0 read it the same way
         return bundle
     base = find_released_base(client, start)

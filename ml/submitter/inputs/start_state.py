@@ -139,6 +139,11 @@ def require_fit(bundle: Bundle, layout: Layout, state_label: str) -> None:
     """Raise `IncompatibleStart` if a bundle trains other tensors than a state with this ``layout`` has."""
     own_layout = training.proof.state_layout(check_bytes(bundle.record.train))
     for name in sorted({*own_layout, *layout}):
+        if name.startswith("step.") and name not in layout and name.replace("step.", MODEL, 1) in layout:
+            raise IncompatibleStart(
+                f"{state_label} has no step count for {name.removeprefix('step.')!r}, which this training needs: "
+                "release 0.5.0 kept none, or model or optimizer have changed. `fine_tunes` starts from its weights"
+            )
         if own_layout.get(name) != layout.get(name):
             raise IncompatibleStart(
                 f"{state_label} does not fit this file: {name!r} is {_describe_tensor(own_layout, name)} here, and "

@@ -1,0 +1,80 @@
+"""A task that release 0.5.0 compiled otherwise keeps its verdict under ``--task``, and its schedule continues."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.submitter import Start
+from solvent.ml.submitter.errors import CaptureFailed
+from solvent.ml.submitter.inputs import task_files
+from solvent.runtime.errors import SolventError
+from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.test_task_files import capture_here
+from tests.support.notebook import Notebook
+
+pytestmark = [pytest.mark.extended, pytest.mark.thorough]
+TASK = """
+import torch
+
+DATA = (torch.linspace(-1, 1, 64).reshape(32, 2), torch.linspace(0, 1, 64).reshape(32, 2))
+STEPS = 6
+BATCH_SIZE = 4
+
+class Net(torch.nn.Linear):
+    def forward(self, x):
+        {}
+
+def build():
+    model = Net(2, 2)
+    return model, torch.nn.MSELoss(), torch.optim.Adam(model.parameters(), lr=0.1)
+"""
+CONDITIONAL = """result, mask = x + self.bias, x[:, 0] > -0.5
+        if mask.any():
+            result[mask] = x[mask] @ self.weight
+        return result"""
+REWINDING = """with torch.random.fork_rng(devices=[]):
+            return super().forward(x + torch.rand(2))"""
+
+
+def capture_or_fail(file: Path, arguments: list[str]) -> None:
+    try:
+        capture_here(file, arguments)
+    except SolventError as error:
+        raise CaptureFailed(str(error)) from None
+
+
+@pytest.fixture
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    monkeypatch.setattr(task_files, "run_capture", capture_or_fail)
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
+        yield opened
+
+
+@pytest.mark.parametrize(
+    ("forward", "fault"), [(CONDITIONAL, "counted all updates"), (REWINDING, "rewinds")], ids=["counts", "rewinds"]
+)
+def test_its_folder_is_verified_with_a_warning(notebook: Notebook, tmp_path: Path, forward: str, fault: str) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(TASK.format(forward))
+    with compiling_as_0_5():
+        bundle = task_files.capture(file, tmp_path / "task")
+    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(tmp_path / "model", notebook.client)
+    document = verify(notebook.site, tmp_path / "model", "--task", file)
+    assert document["ok"], document["error"]
+    assert fault in " ".join(document["warnings"])
+
+
+def test_its_unfinished_schedule_continues(notebook: Notebook, tmp_path: Path) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(TASK.format(CONDITIONAL) + "COMPARE = False")
+    request = notebook.terms["request"]
+    with compiling_as_0_5():
+        first = notebook.me.submit(file, replace(request, start=Start(until=4))).result()
+    offer = notebook.me.price(file, replace(request, start=Start(continues=first.name)))
+    assert (offer.spec.first_step, offer.spec.steps) == (4, 2)
