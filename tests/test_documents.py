@@ -75,7 +75,8 @@ def test_the_readme_leads_to_every_page() -> None:
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 PACKAGES = ("chain", "cli", "ml", "node", "p2p", "rpc", "runtime", "solvent")
 SOURCES = (*PACKAGES, "bench", "deploy", "examples", "tests")
-NOT_VARIABLES = {"SOLVENT_SOURCES", "SOLVENT_MATMUL", "SOLVENT_SCORER"}  # a C macro, and a setting of task files
+NOT_VARIABLES = {"SOLVENT_SOURCES", "SOLVENT_MATMUL", "SOLVENT_SCORER", "SOLVENT_OUTPUT"}
+"""A C macro, and settings of task files."""
 SUFFIXES = {".c", ".cu", ".cuh", ".h", ".html", ".js", ".py", ".sh"}
 
 

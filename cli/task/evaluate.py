@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from contextlib import nullcontext, redirect_stdout
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +33,7 @@ from solvent.cli.task.options import (
 )
 from solvent.client import Client
 from solvent.ml.submitter import Request, Start
+from solvent.terminal import print_line
 
 TERMS = (
     "checkpoint_interval",
@@ -75,7 +77,12 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     """
     from solvent.ml.capture.evaluation.task_files import read_evaluation_file
     from solvent.ml.submitter.evaluate_call.runs import Payment
-    from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluations, with_requested_weights
+    from solvent.ml.submitter.evaluate_call.stages import (
+        describe_once,
+        open_folder,
+        run_evaluations,
+        with_requested_weights,
+    )
 
     def confirm_price(maximum: int) -> None:
         if as_json or options["yes"]:
@@ -89,8 +96,9 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         built = read_evaluation_file(file)
         model = with_requested_weights(client, built.model, request)
-        config = built.describe(model, options["data"], batch_size=options["batch_size"])
+        describe = partial(built.describe, model, options["data"], batch_size=options["batch_size"])
         payment = Payment(seed, client, options["budget"], confirm_price)
+        config = describe_once(payment, describe, request, lambda doubt: print_line(f"Warning: {doubt}."))
         (evaluation,) = run_evaluations(payment, [config], request, folder)
     if as_json:
         print_json(

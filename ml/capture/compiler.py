@@ -77,6 +77,7 @@ from solvent.ml.training.bundle import (
     save_repository,
     save_scalar_bounds,
 )
+from solvent.ml.training.column_names import save_column_names
 from solvent.ml.training.datasets.data import Dataset, data_root_of
 from solvent.ml.training.hashing import note_root
 from solvent.ml.training.tensors import Tensors
@@ -189,6 +190,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1, *, cache
         save_repository(folder, find_repository(objects))
         save_scalar_bounds(folder, find_scalar_bounds(training.model, updated))
         save_data_note(folder, config.train.note)
+        save_column_names(folder, config.train.names)
     return Bundle(folder, record)
 
 

@@ -10,7 +10,7 @@ import math
 import random
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -26,11 +26,14 @@ from solvent.certificates.scores import Score
 from solvent.certificates.weights import read_model_leaves
 from solvent.formats.evaluation_format import MIN_STEPS, is_evaluation
 from solvent.formats.half_precision import find_halves, split_name
+from solvent.ml.capture.evaluation.checks import COMPARED_ROWS
 from solvent.ml.capture.evaluation.compiler import compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig, as_evaluated, describe_evaluation
+from solvent.ml.capture.evaluation.earlier_choice import describe_or_recall
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.evaluation.reference import compare_rows, find_impossible
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, read_evaluation_file
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.trace.lazy_weights import SUFFIXES
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.certificates.formats import confirm_format
@@ -38,6 +41,7 @@ from solvent.ml.certificates.loading import CannotLoad, has_library, load_with_l
 from solvent.ml.progress import stage
 from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.ml.submitter.outputs.results import MODEL
+from solvent.ml.training.bundle import Bundle
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
 
@@ -98,14 +102,16 @@ def confirm_scores(verified: Verified, check: ScoreCheck) -> bool:
 def _check_scores(verified: Verified, scores: list[Score], file: EvaluationFile | None, check: ScoreCheck) -> None:
     if file is None and not (check.spot_check and check.data):
         raise CannotLoad("a compiled folder has no evaluation; pass a task file, or --spot-check with --data")
-    from_file: Describe | None = cache(lambda scorer: file.describe(None, check.data, scorer=scorer)) if file else None
-    from_folder = _describe_folder(verified, file, check.data) if check.spot_check else None
+    from_file = None
+    if file is not None:
+        from_file = _as_certified(verified, lambda scorer: file.describe(None, check.data, scorer=scorer))
+    from_folder = _as_certified(verified, _describe_folder(verified, file, check.data)) if check.spot_check else None
     describe = from_folder or from_file
     assert describe is not None
 
-    matching = [score for score in scores if has_data(score, describe(score.scorer))]
+    matching = [score for score in scores if has_data(score, describe(score))]
     if not matching:
-        data = describe(scores[0].scorer).rows.data
+        data = describe(scores[0]).rows.data
         raise InvalidCertificate(
             f"no score is of this data: its {count(len(data), 'row')} of {show_some(list(data.fields))} have the root "
             f"{show_hash(data.root)}, and {name_score(scores[0])} has {scores[0].rows:,} with the root "
@@ -118,12 +124,14 @@ def _check_scores(verified: Verified, scores: list[Score], file: EvaluationFile 
                 f"unchecked with --allow {score.path}."
             )
             continue
+        if describe(score).doubt:
+            verified.findings.warnings.append(f"In {name_score(score)}, {describe(score).doubt}.")
         if from_folder is not None and check.spot_check:
-            spot_check(verified, score, from_folder(score.scorer), check.spot_check)
+            spot_check(verified, score, from_folder(score), check.spot_check)
         if from_file is not None:
             # Any score serves, since the publisher may leave out that of the evaluation which fixed the format.
             has_format = score is matching[0] and is_evaluation(verified.certified.last.spec.scalar_names)
-            confirm_program(verified, score, from_file(score.scorer), check.spot_check or 0, has_format)
+            confirm_program(verified, score, from_file(score), check.spot_check or 0, has_format)
 
 
 def _describe_folder(verified: Verified, file: EvaluationFile | None, data: Path | None) -> Describe:
@@ -137,8 +145,51 @@ def _describe_folder(verified: Verified, file: EvaluationFile | None, data: Path
     else:
         raise CannotLoad("no library loads this folder, so pass the file that builds its model as --task")
     if file is None:
-        return cache(lambda scorer: describe_evaluation(model, data, scorer=scorer))
-    return cache(lambda scorer: file.describe(model, data, scorer=scorer))
+        return lambda scorer: describe_evaluation(model, data, scorer=scorer)
+    return lambda scorer: file.describe(model, data, scorer=scorer)
+
+
+def _as_certified(verified: Verified, describe: Describe) -> Callable[[Score], EvaluationConfig]:
+    """Return a function that gives the reader's evaluation for a score, as release 0.5.0 chose it if it is that one."""
+    described: dict[tuple[str, bool], EvaluationConfig] = {}
+    by_path: dict[str, EvaluationConfig] = {}
+
+    def describe_scorer(scorer: str) -> EvaluationConfig:
+        key = (scorer, is_compiling_as_0_5())
+        if key not in described:
+            described[key] = describe(scorer)
+        return described[key]
+
+    def describe_score(score: Score) -> EvaluationConfig:
+        if score.path not in by_path:
+            is_its = partial(_is_evaluation_of, verified, score)
+            by_path[score.path] = describe_or_recall(partial(describe_scorer, score.scorer), is_its)
+        return by_path[score.path]
+
+    return describe_score
+
+
+def _is_evaluation_of(verified: Verified, score: Score, config: EvaluationConfig) -> bool:
+    """Return whether a score has these rows, and this program or, with other libraries, its first results."""
+    tables = order_rows(score.tables, score.task.spec.data)
+    if not has_data(score, config) or {table.shape[1] for table in tables.values()} != {config.width}:
+        return False
+    with TemporaryDirectory(prefix="solvent-verify-") as scratch:
+        if _compile_again(verified, score, config, Path(scratch))[1]:
+            return True
+    results = ((row, {name: tables[name][row] for name in tables}) for row in range(min(COMPARED_ROWS, score.rows)))
+    with as_evaluated(config.model):
+        return not compare_rows(config, results).differences
+
+
+def _compile_again(verified: Verified, score: Score, config: EvaluationConfig, folder: Path) -> tuple[Bundle, bool]:
+    """Compile an evaluation with a score's terms. Also return whether that gives its program."""
+    spec = score.task.spec
+    leaves = read_model_leaves(verified.folder / verified.weights.model_format.weights_file, verified.certified)
+    halves = find_halves({name: (leaf.dtype, leaf.shape) for name, leaf in leaves.items()})
+    sized = replace(config, batch_size=min(spec.data.batch_size, max(1, score.rows // MIN_STEPS)))
+    bundle = compile_evaluation(sized, folder, spec.checkpoint_interval, compare=False)
+    return bundle, hash_program(bundle.with_halves(halves).record.train) == spec.program
 
 
 def has_data(score: Score, config: EvaluationConfig) -> bool:
@@ -202,13 +253,9 @@ def confirm_program(
     :raises InvalidCertificate: The program differs, and no spot check has passed.
     """
     findings = verified.findings
-    spec = score.task.spec
-    leaves = read_model_leaves(verified.folder / verified.weights.model_format.weights_file, verified.certified)
-    halves = find_halves({name: (leaf.dtype, leaf.shape) for name, leaf in leaves.items()})
-    sized = replace(config, batch_size=min(spec.data.batch_size, max(1, score.rows // MIN_STEPS)))
     with TemporaryDirectory(prefix="solvent-verify-") as scratch:
-        bundle = compile_evaluation(sized, Path(scratch), spec.checkpoint_interval, compare=False)
-        is_same = hash_program(bundle.with_halves(halves).record.train) == spec.program and has_data(score, config)
+        bundle, has_program = _compile_again(verified, score, config, Path(scratch))
+        is_same = has_program and has_data(score, config)
         if has_format and confirm_format(verified, bundle) and STATED_FORMAT in findings.assumed:
             findings.assumed.remove(STATED_FORMAT)
     foreign = _list_foreign_tensors(verified, config.model)

@@ -16,7 +16,7 @@ import numpy as np
 from solvent.ml.samples import arrow_tables, images, tables
 from solvent.ml.samples.sample_fields import as_array, build_fields
 from solvent.ml.samples.splits import NO_LABEL, TRAIN_NAMES, has_labels, rank_held_out, split_in
-from solvent.ml.training.datasets.data import DataMalformed, DataMissing
+from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, DataMissing
 
 Array = np.ndarray
 FEWEST_COLUMNS = 4
@@ -59,8 +59,11 @@ def read_splits(train: Any, test: Any | None, target: str | None) -> tables.Part
         return tables.build_parts(parts[0], parts[1] if parts[1:] else None, target)
     split_fields, layout = _to_fields(parts, target)
     note = str(layout) if layout else ""
-    class_count = len(layout.classes) if layout else 0
-    first, *others = (replace(build_fields(fields), note=note, named_classes=class_count) for fields in split_fields)
+    names = ColumnNames(layout.target, classes=layout.classes) if layout else ColumnNames()
+    first, *others = (
+        replace(build_fields(fields), note=note, named_classes=len(names.classes), columns=names)
+        for fields in split_fields
+    )
     return first, others[0] if others else None
 
 

@@ -10,7 +10,7 @@ import numpy as np
 from solvent.ml.samples import images, tables
 from solvent.ml.samples.splits import TRAIN_NAMES, group_splits, has_labels, split_in
 from solvent.ml.samples.text_tables import Columns
-from solvent.ml.training.datasets.data import DataMalformed, Dataset
+from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
 
 METADATA = ("metadata.csv", "metadata.jsonl", "metadata.parquet")
 FILE_NAME = "file_name"
@@ -67,7 +67,8 @@ def read_class_folders(folder: Path) -> tables.Parts | None:
     pixels = images.read_images([images.image_file(path) for path, _ in labelled])
     labels = np.array([label for _, label in labelled], np.int32)
     note = f"the classes are {tables.list_classes(names)}"
-    both = Dataset({"image": pixels, "label": labels}, note=note, named_classes=len(names))
+    columns = ColumnNames(classes=tuple(names))
+    both = Dataset({"image": pixels, "label": labels}, note=note, named_classes=len(names), columns=columns)
     count = sum(map(len, train.values()))
     return both.take(slice(count)), both.take(slice(count, None)) if test else None
 

@@ -19,7 +19,7 @@ import numpy as np
 from solvent.ml.samples import arrow_tables, images
 from solvent.ml.samples.table_format import NUMBER
 from solvent.ml.samples.text_tables import Columns, read_text
-from solvent.ml.training.datasets.data import DataMalformed, DataMissing, Dataset
+from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, DataMissing, Dataset
 from solvent.ml.training.datasets.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
 from solvent.ml.training.large_arrays import allocate_array
 from solvent.runtime.vm.check import MAX_NAME
@@ -243,7 +243,8 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
             np.stack([column[rows] for column in numbers], axis=1, out=features[rows])
         fields = {"features": features, **fields}
     fields[_field_name(layout.target)] = read_target(columns, layout)
-    return Dataset(fields, note=str(layout), named_classes=len(layout.classes))
+    names = ColumnNames(layout.target, tuple(plain_columns), layout.classes)
+    return Dataset(fields, note=str(layout), named_classes=len(layout.classes), columns=names)
 
 
 def _field_name(target: str) -> str:

@@ -6,6 +6,7 @@ This module checks the arguments and connects. `solvent.ml.submitter.evaluate_ca
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
     import torch
 
     from solvent.ml.submitter.evaluate_call.results import Evaluation
+
+USER_STACK_LEVEL = 4
+"""From `describe_once` to the user's line: `evaluate` and its decorator lie between."""
 
 
 @without_traceback
@@ -35,6 +39,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     preprocess: Callable[[torch.Tensor], torch.Tensor] | None = None,
     account: Submitter | str | None = None,
     request: Request = DEFAULT_REQUEST,
+    output: str | int | None = None,
 ) -> Evaluation:
     """Score ``model`` on every row of ``data`` once, on the network, and return the metrics and each row's results.
 
@@ -50,31 +55,40 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     :param dataset: what the model card calls the data. Nothing proves this name.
     :param scorer: ``classification``, ``regression`` or ``tokens``; by default the one that fits outputs and targets.
     :param batch_size: the rows of a step; at most 32 by default. It changes no bit of the results.
-    :param target: the column of a table to predict.
+    :param target: the column or the field to predict; by default the one that the model's own loss or its name shows.
     :param preprocess: turns a batch of the first field into the model's input, as in `solvent.train`.
     :param account: as in `solvent.train`.
     :param request: the task's terms. ``assurance`` is ``full`` by default. With ``start=Start(fine_tunes=TASK)``, that
         task's weights are evaluated instead of the model's own.
+    :param output: the key or the index of the output to score, if the model returns several and its loss does not tell.
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises NoResult: if the task ends without results, or the ``certify`` folder cannot be written afterwards.
-    :raises SolventError: for unreadable data, or a model that is unsupported or whose results depend on the batch;
-        nothing was paid.
+    :raises SolventError: for unreadable data, an ambiguous output or target, or a model that is unsupported or whose
+        results depend on the batch; nothing was paid.
     """
     warn_if_torch_is_untested()
     # These import PyTorch, which must come after the check of its version.
     from solvent.ml.capture.evaluation.config import describe_evaluation, is_trainer, split_trainer
     from solvent.ml.submitter.evaluate_call.runs import Payment
-    from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluations, with_requested_weights
+    from solvent.ml.submitter.evaluate_call.stages import (
+        describe_once,
+        find_training_columns,
+        open_folder,
+        run_evaluations,
+        with_requested_weights,
+    )
     from solvent.ml.submitter.train_call.confirmation import ask_user
 
     limit = None if budget is None else parse_solv(budget, "budget")
     confirm = partial(ask_user, verb="evaluate") if limit is None else lambda _: None
     folder = open_folder(certify, dataset, model if is_trainer(model) else None)
     processor = None
-    if is_trainer(model):
+    has_trainer = is_trainer(model)
+    if has_trainer:
         model, data, processor = split_trainer(model, data)
     with _connected(account) as (seed, client):
-        config = describe_evaluation(
+        describe = partial(
+            describe_evaluation,
             with_requested_weights(client, model, request),
             data,
             scorer=scorer,
@@ -82,5 +96,9 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
             target=target,
             preprocess=preprocess,
             processor=processor,
+            output=output,
+            training=None if has_trainer else find_training_columns(client, model, request),
         )
-        return run_evaluations(Payment(seed, client, limit, confirm), [config], request, folder)[0]
+        payment = Payment(seed, client, limit, confirm)
+        config = describe_once(payment, describe, request, partial(warnings.warn, stacklevel=USER_STACK_LEVEL))
+        return run_evaluations(payment, [config], request, folder)[0]

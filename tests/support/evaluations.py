@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -24,6 +25,8 @@ from tests.support.notebook import Notebook
 def evaluate_locally(model: Any, data: Any, **settings: Any) -> Evaluation:
     """Do what `solvent.evaluate` does, but run the task's program in this process."""
     config = describe_evaluation(model, data, **settings)
+    if config.doubt:
+        warnings.warn(config.doubt, stacklevel=2)
     with tempfile.TemporaryDirectory() as folder:
         bundle = compiler.compile_evaluation(config, Path(folder), compiler.choose_interval(config))
         _, state = run_locally(bundle, 0, 1, lambda *_: None)

@@ -12,7 +12,8 @@ import torch
 from torch import Tensor, nn
 
 from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX
-from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, predict
+from solvent.ml.capture.evaluation.binding import CannotEvaluate, predict
+from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.programs import build_step, list_batches
 from solvent.ml.capture.evaluation.reference import Results, compare_rows
 from solvent.ml.capture.trace.eager import as_tensors
@@ -110,6 +111,7 @@ def _record_layers(config: EvaluationConfig, batch: Sequence[int], row: int) -> 
     with ExitStack() as stack, torch.no_grad():
         for name, layer in config.model.named_modules():
             stack.enter_context(layer.register_forward_hook(partial(record, name)))
-        last = predict(config.model, config.objective, as_tensors(config.rows.data.take(np.array(batch)).fields))
+        fields = as_tensors(config.rows.data.take(np.array(batch)).fields)
+        last = predict(config.model, config.objective, fields, config.output)
     record("", config.model, (), last)
     return outputs

@@ -5,47 +5,45 @@ The fields get fixed names and a fixed order, so that the same rows have the sam
 
 from __future__ import annotations
 
-import inspect
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
-from torch import Tensor, nn
+from torch import nn
 
 from solvent.formats.evaluation_format import CLASSIFICATION, COLUMNS, MAX_CELLS, MIN_STEPS, REGRESSION, TOKENS
 from solvent.ml.capture.batches.padding import IGNORED
+from solvent.ml.capture.builder import Shape
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.devices import on_cpu
-from solvent.ml.capture.evaluation.rows import TOKEN_IDS, Rows, read_rows
+from solvent.ml.capture.evaluation.binding import LABELS as LABELS
+from solvent.ml.capture.evaluation.binding import MASK as MASK
+from solvent.ml.capture.evaluation.binding import NEXT_TOKENS as NEXT_TOKENS
+from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
+from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
+from solvent.ml.capture.evaluation.binding import predict as predict
+from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, guess_by_convention
+from solvent.ml.capture.evaluation.column_order import arrange_like
+from solvent.ml.capture.evaluation.own_loss import MULTI_LABEL, SOFT_LABELS
+from solvent.ml.capture.evaluation.rows import Rows, read_rows
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.threads import using_idle_cores
-from solvent.ml.capture.trace.eager import as_tensors
 from solvent.ml.capture.trace.float32_models import as_float32
-from solvent.ml.capture.trace.objective import TARGETS, Argument, Objective, Preprocess, find_logits, find_objective
+from solvent.ml.capture.trace.objective import Loss, Objective, Preprocess, find_logits
 from solvent.ml.capture.trace.wrappers import FoundWrappers, disabling_wrappers, unwrap
-from solvent.ml.capture.validate.coercion import types_of
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.sample_fields import Array
-from solvent.ml.training.datasets.data import Dataset
-from solvent.runtime.errors import SolventError
+from solvent.ml.training.datasets.data import ColumnNames
 
-LABELS = "labels"
-NEXT_TOKENS = "shift_labels"
-"""The targets of a causal language model, already moved one position to the left. The name is that of Transformers."""
-MASK = "attention_mask"
 DEFAULT_BATCH_SIZE = 32
 MAX_BATCH_OUTPUTS = 2**25
 """The most output numbers of a batch of the default size. A language model has a vocabulary of them for each token."""
-
-
-class CannotEvaluate(SolventError):
-    """The model or the data cannot give a score that anybody can reproduce. The message says why."""
 
 
 @dataclass(frozen=True)
@@ -60,6 +58,14 @@ class EvaluationConfig:
     batch_size: int
     processor: Any = None
     """The tokenizer or processor that made the rows."""
+    output: str | None = None
+    """The scored output, as `predict` takes it."""
+    note: str = ""
+    """Says what is scored, if there was a choice."""
+    doubt: str = ""
+    """A warning about the score."""
+    correction: str = ""
+    """Why release 0.5.0 may have scored something else."""
 
     @property
     def target(self) -> str:
@@ -96,10 +102,15 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     processor: Any = None,
     beside: Path = Path(),
     is_split: bool = False,
+    output: str | int | None = None,
+    loss: Loss | None = None,
+    training: ColumnNames | None = None,
 ) -> EvaluationConfig:
     """Load the data, and bind it to the model. The arguments are those of `solvent.evaluate` and `read_rows`.
 
-    :raises SolventError: if the data is unreadable, or does not fit the model or any scorer.
+    :param loss: that of the model's training, which shows the output to score.
+    :param training: the columns that the model was trained on, if they are known and the data does not have them.
+    :raises SolventError: if the data is unreadable, or does not fit the model or any scorer, or in several ways.
     """
     model = unwrap(model)
     if not isinstance(model, nn.Module) or data is None:
@@ -109,19 +120,25 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     if batch_size is not None and (type(batch_size) is not int or batch_size < 1):
         raise CannotEvaluate(f"`batch_size` is {batch_size!r}; it must be a positive integer")
     validate_built(model)
+    if output is not None and type(output) not in (str, int):
+        raise CannotEvaluate(f"`output` is {output!r}; it must be the key or the index of one of the model's outputs")
+    if output is not None and is_compiling_as_0_5():
+        raise CannotEvaluate("release 0.5.0 took no `output`")
     with stage("loading the data"):
-        rows = read_rows(data, model, beside, target, is_split)
+        rows = read_rows(data, model, beside, target, is_split, training)
     if not len(rows):
         raise CannotEvaluate("the data has no rows")
-    if _is_causal(model) and TOKEN_IDS in rows.data.fields:
-        rows = _with_next_tokens(rows)
+    correction = ""
+    if not is_compiling_as_0_5():
+        rows, correction = arrange_like(rows)
     named_classes = rows.data.named_classes
-    rows, objective = _bind(model, rows, preprocess)
+    wishes = Wishes(scorer, None if output is None else str(output), target, preprocess, loss)
     with as_evaluated(model):
-        objective, output_shape = _try_model(model, objective, rows.data)
+        choice = guess_by_convention(model, rows) if is_compiling_as_0_5() else choose(model, rows, wishes)
+        rows, objective, output_shape = _bind_choice(model, choice, preprocess)
 
     name, targets = next(reversed(rows.data.fields.items()))
-    scorer = scorer or _choose_scorer(model, output_shape, targets)
+    scorer = scorer or choice.scorer or _choose_scorer(model, output_shape, targets)
     targets = _convert_targets(model, scorer, output_shape, targets)
     if scorer == CLASSIFICATION and 0 < named_classes < _count_classes(output_shape):
         raise CannotEvaluate(
@@ -132,7 +149,10 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     rows = replace(rows, data=replace(rows.data, fields=rows.data.fields | {name: targets}))
     default_size = min(DEFAULT_BATCH_SIZE, MAX_BATCH_OUTPUTS // int(np.prod(output_shape)))
     size = max(1, min(batch_size or default_size, len(rows) // MIN_STEPS))
-    config = EvaluationConfig(model, rows, objective, scorer, size, processor)
+    if choice.scorer == CLASSIFICATION and not wishes.scorer and _has_one_label(model):
+        correction = "the model's own loss is that of a classification"
+    remarks = {"note": choice.note, "doubt": choice.doubt, "correction": choice.correction or correction}
+    config = EvaluationConfig(model, rows, objective, scorer, size, processor, choice.output, **remarks)
     if len(rows) * config.width > MAX_CELLS:
         raise CannotEvaluate(
             f"{len(rows):,} rows with {config.width:,} outputs are more than the {MAX_CELLS:,} results that one "
@@ -158,116 +178,39 @@ def as_evaluated(model: nn.Module) -> Iterator[FoundWrappers]:
         yield seen
 
 
-def predict(model: Any, objective: Objective, batch: Mapping[str, Tensor]) -> Tensor:
-    """Return a model's outputs for a batch, with the rows in the first dimension."""
-    output = objective.output(model, batch)
-    rows = len(next(iter(batch.values())))
-    is_squeezed = isinstance(output, Tensor) and output.ndim == 0 and rows == 1
-    logits = output[None] if is_squeezed else find_logits(output)
-    if logits is None or not logits.is_floating_point():
-        raise CannotEvaluate("the model returns no logits or predictions: let forward() return them")
-    return logits
-
-
-def _is_causal(model: nn.Module) -> bool:
-    """Return whether a model of Transformers predicts each position's next token."""
-    classes = (kind.__name__ for module in model.modules() for kind in type(module).__mro__)
-    return "GenerationMixin" in classes and not _is_encoder_decoder(model)
-
-
-def _is_encoder_decoder(model: nn.Module) -> bool:
-    return bool(getattr(getattr(model, "config", None), "is_encoder_decoder", False))
-
-
-def _with_next_tokens(rows: Rows) -> Rows:
-    """Replace a causal model's labels, by default its tokens, by the targets of each position."""
-    fields = dict(rows.data.fields)
-    lengths = dict(rows.lengths)
-    labels = fields.pop(LABELS, fields[TOKEN_IDS]).astype(np.int32)
-    if labels.shape != fields[TOKEN_IDS].shape or labels.ndim != 2:
-        raise CannotEvaluate(f"a language model needs {LABELS} of the same shape as {TOKEN_IDS}: (rows, positions)")
-    if LABELS not in rows.data.fields and MASK in fields:
-        labels[fields[MASK] == 0] = IGNORED
-    lengths.pop(LABELS, None)
-    if TOKEN_IDS in lengths:
-        is_padding = np.arange(labels.shape[1]) >= lengths[TOKEN_IDS][:, None]
-        labels[is_padding] = IGNORED
-        # A trainer may change the configuration's padding token, and no earlier position sees it.
-        fields[TOKEN_IDS] = np.where(is_padding, 0, fields[TOKEN_IDS])
-        lengths[NEXT_TOKENS] = lengths[TOKEN_IDS]
-    fields.setdefault(NEXT_TOKENS, np.pad(labels[:, 1:], ((0, 0), (0, 1)), constant_values=IGNORED))
-    return Rows(replace(rows.data, fields=fields), lengths)
-
-
-def _bind(model: nn.Module, rows: Rows, preprocess: Preprocess | None) -> tuple[Rows, Objective]:
-    """Find the model's inputs and the target among the fields. Rename them, and drop the others."""
-    fields = rows.data.fields
-    if len(fields) < 2:
-        raise CannotEvaluate(f"the data has only {', '.join(fields)}: add the targets, as a field called {LABELS}")
-    target = next((name for name in (NEXT_TOKENS, *TARGETS) if name in fields), list(fields)[-1])
-    offered = [name for name in fields if name != target]
-    named = _list_parameters(model).intersection(offered)
-    if TOKEN_IDS in named:
-        objective = Objective(None, tuple(Argument(name, name) for name in sorted(named)), ())
-    else:
-        objective = find_objective(model, nn.CrossEntropyLoss(), [*offered, "target"])
-
-    names = {}
-    for place, argument in enumerate(objective.inputs):
-        names[argument.field] = argument.parameter or f"input{place or ''}"
-    inputs = [Argument(names[argument.field], argument.parameter) for argument in objective.inputs]
-    names = dict(sorted(names.items(), key=lambda pair: pair[1]))
-    names[target] = NEXT_TOKENS if target == NEXT_TOKENS else LABELS
-    if _is_encoder_decoder(model):  # its decoder reads the targets
-        inputs.append(Argument(LABELS, LABELS))
-
-    types = {names[name]: kind for name, kind in rows.data.types.items() if name in names and name != target}
-    data = Dataset({names[name]: fields[name] for name in names}, types, rows.data.note)
-    lengths = {names[name]: length for name, length in rows.lengths.items() if name in names}
-    bound = Objective(None, tuple(inputs), (), preprocess, types_of(data), is_batch=objective.is_batch)
-    if TOKEN_IDS in named:  # whichever integers the data had, so that the program is the same
-        integers = {name: torch.int64 for name in named if data.fields[name].dtype == np.int32}
-        bound = replace(bound, types=integers)
-    return Rows(data, lengths), bound
-
-
-def _list_parameters(model: nn.Module) -> set[str]:
-    """Return what ``forward`` names, also that of the models of Transformers inside a wrapper, such as an adapter's."""
-    modules = [model, *(module for module in model.modules() if hasattr(module, "main_input_name"))]
-    return {name for module in modules for name in inspect.signature(module.forward).parameters}
-
-
-def _try_model(model: nn.Module, objective: Objective, data: Dataset) -> tuple[Objective, tuple[int, ...]]:
-    """Return how the model takes a batch, and the shape of one row's outputs. A table's integers may be quantities."""
-    batch = as_tensors(data.take(np.arange(2) % len(data)).fields)
-    as_floats = replace(objective, types={**objective.types, objective.inputs[0].field: torch.float32})
-    failures = []
-    for candidate in (objective, as_floats):
-        try:
-            with torch.no_grad():
-                outputs = predict(model, candidate, batch)
-        except SolventError:
-            raise
-        except Exception as error:  # whatever the user's code raises
-            failures.append(error)
-            continue
-        if len(outputs) != 2:
-            raise CannotEvaluate(f"the model returns the shape {list(outputs.shape)} for 2 rows: put the rows first")
-        return candidate, tuple(outputs.shape[1:])
-    raise CannotEvaluate(f"the model does not take the data: {type(failures[0]).__name__}: {failures[0]}")
+def _bind_choice(model: nn.Module, choice: Choice, preprocess: Preprocess | None) -> tuple[Rows, Objective, Shape]:
+    """Return the bound rows, how the model takes them, and the shape of one row's outputs."""
+    rows, objective = bind(model, choice.rows, choice.target, preprocess)
+    objective, returned = try_model(model, objective, rows.data.take(np.arange(2) % len(rows)))
+    outputs = find_logits(returned) if choice.output is None else list_outputs(returned)[choice.output]
+    if outputs is None or not outputs.is_floating_point():
+        raise CannotEvaluate(NO_OUTPUTS)
+    if len(outputs) != 2:
+        raise CannotEvaluate(f"the model returns the shape {list(outputs.shape)} for 2 rows: put the rows first")
+    return rows, objective, tuple(outputs.shape[1:])
 
 
 def _choose_scorer(model: nn.Module, output_shape: tuple[int, ...], targets: Array) -> str:
     if np.prod(output_shape) != targets[0].size:
         return TOKENS if len(output_shape) == 2 else CLASSIFICATION
-    # Transformers trains a model with one label by its squared error.
-    has_one_label = getattr(getattr(model, "config", None), "num_labels", None) == 1
-    if np.isin(targets, (0, 1)).all() and not has_one_label:
+    if np.isin(targets, (0, 1)).all() and not _has_one_label(model):
+        if targets[0].size > 1:
+            raise _refuse_label_vectors(targets)
         raise CannotEvaluate(
             'the model has an output for each target, and all targets are 0 or 1: pass scorer="classification" if '
             'its one output is a logit, or scorer="regression" (SOLVENT_SCORER in a task file)'
         )
     return REGRESSION
+
+
+def _has_one_label(model: nn.Module) -> bool:
+    """By default, Transformers trains a model with one label by its squared error."""
+    return getattr(getattr(model, "config", None), "num_labels", None) == 1
+
+
+def _refuse_label_vectors(targets: Array) -> CannotEvaluate:
+    is_one_hot = np.allclose(targets.sum(-1), 1)
+    return CannotEvaluate(f"{SOFT_LABELS}; {MULTI_LABEL}" if is_one_hot else MULTI_LABEL)
 
 
 def _count_classes(output_shape: tuple[int, ...]) -> int:
@@ -282,6 +225,8 @@ def _convert_targets(model: nn.Module, scorer: str, output_shape: tuple[int, ...
         REGRESSION: np.prod(output_shape) == targets[0].size,
         TOKENS: len(output_shape) == 2 and targets.shape[1:] == output_shape[:1],
     }
+    if scorer == CLASSIFICATION and fits[REGRESSION] and not fits[scorer]:
+        raise _refuse_label_vectors(targets)
     if not fits[scorer]:
         raise CannotEvaluate(
             f"a row has outputs of shape {list(output_shape)} and targets of shape {list(targets.shape[1:])}, but "

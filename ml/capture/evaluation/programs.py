@@ -23,7 +23,8 @@ from solvent.formats.evaluation_format import (
 )
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.builder import Builder, Ref, Shape
-from solvent.ml.capture.evaluation.config import EvaluationConfig, predict
+from solvent.ml.capture.evaluation.binding import predict
+from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.capture.task import batch_input, state_inputs
 from solvent.ml.capture.trace.functional_call import with_tensors
@@ -109,7 +110,7 @@ def build_step(config: EvaluationConfig, rows: int, batch_size: int) -> Program:
 
     def forward(state: dict[str, Tensor], done: Tensor, *values: Tensor) -> list[Tensor]:
         fields = {spec.name: value for spec, value in zip(batch, values, strict=True)}
-        outputs = predict(with_tensors(model, state), config.objective, fields)
+        outputs = predict(with_tensors(model, state), config.objective, fields, config.output)
         scored = score_batch(config.scorer, outputs, fields[config.target])
         places = done + torch.arange(batch_size, dtype=torch.int32)
         columns = [scored.columns[name].float().reshape(batch_size, -1) for name in COLUMNS[config.scorer]]

@@ -15,7 +15,8 @@ from torch import Tensor
 
 from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION
 from solvent.ml.capture.batches.padding import IGNORED
-from solvent.ml.capture.evaluation.config import EvaluationConfig, predict
+from solvent.ml.capture.evaluation.binding import predict
+from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.programs import as_logits
 from solvent.ml.capture.trace.eager import as_tensors
 from solvent.ml.samples.sample_fields import Array
@@ -42,7 +43,7 @@ def compare_rows(config: EvaluationConfig, results: Iterable[tuple[int, Results]
     for row, claimed in results:
         batch = as_tensors(config.rows.take_unpadded(row))
         with torch.no_grad():
-            outputs = predict(config.model, config.objective, batch)
+            outputs = predict(config.model, config.objective, batch, config.output)
         if config.scorer == REGRESSION:
             difference = _compare_numbers(claimed, outputs, targets[row], spread)
             is_tie = False

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,12 +22,13 @@ from torch.utils.data import (
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.capture.batches.padding import conventional_padding
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.samples import hugging_face
 from solvent.ml.samples.paths import load_path
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sample_fields import Array, build_fields, parts_of
 from solvent.ml.samples.sources import call_source, load_data, split_source
-from solvent.ml.training.datasets.data import DataMalformed, Dataset
+from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
 from solvent.ml.training.tensor_files import map_file
 
 TOKEN_IDS = "input_ids"
@@ -40,6 +43,8 @@ class Rows:
 
     data: Dataset
     lengths: Mapping[str, Array] = field(default_factory=dict)
+    training: ColumnNames | None = None
+    """The columns that the model was trained on, if they are known."""
 
     def __len__(self) -> int:
         return len(self.data)
@@ -50,10 +55,18 @@ class Rows:
         return batch | {name: batch[name][:, : lengths[row]] for name, lengths in self.lengths.items()}
 
 
-def read_rows(source: Any, model: nn.Module, beside: Path, target: str | None = None, is_split: bool = False) -> Rows:
+def read_rows(
+    source: Any,
+    model: nn.Module,
+    beside: Path,
+    target: str | None = None,
+    is_split: bool = False,
+    training: ColumnNames | None = None,
+) -> Rows:
     """Read data in any form that a training takes. Of (train, test), only the test set counts. Raises `SolventError`.
 
     :param is_split: whether a training reads the same source, and so holds out a fifth of a file without a test set.
+    :param training: the columns that the model was trained on. By default those of the source's training set.
     """
     is_three = isinstance(source, tuple | list) and len(source) == 3
     if is_three and all(isinstance(part, TorchDataset | DataLoader) for part in source):  # training ignores the last
@@ -62,21 +75,48 @@ def read_rows(source: Any, model: nn.Module, beside: Path, target: str | None = 
     if isinstance(source, str | Path):
         path = beside / Path(source).expanduser()
         if path.suffix == ".safetensors" and path.is_file():
-            return Rows(build_fields(map_file(path), of_torch=False))
+            return Rows(build_fields(map_file(path), of_torch=False), training=training)
         if is_split or not hugging_face.is_saved(path):
-            return Rows(_choose_test(*load_path(source, beside, target, holds_out=is_split)))
+            return _load_test(partial(load_path, source, beside, holds_out=is_split), target, training)
         source = hugging_face.load_saved(path)
     train, test = split_source(source)
     rows = train if test is None else test
     if _is_read_by_row(rows):
         with seeded(READING_SEED):
-            return _pad(_read_each(rows), model)
-    return Rows(_choose_test(*load_data(source, beside, target)))
+            padded = _pad(_read_each(rows), model)
+        return replace(padded, training=training or (None if test is None else _name_first_row(train)))
+    return _load_test(partial(load_data, source, beside), target, training)
 
 
-def _choose_test(train: Dataset, test: Dataset) -> Dataset:
-    """The classes of a test set have the numbers that the training set gave them, so none can be missing."""
-    return replace(test, named_classes=0) if len(test) else train
+def read_names(source: Any, beside: Path, target: str | None) -> ColumnNames | None:
+    """Return the columns of a source's training set, if they can be told. Raises `SolventError`."""
+    train, _ = split_source(source)
+    if _is_read_by_row(train):
+        return _name_first_row(train)
+    return load_data(source, beside, target)[0].names
+
+
+def _name_first_row(rows: Any) -> ColumnNames | None:
+    samples = rows.dataset if isinstance(rows, DataLoader) and rows.collate_fn is default_collate else rows
+    if not _is_read_by_row(samples) or isinstance(samples, DataLoader | IterableDataset):
+        return None
+    with seeded(READING_SEED):
+        return ColumnNames(fields=tuple(_drop_text(samples[0])))
+
+
+def _load_test(
+    load: Callable[[str | None], tuple[Dataset, Dataset]], target: str | None, training: ColumnNames | None
+) -> Rows:
+    """Load a source's test set, or else all its rows. A table's target is that of the training, wherever it stands."""
+    parts = None
+    if target is None and training is not None and training.target and not is_compiling_as_0_5():
+        with suppress(DataMalformed):  # the table may have no header
+            parts = load(training.target)
+    train, test = parts or load(target)
+    if not len(test):
+        return Rows(train, training=training)
+    # The classes of a test set have the numbers that the training set gave them, so none can be missing.
+    return Rows(replace(test, named_classes=0, columns=train.columns), training=training or train.names)
 
 
 def _is_read_by_row(rows: Any) -> bool:

@@ -9,7 +9,7 @@ import runpy
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, redirect_stdout
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,11 +20,14 @@ from torch import nn
 from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION
 from solvent.ml.capture.compiler import describe_error
 from solvent.ml.capture.evaluation.config import EvaluationConfig, describe_evaluation, is_trainer, split_trainer
+from solvent.ml.capture.evaluation.rows import read_names
 from solvent.ml.capture.frontends.settings import TaskFile
 from solvent.ml.capture.process import warn
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.task_file import split_parts
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, split_source
+from solvent.ml.training.datasets.data import ColumnNames
 from solvent.runtime.errors import SolventError
 
 REGRESSION_LOSSES = (nn.MSELoss, nn.L1Loss, nn.SmoothL1Loss, nn.HuberLoss)
@@ -41,6 +44,8 @@ class EvaluationFile:
     """Whether the file also describes a training."""
     settings: Mapping[str, Any]
     """Keywords of `describe_evaluation`."""
+    source: Any = None
+    """The file's ``DATA``, whose columns other data must have too."""
 
     def describe(self, model: nn.Module | None = None, data: Path | None = None, **settings: Any) -> EvaluationConfig:
         """Return the file's evaluation, or that of another ``model`` or other ``data``. Raises `SolventError`."""
@@ -49,9 +54,23 @@ class EvaluationFile:
         overrides = {name: value for name, value in settings.items() if value is not None}
         source = {"beside": self.path.parent, "is_split": self.trains} if data is None else {}
         with _running(self.path):
+            if data is not None and not is_compiling_as_0_5():
+                overrides["training"] = self._read_names()
             return describe_evaluation(
                 self.model if model is None else model, data or self.data, **{**self.settings, **source, **overrides}
             )
+
+    def _read_names(self) -> ColumnNames | None:
+        if self.source is None:
+            return None
+        try:
+            names = read_names(self.source, self.path.parent, self.settings.get("target"))
+        except SolventError:  # a reader may have only the test set; the data's note then lists its order
+            return None
+        is_pair = isinstance(self.source, tuple) and _has_test_set(self.source)
+        if names is None or self.trains or is_pair:
+            return names
+        return replace(names, classes=())  # a test set may lack some
 
 
 def read_evaluation_file(path: Path) -> EvaluationFile:
@@ -61,7 +80,13 @@ def read_evaluation_file(path: Path) -> EvaluationFile:
         if not callable(names.get("build")):
             raise TaskFileError(f"{path} has no function build() that returns the model")
         built = names["build"]()
-        settings = {"scorer": names.get("SOLVENT_SCORER"), "batch_size": names.get("EVALUATION_BATCH")}
+        settings = {
+            "scorer": names.get("SOLVENT_SCORER"),
+            "batch_size": names.get("EVALUATION_BATCH"),
+            "output": names.get("SOLVENT_OUTPUT"),
+        }
+        if settings["output"] is not None:  # a trainer's file may use this name for something else
+            settings["target"] = names.get("TARGET")
         if is_trainer(built):
             trains = built.train_dataset is not None
             if built.eval_dataset is None:
@@ -71,11 +96,13 @@ def read_evaluation_file(path: Path) -> EvaluationFile:
 
         settings |= {"target": names.get("TARGET"), "preprocess": names.get("PREPROCESS")}
         if isinstance(built, nn.Module):
-            return EvaluationFile(path, built, call_source(names.get("DATA")), False, settings)
+            data = call_source(names.get("DATA"))
+            return EvaluationFile(path, built, data, False, settings, data)
         model, loss, *_ = split_parts(built)
         settings["scorer"] = settings["scorer"] or _name_scorer(loss)
+        settings["loss"] = loss if callable(loss) else None
         data = call_source(names.get("DATA", "mnist"))
-        return EvaluationFile(path, model, data if _has_test_set(data) else None, True, settings)
+        return EvaluationFile(path, model, data if _has_test_set(data) else None, True, settings, data)
 
 
 def _has_test_set(data: Any) -> bool:

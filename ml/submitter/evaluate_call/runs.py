@@ -31,6 +31,7 @@ from solvent.terminal import print_line
 
 PUBLIC = "The rows, their labels and the weights become public."
 PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."
+WITHOUT_RESULT = (tasks.TaskStatus.FAILED, tasks.TaskStatus.CANCELLED, tasks.TaskStatus.EXPIRED)
 
 
 @dataclass(frozen=True)
@@ -67,6 +68,20 @@ def claiming(payment: Payment, digests: Iterable[str], name: str) -> Iterator[No
             folder.mkdir(parents=True, exist_ok=True)
             locks.enter_context(locked(folder, name))
         yield
+
+
+def list_paid_digests(payment: Payment) -> set[str]:
+    """Return the digests of this account's evaluations whose tasks are on chain, and have not failed."""
+    client = payment.client
+    owner = (client.genesis_hash(), account_of(payment.seed))
+    digests = set()
+    for journal in list_runs().values():
+        if not journal.evaluation_digest or (journal.chain, journal.account) != owner or journal.latest is None:
+            continue
+        task = client.read(tasks.TASKS, journal.latest)
+        if task is not None and task.status not in WITHOUT_RESULT:
+            digests.add(journal.evaluation_digest)
+    return digests
 
 
 def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: str, name: str) -> Run:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import os
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
@@ -20,6 +20,7 @@ from solvent.client import Client
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
+from solvent.ml.capture.evaluation.earlier_choice import describe_or_recall
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.submitter.engine.retry import Waiting, patiently
 from solvent.ml.submitter.engine.snapshots import take_snapshot
@@ -30,6 +31,7 @@ from solvent.ml.submitter.evaluate_call.runs import (
     claiming,
     count_spent,
     digest_evaluation,
+    list_paid_digests,
     open_evaluation,
     start_within_budget,
 )
@@ -43,6 +45,9 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.model_origin import Origin
+from solvent.ml.training.column_names import read_column_names
+from solvent.ml.training.datasets.data import ColumnNames
+from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
 
@@ -68,13 +73,49 @@ def with_requested_weights(client: Client, model: Any, request: Request) -> Any:
     return trained.load_into(copy.deepcopy(unwrap(model)))
 
 
+def find_training_columns(client: Client, model: Any, request: Request) -> ColumnNames | None:
+    """Return the columns that a task from this machine trained the model on, if one did."""
+    if not isinstance(model, nn.Module):
+        return None
+    task_id = request.start.base or Origin.of(client, model).task
+    bundle = None if task_id is None else kept_bundle(task_id)
+    return None if bundle is None else read_column_names(bundle.folder)
+
+
+def describe_once(
+    payment: Payment, describe: Callable[[], EvaluationConfig], request: Request, warn: Callable[[str], None]
+) -> EvaluationConfig:
+    """Describe an evaluation, or the one that release 0.5.0 has paid for instead. Warn of doubts about its score."""
+
+    def is_paid(config: EvaluationConfig) -> bool:
+        paid = list_paid_digests(payment)
+        if not paid:
+            return False
+        with tempfile.TemporaryDirectory(prefix="solvent-") as scratch:
+            try:
+                interval = choose_interval(config, request.checkpoint_interval)
+                bundle = compile_evaluation(config, Path(scratch), interval, compare=False)
+            except SolventError:
+                return False
+            return digest_evaluation(bundle, _with_assurance(request)) in paid
+
+    config = describe_or_recall(describe, is_paid)
+    if config.doubt:
+        warn(config.doubt)
+    return config
+
+
+def _with_assurance(request: Request) -> Request:
+    return replace(request, assurance=request.assurance or tasks.FULL)
+
+
 def run_evaluations(
     payment: Payment, configs: Sequence[EvaluationConfig], request: Request, folder: ScoreFolder | None
 ) -> list[Evaluation]:
     """Evaluate one model on several sets of rows, side by side and within one budget. Raises as `solvent.evaluate`."""
     client = payment.client
     model = configs[0].model
-    request = replace(request, assurance=request.assurance or tasks.FULL)
+    request = _with_assurance(request)
     if request.start.base is None:  # the weights of a model that Solvent trained come from its settled state
         request = replace(request, start=Start(fine_tunes=Origin.of(client, model).task))
 
@@ -83,6 +124,8 @@ def run_evaluations(
             # 1. Compile, and compare with PyTorch. A refusal costs nothing.
             if configs[0].rows.data.note:
                 print_line(f"In the data, {configs[0].rows.data.note}.")
+            if configs[0].note:
+                print_line(configs[0].note)
             print_line("Comparing a few rows with PyTorch ...")
             intervals = [choose_interval(config, request.checkpoint_interval) for config in configs]
             bundles = [

@@ -46,6 +46,20 @@ TEST_FRACTION = 5
 
 
 @dataclass(frozen=True, slots=True)
+class ColumnNames:
+    """What the source of a dataset called its parts. Other data for the same model must be arranged alike."""
+
+    target: str = ""
+    """The target's column in a table."""
+    features: tuple[str, ...] = ()
+    """The columns that the field ``features`` has, in order."""
+    classes: tuple[str, ...] = ()
+    """The names of the classes, by number."""
+    fields: tuple[str, ...] = ()
+    """The fields in order; `Dataset.names` fills this in."""
+
+
+@dataclass(frozen=True, slots=True)
 class Dataset:
     """Samples as named fields, in a fixed order. ``fields[name]`` has shape (samples, *field shape).
 
@@ -58,6 +72,7 @@ class Dataset:
     types: Mapping[str, str] = field(default_factory=dict)
     note: str = ""
     named_classes: int = 0
+    columns: ColumnNames = ColumnNames()
 
     def __post_init__(self) -> None:
         lengths = {name: len(array) for name, array in self.fields.items()}
@@ -77,6 +92,11 @@ class Dataset:
             Field(name=name, dtype=_DTYPE_NAMES[array.dtype.name], shape=array.shape[1:])
             for name, array in self.fields.items()
         )
+
+    @property
+    def names(self) -> ColumnNames:
+        """The names of its columns, classes and fields."""
+        return replace(self.columns, fields=tuple(self.fields))
 
     @property
     def root(self) -> Hash:

@@ -1,0 +1,77 @@
+"""Arranging an evaluation's columns, fields and classes by name, as the model's training had them."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+import numpy as np
+
+from solvent.ml.capture.evaluation.rows import Rows
+from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
+
+UNNAMED = re.compile(r"column\d+")
+"""What a column is called if its table has no header."""
+REARRANGED = "its columns or classes must be matched to the training's by name, not by position"
+
+
+def arrange_like(rows: Rows) -> tuple[Rows, str]:
+    """Return the rows in the order of their training, and `REARRANGED` if reading them by position may differ.
+
+    :raises DataMalformed: if they lack one of its columns, or have a class that it lacks.
+    """
+    training = rows.training
+    data = rows.data
+    if training is not None:
+        data = _order_fields(_number_classes(_order_features(data, training), training), training)
+    if len(data.columns.features) > 1 and (training is None or not _has_names(training, data.columns)):
+        data = replace(data, note=f"{data.note}; the features are taken in their order: {_list(data.columns.features)}")
+    # The target of a table may be another column than its last.
+    is_changed = training is not None and (data is not rows.data or bool(training.target))
+    return replace(rows, data=data), REARRANGED if is_changed else ""
+
+
+def _has_names(*tables: ColumnNames) -> bool:
+    return not any(all(map(UNNAMED.fullmatch, table.features)) for table in tables)
+
+
+def _order_features(data: Dataset, training: ColumnNames) -> Dataset:
+    own = data.columns.features
+    if own == training.features or not _has_names(training, data.columns):
+        return data
+    lacking = next((name for name in training.features if name not in own), None)
+    if lacking is not None:
+        raise DataMalformed(
+            f"the data lacks the training's numeric column {lacking!r}; it has the features {_list(own)}, and the "
+            f"target {data.columns.target!r}. Give it the columns of the training: {_list(training.features)}"
+        )
+    features = np.ascontiguousarray(data.fields["features"][:, [own.index(name) for name in training.features]])
+    note = f"{data.note}; the features are those of the training, in its order: {_list(training.features)}"
+    return replace(data, fields=data.fields | {"features": features}, note=note)
+
+
+def _number_classes(data: Dataset, training: ColumnNames) -> Dataset:
+    own = data.columns.classes
+    if not own or not training.classes:
+        return data
+    if own == training.classes:
+        return replace(data, named_classes=0) if data.named_classes else data
+    name, labels = next(reversed(data.fields.items()))
+    numbers = {label: number for number, label in enumerate(training.classes)}
+    renumbered = np.array([numbers.get(label, -1) for label in own], np.int32)[labels]
+    if (renumbered < 0).any():
+        unknown = own[labels[renumbered.argmin()]]
+        raise DataMalformed(f"the data has the class {unknown!r}, but the training had {_list(training.classes)}")
+    note = f"the classes have the numbers of the training, from 0: {_list(training.classes)}"
+    return replace(data, fields=data.fields | {name: renumbered}, note=note, named_classes=0)
+
+
+def _order_fields(data: Dataset, training: ColumnNames) -> Dataset:
+    """Fields that ``forward`` does not name reach it by position."""
+    if tuple(data.fields) == training.fields or data.fields.keys() != set(training.fields):
+        return data
+    return replace(data, fields={name: data.fields[name] for name in training.fields})
+
+
+def _list(names: tuple[str, ...]) -> str:
+    return ", ".join(names[:10]) + (", ..." if len(names) > 10 else "")

@@ -1,0 +1,120 @@
+"""An evaluation scores the output and the target of the model's own loss, and refuses to guess among several."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+from torch.nn import functional
+
+from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+
+
+class Heads(nn.Module):
+    """Two heads. ``respond`` makes the model's output of theirs, and of the labels."""
+
+    def __init__(self, respond: Callable[..., Any], width: int = 3) -> None:
+        super().__init__()
+        self.first = nn.Linear(4, width)
+        self.second = nn.Linear(4, width)
+        self.respond = respond
+
+    def forward(self, x: Tensor, labels: Any = None, other_labels: Any = None) -> Any:
+        return self.respond(self.first(x), self.second(x), labels, other_labels)
+
+
+def make_rows() -> dict[str, Tensor]:
+    return {"x": torch.randn(9, 4), "labels": torch.arange(9) % 3, "other_labels": torch.arange(9) // 3}
+
+
+def with_loss(loss: Callable[..., Tensor]) -> Heads:
+    return Heads(lambda *parts: parts[:2] if None in parts[2:] else (loss(*parts), *parts[:2]))
+
+
+@pytest.mark.parametrize(("head", "field"), [(0, 2), (1, 2), (0, 3), (1, 3)])
+def test_the_own_loss_names_the_output_and_the_target(head: int, field: int) -> None:
+    rows = make_rows()
+    config = describe_evaluation(with_loss(lambda *parts: functional.cross_entropy(parts[head], parts[field])), rows)
+    assert config.rows.data.fields["labels"].tolist() == list(rows.values())[field - 1].tolist()
+    assert (config.output or "0", config.doubt) == (str(head), "")
+
+
+def test_a_sum_of_two_losses_is_refused_until_the_pair_is_named() -> None:
+    model = with_loss(lambda a, b, y, z: functional.cross_entropy(a, y) + functional.cross_entropy(b, z))
+    rows = make_rows()
+    with pytest.raises(CannotEvaluate, match=r"ambiguous.*output 1 against labels.*`output=` and `target=`"):
+        describe_evaluation(model, rows)
+    config = describe_evaluation(model, rows, output=1, target="other_labels")
+    assert (config.output, list(config.rows.data.fields)) == ("1", ["input", "labels"])
+    assert config.rows.data.fields["labels"].tolist() == rows["other_labels"].tolist()
+    with pytest.raises(CannotEvaluate, match="the model's outputs are 0, 1"):
+        describe_evaluation(model, rows, output="logits")
+    with pytest.raises(CannotEvaluate, match="but the fields are x, labels, other_labels"):
+        describe_evaluation(model, rows, target="topic")
+
+
+def test_the_loss_of_a_training_names_the_output() -> None:
+    rows = make_rows()
+    data = rows["x"], rows["labels"]
+    config = describe_evaluation(
+        Heads(lambda *parts: parts[:2]), data, loss=lambda output, target: functional.cross_entropy(output[1], target)
+    )
+    assert config.output == "1"
+
+
+def test_a_pair_that_was_right_is_bound_as_release_0_5_bound_it() -> None:
+    model = with_loss(lambda a, _, y, __: functional.cross_entropy(a, y))
+    rows = make_rows()
+    config = describe_evaluation(model, rows)
+    with compiling_as_0_5():
+        released = describe_evaluation(model, rows)
+    assert (config.objective, config.output, config.correction) == (released.objective, None, "")
+    assert config.rows.data.root == released.rows.data.root
+
+
+@pytest.mark.parametrize(
+    ("model", "labels", "scorer", "cause"),
+    [
+        (lambda: Heads(lambda a, *_: a.softmax(1)), torch.arange(9) % 3, None, "need logits"),
+        (lambda: Heads(lambda a, *_: a.sigmoid()[:, 0], 1), torch.arange(9) % 2, "classification", "need logits"),
+        (lambda: nn.Linear(4, 3), torch.ones(9, 3), None, "^multi-label"),
+        (lambda: nn.Linear(4, 3), torch.ones(9, 3), "classification", "^multi-label"),
+        (lambda: nn.Linear(4, 9), torch.eye(9), None, "one-hot"),
+        (
+            lambda: Heads(lambda a, _, y, __: a if y is None else functional.binary_cross_entropy_with_logits(a, y)),
+            torch.full((9, 3), 0.25),
+            None,
+            "^multi-label",
+        ),
+    ],
+)
+def test_what_no_scorer_computes_is_refused_by_name(
+    model: Callable[[], nn.Module], labels: Tensor, scorer: str | None, cause: str
+) -> None:
+    with pytest.raises(CannotEvaluate, match=cause):
+        describe_evaluation(model(), {"x": torch.randn(9, 4), "labels": labels}, scorer=scorer)
+
+
+def test_a_model_that_needs_its_labels_must_not_predict_from_them() -> None:
+    class Margin(nn.Linear):
+        def forward(self, x: Tensor, labels: Tensor) -> Tensor:  # type: ignore[override]
+            return super().forward(x) + functional.one_hot(labels, 3)
+
+    with pytest.raises(CannotEvaluate, match="depend on the labels"):
+        describe_evaluation(Margin(4, 3), (torch.randn(9, 4), torch.arange(9) % 3))
+
+
+def test_computing_the_loss_leaves_the_configuration_as_it_was() -> None:
+    def infer_problem(logits: Tensor, _: Tensor, labels: Tensor, __: Tensor) -> Tensor:
+        model.config.problem_type = "single_label_classification"
+        return functional.cross_entropy(logits, labels)
+
+    model: Any = with_loss(infer_problem)
+    model.config = SimpleNamespace(problem_type=None)
+    describe_evaluation(model, make_rows())
+    assert model.config.problem_type is None

@@ -1,0 +1,108 @@
+"""What release 0.5.0 paid for or certified stays valid, with a warning. New evaluations know their training."""
+
+from __future__ import annotations
+
+import json
+import runpy
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from unittest import mock
+
+import pandas as pd
+import pytest
+import torch
+from torch import nn
+
+import solvent
+from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates.scores import name_statement, prove_score
+from solvent.ml.capture.evaluation.config import CannotEvaluate
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from tests.solvent.certificates.test_command import verify
+from tests.support.evaluations import terms_of
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.extended
+TASK_FILE = """
+import torch
+
+torch.manual_seed(0)
+DATA = {"x": torch.randn(12, 4), "labels": torch.arange(12) % 3}
+
+class Net(torch.nn.Linear):
+    def forward(self, x, labels=None):
+        logits = super().forward(x)
+        if labels is None or not HAS_LOSS:
+            return x.tanh(), logits
+        return torch.nn.functional.cross_entropy(logits, labels), x.tanh(), logits
+
+def build():
+    return Net(4, 3)
+"""
+
+
+@pytest.fixture
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
+        yield opened
+
+
+@pytest.mark.parametrize("has_loss", [True, False])
+def test_a_score_of_the_wrong_output_is_found_and_doubted(has_loss: bool, notebook: Notebook, tmp_path: Path) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(f"{TASK_FILE}\nHAS_LOSS = {has_loss}\n")
+    names = runpy.run_path(str(file))
+    model = names["build"]()
+    data = names["DATA"]
+    with compiling_as_0_5():
+        wrong = solvent.evaluate(model, data, certify=tmp_path / "wrong", **terms_of(notebook))
+    with pytest.warns(UserWarning, match="may be wrong") as caught:
+        assert solvent.evaluate(model, data, **terms_of(notebook)).task == wrong.task
+    assert caught[0].filename == __file__
+    assert len(notebook.tasks) == 1
+    for options in ((), ("--spot-check", 12)):
+        document = verify(notebook.site, tmp_path / "wrong", "--task", file, *options)
+        assert (document["verdict"], "may be wrong" in " ".join(document["warnings"])) == ("verified", True)
+
+    right = solvent.evaluate(model, data, output=1, certify=tmp_path / "right", **terms_of(notebook))
+    assert right.rows["predicted"].tolist() == model(data["x"])[1].argmax(1).tolist()
+    if not has_loss:
+        with pytest.raises(CannotEvaluate, match="ambiguous"):
+            solvent.evaluate(names["build"](), data, **terms_of(notebook))
+        assert verify(notebook.site, tmp_path / "right", "--task", file)["verdict"] == "unconfirmed"
+        file.write_text(file.read_text() + "SOLVENT_OUTPUT = 1\n")
+    document = verify(notebook.site, tmp_path / "right", "--task", file, "--spot-check", 12)
+    assert (document["verdict"], "may be wrong" in " ".join(document["warnings"])) == ("verified", False)
+
+
+def test_a_statement_verifies_by_the_formulas_of_its_version(notebook: Notebook, tmp_path: Path) -> None:
+    model = nn.Linear(4, 2)
+    data = torch.randn(12, 4), torch.randn(12, 2) * torch.tensor([1, 10])
+    evaluation = solvent.evaluate(model, data, certify=tmp_path / "new", **terms_of(notebook))
+    with mock.patch(
+        "solvent.ml.training.saved_models.evaluations.prove_score",
+        lambda *parts: replace(prove_score(*parts), version=1),
+    ):
+        solvent.evaluate(model, data, certify=tmp_path / "old", **terms_of(notebook))
+    new, old = (verify_folder(tmp_path / name, notebook.site.genesis) for name in ("new", "old"))
+    assert new.scores[0].metrics == evaluation.metrics
+    assert old.scores[0].metrics["rmse"] == pytest.approx(evaluation.metrics["mse"] ** 0.5)
+    assert ["scikit-learn" in " ".join(one.findings.warnings) for one in (new, old)] == [False, True]
+
+    path = tmp_path / "new" / name_statement(evaluation.task)
+    path.write_text(
+        json.dumps(json.loads(path.read_text())).replace("evaluation-certificate:v2", "evaluation-certificate:v1")
+    )
+    with pytest.raises(InvalidCertificate, match="rmse differs"):
+        verify_folder(tmp_path / "new", notebook.site.genesis)
+
+
+def test_a_table_is_arranged_like_the_one_that_trained_the_model(notebook: Notebook) -> None:
+    frame = pd.DataFrame(torch.randn(12, 3).numpy(), columns=["width", "height", "area"])
+    model = nn.Linear(2, 1)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    solvent.train(model, nn.MSELoss(), optimizer, frame, steps=4, batch_size=4, **notebook.terms)
+    first = solvent.evaluate(model, frame, **terms_of(notebook))
+    assert solvent.evaluate(model, frame[sorted(frame)], **terms_of(notebook)).task == first.task
