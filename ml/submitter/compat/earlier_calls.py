@@ -6,7 +6,6 @@ on a machine with tasks of those releases, a call is first compiled as they did 
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,13 +16,12 @@ import numpy as np
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.engine.task_names import Note, read_notes
-from solvent.ml.submitter.errors import TrainingDiffers
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining, read_live_task
 from solvent.ml.submitter.train_call.fingerprint import is_from_earlier_release, read_fingerprint
 from solvent.ml.submitter.train_call.identity import decode_spec
 from solvent.ml.submitter.train_call.optimizer_state import without_state
-from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects
+from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects, warn_of_difference
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
 
@@ -32,7 +30,7 @@ Identify = Callable[[UserObjects], RequestedTraining]
 
 MAY_DIFFER = (
     "Release 0.5.0 or an earlier one submitted this training, and its result may differ from PyTorch's. {faults} "
-    "Another `name` starts a new training."
+    "Under another `name`, this release compiles it as a new training."
 )
 REARRANGED = "It packed, padded or filled the batches in a way that can change the loss."
 REFUSED = "Today it would be refused: {}."
@@ -57,7 +55,7 @@ def requesting_training(
         is_misread = bool(faults)
         paid = _find_paid(call, objects, notes, identify)
     if paid is None:
-        yield identify(describe() if is_misread else objects.rearranged())
+        yield identify(describe() if is_misread else rearrange(objects))
         return
 
     if not paid.identity.fingerprint.is_released:  # 0.2.0 did not train on the loader's batches, and the call says so
@@ -75,7 +73,15 @@ def continuing_earlier_release(faults: Sequence[str]) -> Iterator[None]:
     with compiling_as_0_5():
         yield
     if faults:
-        warnings.warn(message, TrainingDiffers, stacklevel=1)
+        warn_of_difference(message)
+
+
+def rearrange(objects: UserObjects) -> UserObjects:
+    """Return the same training, with its recorded batches arranged again if it has any."""
+    if objects.config.rearrange is None:
+        return objects
+    with without_state(objects.trainer.optimizer):  # if the call may not have any, describing it has refused that
+        return UserObjects(objects.config.rearrange())
 
 
 def is_arranged_alike(earlier: TrainingConfig, today: TrainingConfig) -> bool:
@@ -128,7 +134,7 @@ def _may_have_trained(task_id: bytes, note: Note, config: TrainingConfig) -> boo
 def _find_further_faults(call: TrainingCall, earlier: UserObjects, may_compare: bool) -> list[str]:
     """Return what today's probes and comparison find wrong with a training, as sentences."""
     try:
-        today = earlier.rearranged()
+        today = rearrange(earlier)
         if not is_arranged_alike(earlier.config, today.config):
             return [REARRANGED]
         if may_compare:

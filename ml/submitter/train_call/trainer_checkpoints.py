@@ -20,7 +20,7 @@ from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.trace.wrappers import unwrap
-from solvent.ml.submitter.compat.earlier_calls import REARRANGED, is_arranged_alike
+from solvent.ml.submitter.compat.earlier_calls import REARRANGED, is_arranged_alike, rearrange
 from solvent.ml.submitter.engine.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
@@ -180,7 +180,7 @@ def _identify_script(
                 bundle = objects.compile_quietly(call.folder / f"script-{seed}")
                 account = account_of(call.payer.seed)
                 fingerprint = take_fingerprint(objects, account, call.payer.request, bundle, None, call.origin.weights)
-            if faults is not None and not is_arranged_alike(config, objects.rearranged().config):
+            if faults is not None and not is_arranged_alike(config, rearrange(objects).config):
                 faults.append(REARRANGED)
             return _Script(_digest_script(fingerprint), faults)
     except SolventError:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+import inspect
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
+from traceback import walk_stack
 from typing import Any, Self
 
 import numpy as np
@@ -68,10 +71,6 @@ class UserObjects:
         """Return the same training with other distributions of initial weights."""
         return replace(self, config=replace(self.config, initial=initial))
 
-    def rearranged(self) -> UserObjects:
-        """Return the same training, with its recorded batches arranged again if it has any."""
-        return UserObjects(self.config.rearrange() if self.config.rearrange else self.config)
-
     def compile(self, folder: Path) -> Bundle:
         """Compile the training, and print how it compares with PyTorch. The objects are not changed.
 
@@ -106,7 +105,7 @@ class UserObjects:
     def warn_of_final_difference(self) -> None:
         """Warn if the stored batches change the gradient at the weights that the model has now."""
         if difference := describe_final_difference(self.config):
-            warnings.warn(difference, TrainingDiffers, stacklevel=1)
+            warn_of_difference(difference)
 
     def build_training(self, data: Dataset) -> Training:
         """Return the model, the optimizer, and the objective that hands them a batch of ``data``."""
@@ -159,6 +158,13 @@ class QuietObjects(UserObjects):
 
     def compile(self, folder: Path) -> Bundle:
         return self.compile_quietly(folder)
+
+
+def warn_of_difference(message: str) -> None:
+    """Issue `TrainingDiffers` at the user's line, however deep in Solvent the caller is."""
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(inspect.currentframe()))
+    own_frames = list(takewhile(lambda module: module.partition(".")[0] in ("solvent", "contextlib"), modules))
+    warnings.warn(message, TrainingDiffers, stacklevel=len(own_frames) + 1)
 
 
 def digest_weights(model: nn.Module) -> str:

@@ -55,6 +55,7 @@ def test_a_script_whose_batches_are_arranged_otherwise_today_is_told_and_pays_on
         with pytest.warns(TrainingDiffers) as warned:
             assert torch.equal(train(notebook, penalise_logits), paid)
         assert ["Release 0.5.0" in str(warning.message) for warning in warned] == [True, False]
+        assert {warning.filename for warning in warned} == {__file__}
     assert len(notebook.tasks) == 1
 
     assert not torch.equal(train(notebook, penalise_logits, name="right"), paid)
@@ -92,3 +93,19 @@ def test_a_script_that_was_right_gets_no_warning_and_another_one_reads_its_loade
     assert len(reads) == 2 * first_reads
     assert torch.equal(train(notebook, cross_entropy, collate=collate), paid)
     assert len(notebook.tasks) == 2
+
+
+def test_a_loop_of_rounds_finds_the_paid_ones_and_trains_further(notebook: Notebook) -> None:
+    def train_rounds(count: int) -> None:
+        torch.manual_seed(0)
+        model = nn.Linear(4, 2)
+        optimizer = torch.optim.Adam(model.parameters())
+        for _ in range(count):
+            solvent.train(
+                model, cross_entropy, optimizer, DataLoader(ROWS, 8), epochs=1, advance=True, **notebook.terms
+            )
+
+    with compiling_as_0_5():
+        train_rounds(2)
+    train_rounds(3)
+    assert len(notebook.tasks) == 3
