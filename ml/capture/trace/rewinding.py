@@ -43,6 +43,9 @@ def refusing_rewinds(model: nn.Module) -> Iterator[None]:
     draws: list[Node] = []
     repeated: list[Node] = []
     create_node = Graph.create_node
+    before = torch.get_rng_state()
+    torch.default_generator.manual_seed(WATCHED_SEED)
+    expected = _read_generator()
 
     def watch(graph: Graph, *args: Any, **kwargs: Any) -> Node:
         nonlocal expected
@@ -54,9 +57,6 @@ def refusing_rewinds(model: nn.Module) -> Iterator[None]:
             expected = _read_generator(advances=True)
         return node
 
-    before = torch.get_rng_state()
-    torch.default_generator.manual_seed(WATCHED_SEED)
-    expected = _read_generator()
     try:
         with mock.patch.object(Graph, "create_node", watch):
             yield
@@ -77,7 +77,7 @@ def _is_draw(node: Node) -> bool:
     if not isinstance(node.target, torch._ops.OpOverload):
         return False
     # Fused attention has the tag even without dropout. With dropout, PyTorch takes separate operators on a CPU.
-    return torch.Tag.nondeterministic_seeded in node.target.tags and "attention" not in node.target.name()
+    return torch.Tag.nondeterministic_seeded in node.target.tags and "attention" not in str(node.target)
 
 
 def _read_generator(advances: bool = False) -> bytes:

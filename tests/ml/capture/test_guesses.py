@@ -53,11 +53,12 @@ def test_pytorch_counts_its_own_steps_when_the_comparison_skips_to_the_highest_r
     model, optimizer = build()
     seen = []
     step = optim.Adam.step
+    weight = model.get_parameter("1.weight")
 
     @wraps(step)
     def watch(self: optim.Adam) -> None:
-        if model[1].weight.grad is not None:
-            seen.append((scheduler.last_epoch, int(self.state[model[1].weight].get("step", 0))))
+        if weight.grad is not None:
+            seen.append((scheduler.last_epoch, int(self.state[weight].get("step", 0))))
         step(self)
 
     monkeypatch.setattr(optim.Adam, "step", watch)
