@@ -20,6 +20,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.trace.branches import without_branches
@@ -108,6 +109,8 @@ def _try_emptied(
         return selecting is not None or bool(mask.any())
 
     with restoring_state(training), training_mode(training.model), without_branches(), suppress(Exception):
+        if not is_compiling_as_0_5():
+            _leave_gradients(training)
         with selecting or nullcontext(), MaskBranchMode(answer):
             loss = training.step(0, batch, draws)
         is_broken = any(not bool(tensor.isfinite().all()) for tensor in training.state().values())
@@ -118,6 +121,15 @@ def _try_emptied(
                 untouched.add(name)
         return _Emptied(loss, is_broken, frozenset(untouched))
     return None
+
+
+def _leave_gradients(training: Trainable) -> None:
+    """Leave zeros as the gradients of an earlier step. If a step keeps them, PyTorch also updates unused layers."""
+    for optimizer in training.optimizers:
+        for group in optimizer.param_groups:
+            for parameter in group["params"]:
+                if parameter.requires_grad:
+                    parameter.grad = torch.zeros_like(parameter)
 
 
 def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:

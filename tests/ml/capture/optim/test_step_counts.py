@@ -24,6 +24,7 @@ from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.capture.optim.updates import DEFINITIONS
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
+from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, read_optimizer_state, without_state
@@ -188,8 +189,7 @@ def step(model, optimizer, x, y):
 """
 
 
-@pytest.mark.extended
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_step_function_counts_each_of_its_updates(tmp_path: Path) -> None:
     file = tmp_path / "task.py"
     file.write_text(TASK_FILE)
@@ -202,6 +202,15 @@ def test_a_step_function_counts_each_of_its_updates(tmp_path: Path) -> None:
         names["step"](model, optimizer, *batch)
     for name, weight in model.named_parameters():
         np.testing.assert_allclose(state[f"model.{name}"], weight.detach(), atol=1e-5)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_step_that_keeps_gradients_of_zero_is_refused_since_it_updates_unused_heads(tmp_path: Path) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(TASK_FILE.replace("zero_grad()", "zero_grad(set_to_none=False)").replace("range(2)", "range(1)"))
+    with pytest.raises(DifferentTraining, match="decides whether a layer is updated"):
+        capture_file(file, tmp_path / "out")
 
 
 @pytest.mark.extended
