@@ -34,7 +34,7 @@ class Finding(NamedTuple):
     gap: float
 
 
-def choose_updates(recording: Recording, numbers: Collection[int]) -> list[int]:
+def choose_updates(recording: Recording, numbers: Collection[int], with_widest: bool = True) -> list[int]:
     """Return, in order, those of the ``numbers`` with the fewest rows, the most padding, the widest rows, and last."""
     if not numbers:
         return []
@@ -44,10 +44,13 @@ def choose_updates(recording: Recording, numbers: Collection[int]) -> list[int]:
         batches = [batch.fields for batch in recording.updates[number].batches]
         rows[number] = min(map(count_rows, batches))
         widths[number] = [_measure_width(fields) for fields in batches]
-    fewest_rows = min(rows, key=rows.__getitem__)
     most_padded = min(widths, key=lambda number: min(widths[number]))
-    widest = max(widths, key=lambda number: max(widths[number]))
-    return sorted({fewest_rows, most_padded, widest, max(numbers)})
+    chosen = {most_padded, max(numbers)}
+    if len(set(rows.values())) > 1:
+        chosen.add(min(rows, key=rows.__getitem__))
+    if with_widest:
+        chosen.add(max(widths, key=lambda number: max(widths[number])))
+    return sorted(chosen)
 
 
 def _measure_width(fields: Fields) -> float:
@@ -72,11 +75,18 @@ def build_trials(
         stored = [(weight, make()) for weight, make in steps[number]]
         return Trial(changes[number], recorded, stored)
 
-    trials = {number: build(number) for number in choose_updates(probe.recording, changes)}
+    # The widest update is padded least, so it is tried only if that is cheap.
+    trials = {number: build(number) for number in choose_updates(probe.recording, changes, with_widest=False)}
     if all(estimate_cost(probe, trial) <= CHEAP for trial in trials.values()):
-        for number in sorted(changes)[:: len(changes) // SPREAD + 1]:
-            trials[number] = build(number)
-    return {number: trial for number, trial in trials.items() if _is_affordable(probe, trial)}
+        spread = sorted(changes)[:: len(changes) // SPREAD + 1]
+        trials = {number: build(number) for number in (*choose_updates(probe.recording, changes), *spread)}
+    most_changed_first = sorted(trials.items(), key=lambda item: -_measure_growth(item[1]))
+    return {number: trial for number, trial in most_changed_first if _is_affordable(probe, trial)}
+
+
+def _measure_growth(trial: Trial) -> float:
+    stored = sum(count_elements(fields) for _, fields in trial.stored)
+    return stored / sum(count_elements(fields) for _, fields in trial.recorded)
 
 
 def _is_affordable(probe: Probe, trial: Trial) -> bool:
