@@ -150,7 +150,8 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
     if own_loss is not None and reading is None and wishes.loss is None:
         doubt = (
             f"the model's own loss ({own_loss:.6g} on {len(pair.targets)} rows) is not the plain cross-entropy or "
-            f"error of {pair}, which is what is scored. It may weight classes, smooth labels, skip positions or add terms"
+            f"error of {pair}, which is what is scored. It may weight classes, smooth labels, skip positions "
+            "or add terms"
         )
         choice = replace(choice, doubt=doubt)
     return replace(choice, note=f"Scoring {pair}." if len(pairs) > 1 else "")
@@ -249,7 +250,7 @@ class _Probe:
 
     def list_pairs(self, targets: Sequence[str]) -> list[_Pair]:
         """Return each output with each of these targets. Raises `SolventError` if there is none."""
-        pairs = []
+        pairs: list[_Pair] = []
         failure: SolventError = CannotEvaluate(NO_OUTPUTS)
         for target in reversed(targets):
             try:
