@@ -19,7 +19,7 @@ import torch
 from torch import nn
 from torch.utils.data import BatchSampler, DataLoader
 
-from solvent.ml.capture.batches.arrangement import Arrangement
+from solvent.ml.capture.batches.arrangement import Arrangement, describe_changes
 from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.half_weights import Halves
@@ -73,6 +73,7 @@ NOT_RECORDED = (
     "of its own or a stream that can be read only once; draw from the global generators of PyTorch, NumPy or Python, "
     "and keep the loss the same in all steps"
 )
+CHANGED_BATCHES = "if a buffer, or a term of the loss that starts at 0, counts {causes}, {remedies}; otherwise "
 NOT_FOR_ALL_BATCHES = (
     "the first updates agree, so something depends on a batch's shape or values; pad all batches to one length, and "
     "use drop_last=True"
@@ -104,7 +105,7 @@ def compare_recording(
         loop = trainer_loop or _build_plain_loop(config, training, range(updates))
         is_long = _is_long(captured, arranged)
         compared = captured if unpadded is None else replace(captured, train=unpadded)
-        _compare(compared, training, data, halves, loop, range(updates), is_long)
+        _compare(compared, training, data, halves, loop, range(updates), is_long, arranged)
         if not is_long and not is_compiling_as_0_5():  # for long updates, the trials of the arrangement must do
             _compare_later_updates(config, compared, training, data, halves, updates)
         return Compared(updates, is_unpadded=unpadded is not None)
@@ -130,7 +131,9 @@ def _compare_later_updates(
     numbers = [0, *choose_updates(arranged.recording, later)]
     loop = _build_plain_loop(config, training, numbers)
     with suppress(PyTorchFails):  # a plain call may need Solvent's conversions, or the trainer around it
-        _compare(captured.running_only(numbers), training, data, halves, loop, numbers, is_long=False)
+        _compare(
+            captured.running_only(numbers), training, data, halves, loop, numbers, is_long=False, arranged=arranged
+        )
 
 
 def _is_long(captured: CapturedTask, arranged: Arrangement) -> bool:
@@ -169,7 +172,7 @@ def _measure_largest(train: CheckedProgram) -> int:
     return max((kind.bytes for kind in train.values if kind.bytes not in weights), default=0)
 
 
-def _compare(
+def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains a difference
     captured: CapturedTask,
     training: Trainable,
     data: Dataset,
@@ -177,6 +180,7 @@ def _compare(
     loop: OwnLoop,
     numbers: Sequence[int],
     is_long: bool,
+    arranged: Arrangement,
 ) -> None:
     """Compare a loop that makes the updates with these ``numbers`` with the program. Raises `DifferentTraining`."""
     updates = len(numbers)
@@ -217,6 +221,9 @@ def _compare(
         cause = find_cause(training, take_trial(training, first) if is_long else first.fields, ())
     if cause.startswith(UNKNOWN):
         cause = NOT_RECORDED if are_first else NOT_FOR_ALL_BATCHES
+        if changes := {change for trial in arranged.trials for change in trial.changes}:
+            causes, remedies = describe_changes(changes)
+            cause = CHANGED_BATCHES.format(causes=causes, remedies=remedies) + cause
     reference = "your own loop" if are_first else f"its updates {', '.join(str(number + 1) for number in numbers)}"
     raise DifferentTraining(f"{OTHERWISE}: compared with {reference}, {difference}; {cause}")
 

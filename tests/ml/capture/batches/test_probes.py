@@ -123,6 +123,14 @@ def test_a_late_penalty_on_filler_rows_is_found_at_the_final_weights() -> None:
     assert torch.equal(model.weight, final)
 
 
+@pytest.mark.extended
+def test_a_refusal_names_filler_rows_if_a_late_penalty_begins_in_the_compared_updates(tmp_path: Path) -> None:
+    config = describe_rows(build_linear(), penalise_large_logits)
+    config.trainer.optimizer.param_groups[0]["lr"] = 8.0
+    with pytest.raises(DifferentTraining, match=r"counts the rows that fill short batches, .* drop_last=True"):
+        compiler.compile_task(config, tmp_path)
+
+
 def test_rounding_at_a_minimum_is_no_difference() -> None:
     model = nn.Linear(4, 1)
     solution = torch.tensor([[0.3, -0.7, 1.1, 0.9]])
