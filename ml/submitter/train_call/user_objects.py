@@ -41,7 +41,7 @@ from solvent.terminal import print_line
 
 __getattr__ = forward(__name__)
 
-SAME = "The network would train the same as PyTorch, apart from random draws such as dropout: {} steps agree."
+SAME = "The network would train the same as PyTorch, apart from random draws such as dropout"
 SCORED_AT_ONCE = 250
 """The batch size with which metrics are evaluated."""
 ROOTS_PREFIX = "roots:"
@@ -88,11 +88,12 @@ class UserObjects:
         drawn_unasked = tuple(name for name in drawn if name not in drawn_on_request)
         if drawn_unasked:
             print_line(describe_drawn(drawn_unasked))
+        steps = bundle.compared_steps
+        agreement = "1 step agrees" if steps == 1 else f"{steps} steps agree"
         if bundle.difference:
-            agreement = f" Apart from that, {bundle.compared_steps} steps agree." if bundle.compared_steps else ""
-            print_line(bundle.difference + agreement)
-        elif bundle.compared_steps:
-            print_line(SAME.format(bundle.compared_steps))
+            print_line(f"{bundle.difference} Apart from that, {agreement}." if steps else bundle.difference)
+        elif steps:
+            print_line(f"{SAME}: {agreement}.")
         if bundle.comparison_note:
             print_line(bundle.comparison_note)
         return bundle
