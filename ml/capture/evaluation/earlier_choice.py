@@ -27,7 +27,9 @@ def describe_or_recall(
     earlier = _describe_earlier(describe) if config.correction else None
     if earlier is None or _is_same(earlier, config) or not exists(earlier):
         return config
-    return _with_doubt(earlier, f"{config.correction}. A new evaluation needs `output=`, which is 0 for a single tensor")
+    return _with_doubt(
+        earlier, f"{config.correction}. A new evaluation needs `output=`, which is 0 for a single tensor"
+    )
 
 
 def _describe_earlier(describe: Callable[[], EvaluationConfig]) -> EvaluationConfig | None:
