@@ -29,10 +29,22 @@ PADDING_NOTE = "x is padded to the longest of all batches, which changes the los
 SLOW_SEEDS = 25
 """How many seeds one slow test runs."""
 
+LATE_HINGE = Recipe(
+    seed=508,
+    task="next_token",
+    layers=("linear",),
+    head="zero",
+    terms=("near_hinge",),
+    optimizer="adadelta",
+    has_groups=True,
+    clip_norm=1.0,
+    rows="uneven",
+    epochs=6,
+)
 TRAPS = {
     "rewinding": (Recipe(randomness="fork_rng"), Outcome.REFUSED),
-    "step counts": (Recipe(head="late", optimizer="adamw"), Outcome.SAME),
-    "a term that starts at 0": (Recipe(head="zero", terms=("logit_penalty",), rows="short_last"), Outcome.SAME),
+    "step counts": (Recipe(seed=3, head="routed", optimizer="radam", rows="short_last"), Outcome.SAME),
+    "a term that starts at 0": (LATE_HINGE, Outcome.WARNED),
     "the scheduler": (Recipe(schedule="exponential", interval="epoch", says_interval=False), Outcome.NOTED),
 }
 
@@ -54,7 +66,7 @@ def test_many_generated_trainings_end_the_same_or_solvent_says_why_not(first: in
     assert list_failures(range(first, first + SLOW_SEEDS)) == []
 
 
-@pytest.mark.thorough(except_cases=["the scheduler"])
+@pytest.mark.thorough(except_cases=["a term that starts at 0"])
 @pytest.mark.parametrize("trap", TRAPS)
 def test_a_trap_has_its_own_outcome(trap: str) -> None:
     recipe, outcome = TRAPS[trap]
