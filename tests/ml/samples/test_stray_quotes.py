@@ -64,3 +64,10 @@ def test_cells_may_have_line_breaks(text: str, quoting: int, tmp_path: Path) -> 
         with (tmp_path / "t.csv").open("w", newline="") as file:
             csv.writer(file, quoting=quoting).writerows([row[column] for column in columns] for row in rows)
         assert read_table(tmp_path / "t.csv")["price"].tolist() == list(range(6))
+
+
+@pytest.mark.parametrize("address", ["Calle Mayor, 12\n28013, Madrid", "Calle Mayor,12\nCentro,Madrid"])
+def test_the_lines_of_an_address_are_no_rows(address: str, tmp_path: Path) -> None:
+    with (tmp_path / "t.csv").open("w", newline="") as file:
+        csv.writer(file).writerows([["rooms", "address", "price"], *([3, text, 0.5] for text in (address, "x") * 3)])
+    assert read_table(tmp_path / "t.csv")["price"].tolist() == [0.5] * 6
