@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 
 import numpy as np
 
-from solvent.ml.capture.evaluation.rows import Rows
+from solvent.ml.capture.evaluation.rows import UNNAMED, Rows
 from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
 
-UNNAMED = re.compile(r"column\d+")
-"""What a column is called if its table has no header."""
 REARRANGED = "its columns or classes must be matched to the training's by name, not by position"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -32,6 +33,8 @@ from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Datase
 from solvent.ml.training.tensor_files import map_file
 
 TOKEN_IDS = "input_ids"
+UNNAMED = re.compile(r"column\d+")
+"""What a column is called if its table has no header."""
 SAMPLERS_OF_ALL_ROWS = (SequentialSampler, RandomSampler, WeightedRandomSampler)
 READING_SEED = 0
 """The seed of whatever a dataset or a collator draws, so that the same data always has the same root."""
@@ -100,23 +103,38 @@ def _name_first_row(rows: Any) -> ColumnNames | None:
     samples = rows.dataset if isinstance(rows, DataLoader) and rows.collate_fn is default_collate else rows
     if not _is_read_by_row(samples) or isinstance(samples, DataLoader | IterableDataset):
         return None
-    with seeded(READING_SEED):
+    with suppress(Exception), seeded(READING_SEED):  # the training's files may not be on this machine
         return ColumnNames(fields=tuple(_drop_text(samples[0])))
+    return None
 
 
 def _load_test(
     load: Callable[[str | None], tuple[Dataset, Dataset]], target: str | None, training: ColumnNames | None
 ) -> Rows:
     """Load a source's test set, or else all its rows. A table's target is that of the training, wherever it stands."""
-    parts = None
     if target is None and training is not None and training.target and not is_compiling_as_0_5():
-        with suppress(DataMalformed):  # the table may have no header
-            parts = load(training.target)
-    train, test = parts or load(target)
+        train, test = _load_with_target(load, training.target)
+    else:
+        train, test = load(target)
     if not len(test):
         return Rows(train, training=training)
     # The classes of a test set have the numbers that the training set gave them, so none can be missing.
     return Rows(replace(test, named_classes=0, columns=train.columns), training=training or train.names)
+
+
+def _load_with_target(load: Callable[[str | None], tuple[Dataset, Dataset]], target: str) -> tuple[Dataset, Dataset]:
+    """Load a table with the training's target. Another column serves only if one of the tables has no header."""
+    try:
+        return load(target)
+    except DataMalformed as error:
+        train, test = load(None)
+        found = train.columns.target
+        if not found or UNNAMED.fullmatch(found) or UNNAMED.fullmatch(target):
+            return train, test
+        raise DataMalformed(
+            f"the training's target {target!r} cannot be read from this table: {error}. If it has another name here, "
+            "rename it, or name it with `target=`"
+        ) from None
 
 
 def _is_read_by_row(rows: Any) -> bool:

@@ -65,7 +65,7 @@ class EvaluationFile:
             return None
         try:
             names = read_names(self.source, self.path.parent, self.settings.get("target"))
-        except SolventError:  # a reader may have only the test set; the data's note then lists its order
+        except Exception:  # a reader may have only the test set; the data's note then lists its order
             return None
         is_pair = isinstance(self.source, tuple) and _has_test_set(self.source)
         if names is None or self.trains or is_pair:

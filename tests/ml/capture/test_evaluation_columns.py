@@ -57,6 +57,8 @@ def test_a_table_without_a_header_counts_in_its_order_and_says_so(task: Evaluati
     ("frame", "cause"),
     [
         (FRAME.rename(columns={"weight": "mass"}), "lacks the training's numeric column 'weight'"),
+        (FRAME.rename(columns={"animal": "Animal"}).assign(fold=[0, 1, 2]), "target 'animal'.*`target=`"),
+        (FRAME.drop(columns="animal").assign(id=[0, 1, 2]), "target 'animal'.*`target=`"),
         (FRAME.replace("ant", "dog"), "has the class 'dog', but the training had ant, bee, cat"),
     ],
 )
@@ -78,3 +80,17 @@ def test_the_fields_of_a_test_set_reach_the_model_in_the_order_of_the_training_s
     for data in (tmp_path / "both.npz", (train, test), as_rows):
         fields = describe_evaluation(nn.Bilinear(2, 2, 3), data).rows.data.fields
         assert (fields["input"].max(), fields["input1"].min()) == (0, 1)
+
+
+def test_other_data_needs_no_training_set_on_this_machine(tmp_path: Path) -> None:
+    absent = """
+class Absent(torch.utils.data.Dataset):
+    def __len__(self):
+        return 9
+    def __getitem__(self, row):
+        raise FileNotFoundError(row)
+DATA = Absent()
+"""
+    (tmp_path / "task.py").write_text(TASK + absent)
+    FRAME.to_csv(tmp_path / "test.csv", index=False)
+    assert len(read_evaluation_file(tmp_path / "task.py").describe(data=tmp_path / "test.csv").rows) == 3
