@@ -33,7 +33,7 @@ from solvent.ml.capture.evaluation.binding import (
     try_model,
     with_next_tokens,
 )
-from solvent.ml.capture.evaluation.own_loss import Reading, compute_own_loss, read_loss
+from solvent.ml.capture.evaluation.own_loss import Reading, compute_own_loss, read_ignored_label, read_loss
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS, Rows
 from solvent.ml.capture.trace.objective import TARGETS, Loss, Preprocess, find_logits
 from solvent.ml.training.datasets.data import Dataset
@@ -41,6 +41,9 @@ from solvent.runtime.errors import SolventError
 
 SPANS = ("start_positions", "end_positions")
 LABEL_NAME = re.compile(r"(.*_)?(labels?|targets?)(_.*|\d+)?|(start|end)_positions")
+LABEL_WEIGHTS = re.compile(r"(.*_)?labels?_weights?")
+TARGET_OR_INPUT = re.compile(r"target_(?!ids?$)\D+")
+"""Such as ``target_item``, whose rating a recommender predicts."""
 INPUT_NAME = re.compile(r"(.*_)?(mask|embeds|embeddings)|(.*input|token_type|position)_ids|(pixel|input)_values")
 PROBED_ROWS = 8
 MAX_PROBED_OUTPUTS = 2**24
@@ -111,7 +114,7 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
     if set(SPANS) <= rows.data.fields.keys() and (wishes.output is None or wishes.target is None):
         raise CannotEvaluate(QUESTION_ANSWERING)
     likely, others = _list_targets(model, rows.data, wishes.target)
-    for name in likely:
+    for name in _prefer_labels(likely):
         rows = ignoring_padding(rows, name)
     probe = _Probe(model, rows, likely, others, wishes)
     own_loss = probe.compute_loss()
@@ -129,11 +132,14 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
         with suppress(SolventError):
             readings = _read_pairs(own_loss, probe.list_pairs(others), wishes.scorer)
     candidates = list(readings) or _list_fitting(pairs, wishes, own_loss is not None, rows.data)
-    pair = _pick(candidates, own_loss, readings)
+    pair = _pick(candidates if readings else probe.without_inputs(candidates), own_loss, readings)
     reading = readings.get(pair)
     if reading is not None and reading.obstacle:
         raise CannotEvaluate(reading.obstacle)
     _refuse_probabilities(pair, wishes.scorer, reading)
+    obstacle = read_ignored_label(wishes.loss, ignoring_padding(rows, pair.target).data.fields[pair.target])
+    if obstacle and reading is None:
+        raise CannotEvaluate(obstacle)
 
     rows = probe.without_other_labels(ignoring_padding(rows, pair.target), pair.target)
     choice = Choice(rows, pair.target, pair.output, reading and reading.scorer)
@@ -147,10 +153,11 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
         shift = "the next position of " * is_shifted
         choice = replace(choice, correction=f"the right pair is the output {pair.output} and {shift}{pair.target}")
 
-    if own_loss is not None and reading is None and wishes.loss is None:
+    if own_loss is not None and reading is None:
+        owner = "model" if wishes.loss is None else "training"
         doubt = (
-            f"the model's own loss ({own_loss:.6g} on {len(pair.targets)} rows) is not the plain cross-entropy or "
-            f"error of {pair}, which is what is scored. It may weight classes, smooth labels, skip positions "
+            f"the {owner}'s own loss ({own_loss:.6g} on {len(pair.targets)} rows) is not the plain cross-entropy or "
+            f"error of {pair}, which is what is scored. It may weight classes, smooth labels, skip or shift positions, "
             "or add terms"
         )
         choice = replace(choice, doubt=doubt)
@@ -164,7 +171,7 @@ def _list_targets(model: nn.Module, data: Dataset, wanted: str | None) -> tuple[
         likely = [wanted]
     elif data.columns.target:  # the reader of a table has chosen
         likely = fields[-1:]
-    elif wanted is not None and len(fields) > 2 and wanted != "label":  # collators rename that
+    elif _is_misnamed(data, wanted):
         raise CannotEvaluate(f"`target` is {wanted!r}, but the fields are {', '.join(fields)}")
     elif NEXT_TOKENS in fields:
         likely = [NEXT_TOKENS]
@@ -176,15 +183,33 @@ def _list_targets(model: nn.Module, data: Dataset, wanted: str | None) -> tuple[
     if likely:
         return likely, []
 
-    likely = (
-        [name for name in possible if name in TARGETS]
-        or [name for name in fields if name in TARGETS]
-        or [name for name in possible if LABEL_NAME.fullmatch(name)]
-    )
+    likely = [name for name in possible if name in TARGETS] or [name for name in fields if name in TARGETS]
+    if not likely:
+        likely = [name for name in possible if LABEL_NAME.fullmatch(name) and not LABEL_WEIGHTS.fullmatch(name)]
+        if likely and fields[-1] in possible and fields[-1] not in likely:  # such a name is only a hint
+            likely.append(fields[-1])
     if not likely and not parameters.isdisjoint(fields):
-        likely = [name for name in possible if name not in parameters] or possible
+        likely = [name for name in possible if name not in parameters and not LABEL_WEIGHTS.fullmatch(name)] or possible
     likely = likely or fields[-1:]
     return likely, [name for name in possible if name in parameters and name not in likely]
+
+
+def _prefer_labels(fields: list[str]) -> list[str]:
+    """Return the fields that are named like labels, or else all. Beside those, another one may be an input."""
+    return [name for name in fields if name in TARGETS or LABEL_NAME.fullmatch(name)] or fields
+
+
+def contradicts(choice: Choice, wanted: str | None) -> bool:
+    """Return whether a choice has another target than the one that the user named."""
+    data = choice.rows.data
+    if wanted in (None, choice.target) or data.columns.target or (wanted, choice.target) == (LABELS, NEXT_TOKENS):
+        return False
+    return wanted in data.fields or _is_misnamed(data, wanted)
+
+
+def _is_misnamed(data: Dataset, wanted: str | None) -> bool:
+    """Two fields need no names, and collators rename ``label``."""
+    return len(data.fields) > 2 and wanted not in (None, "label", *data.fields)
 
 
 class _Probe:
@@ -198,7 +223,9 @@ class _Probe:
         named_labels = [name for name in rows.data.fields if name in parameters and LABEL_NAME.fullmatch(name)]
         optional = {*likely, *named_labels}.difference(list_required(model))
         self._labels = {name for name in optional if not INPUT_NAME.fullmatch(name)}
-        self._read = {*parameters, *likely, *others}
+        named = _prefer_labels(likely)
+        takes_labels = wishes.loss is None and not parameters.isdisjoint(named)
+        self._read = {*parameters, *(named if takes_labels else likely), *others}
         self._data = rows.data.take(self._choose_rows(rows))
         self._defaults: dict[str, Tensor | None] = {}
         self._kept_labels: set[str] = set()
@@ -216,6 +243,14 @@ class _Probe:
         """Drop the label fields that are neither the target nor change the model's outputs."""
         dropped = set() if target in self._kept_labels else self._labels - {target}
         return replace(rows, data=rows.data.select(rows.data.fields.keys() - dropped))
+
+    def without_inputs(self, pairs: list[_Pair]) -> list[_Pair]:
+        """Keep the pairs of the last field, if the model needs the other targets to predict it."""
+        last = next(reversed(self._data.fields))
+        others = self._labels - {last}
+        if last in self._kept_labels and all(map(TARGET_OR_INPUT.fullmatch, others)):
+            return [pair for pair in pairs if pair.target == last] or pairs
+        return pairs
 
     def _run(self, rows: Rows, target: str) -> Any:
         bound, objective = bind(self._model, rows, target, self._wishes.preprocess)
@@ -362,7 +397,9 @@ def _list_fitting(pairs: list[_Pair], wishes: Wishes, has_loss: bool, data: Data
     usual = labels if len(labels) == 1 else (*TARGETS, NEXT_TOKENS)
     named = [pair for pair in pairs if pair.output == "logits" and pair.target in usual]
     fitting_named = [pair for pair in named if pair in fitting]
-    if named and not (has_loss and fitting_named):
+    # A loss that fits no pair may be that of another head.
+    has_other_head = has_loss and any("logits" in pair.output and pair not in named for pair in fitting)
+    if named and not (has_other_head and fitting_named):
         return fitting_named or named[:1]
     return fitting or pairs[:1]
 

@@ -9,6 +9,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
@@ -64,6 +65,8 @@ def compute_own_loss(model: nn.Module, loss: Loss | None, data: Dataset, preproc
 
 def read_loss(value: float, outputs: Tensor, targets: Tensor, scorer: str | None) -> Reading | None:
     """Return the first reading, for this ``scorer`` or any, whose loss has this value as a mean or as a sum."""
+    if not targets.is_floating_point():
+        targets = targets.long()  # the number of classes may not fit a narrow type
     for reading, losses in _list_losses(outputs.float(), targets):
         if scorer not in (None, reading.scorer):
             continue
@@ -71,6 +74,19 @@ def read_loss(value: float, outputs: Tensor, targets: Tensor, scorer: str | None
             if math.isclose(float(reduced), value, rel_tol=1e-5, abs_tol=1e-7):
                 return reading
     return None
+
+
+def read_ignored_label(loss: Loss | None, targets: np.ndarray) -> str:
+    """Return an obstacle if a loss object ignores a label that these targets have, and that a score would count."""
+    label = getattr(loss, "ignore_index", getattr(loss, "keywords", {}).get("ignore_index"))
+    if not isinstance(label, int) or label == IGNORED or not (targets == label).any():
+        return ""
+    return _describe_ignored(label, has_tokens=targets[0].size > 1)
+
+
+def _describe_ignored(label: int, has_tokens: bool) -> str:
+    advice = f"replace it by {IGNORED}" if has_tokens else "remove those rows"
+    return f"the model's own loss ignores the label {label}, but the score would count it: {advice}"
 
 
 def _list_losses(outputs: Tensor, targets: Tensor) -> Iterator[tuple[Reading, Tensor]]:
@@ -105,6 +121,5 @@ def _list_class_losses(reading: Reading, logits: Tensor, targets: Tensor) -> Ite
     # Of many labels, some would match by chance. One that pads is frequent, or the first or the last class.
     suspects = {0, logits.shape[-1] - 1, *labels.mode().values.reshape(-1).tolist()} if len(labels) else set()
     for label in sorted(suspects):
-        advice = f"replace it by {IGNORED}" if reading.scorer == TOKENS else "remove those rows"
-        obstacle = f"the model's own loss ignores the label {label}, but the score would count it: {advice}"
+        obstacle = _describe_ignored(label, has_tokens=reading.scorer == TOKENS)
         yield reading._replace(obstacle=obstacle), losses[labels != label]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -118,3 +119,63 @@ def test_computing_the_loss_leaves_the_configuration_as_it_was() -> None:
     model.config = SimpleNamespace(problem_type=None)
     describe_evaluation(model, make_rows())
     assert model.config.problem_type is None
+
+
+class Recommender(nn.Embedding):
+    def forward(self, users: Tensor, items: Tensor) -> Tensor:  # type: ignore[override]
+        return (super().forward(users) * super().forward(items)).sum(-1)
+
+
+class BatchRecommender(Recommender):
+    def forward(self, batch: dict[str, Tensor]) -> Tensor:  # type: ignore[override]
+        return super().forward(batch["user"], batch["target_item"])
+
+
+@pytest.mark.parametrize("kind", [Recommender, BatchRecommender])
+def test_an_input_that_is_named_like_a_target_is_not_scored(kind: type[Recommender]) -> None:
+    rows = {"user": torch.arange(9), "target_item": torch.arange(9).flip(0), "rating": torch.arange(9) % 5}
+    config = describe_evaluation(kind(9, 4), rows)
+    assert (config.rows.data.fields["labels"].ravel().tolist(), config.correction) == (rows["rating"].tolist(), "")
+
+
+def test_a_name_like_a_label_does_not_displace_the_last_field() -> None:
+    x, other, price = torch.randn(9, 4), torch.randn(9), torch.randn(9)
+    config = describe_evaluation(nn.Linear(4, 1), {"input": x, "label_weight": other, "price": price})
+    assert config.rows.data.fields["labels"].ravel().tolist() == price.tolist()
+    with pytest.raises(CannotEvaluate, match="ambiguous"):
+        describe_evaluation(nn.Linear(4, 1), {"input": x, "label_noise": other, "price": price})
+
+
+def test_the_own_loss_decides_between_a_label_and_the_last_field() -> None:
+    model = Heads(lambda a, _, __, z: a if z is None else (functional.cross_entropy(a, z), a))
+    rows = {"x": torch.randn(9, 4), "other_labels": torch.arange(9) % 3, "fold": torch.arange(9) // 3}
+    assert describe_evaluation(model, rows).rows.data.fields["labels"].tolist() == rows["other_labels"].tolist()
+
+
+def test_logits_beside_features_are_scored_with_a_doubt_if_the_loss_has_weights() -> None:
+    def respond(logits: Tensor, features: Tensor, labels: Tensor | None, _: None) -> dict[str, Tensor]:
+        loss = {} if labels is None else {"loss": functional.cross_entropy(logits, labels, torch.arange(1.0, 4))}
+        return {"logits": logits, "features": features, **loss}
+
+    config = describe_evaluation(Heads(respond), {"x": torch.randn(9, 4), "labels": torch.arange(9) % 3})
+    assert "the output logits against labels" in config.doubt
+
+
+def test_another_loss_of_a_training_is_doubted_and_refused_only_for_a_label_that_it_ignores() -> None:
+    describe = partial(describe_evaluation, nn.Linear(4, 4), (torch.randn(9, 4), torch.arange(9) % 3))
+    assert not describe(loss=nn.CrossEntropyLoss()).doubt
+    assert "training's own loss" in describe(loss=nn.CrossEntropyLoss(torch.arange(1.0, 5))).doubt
+    assert "training's own loss" in describe(loss=nn.CrossEntropyLoss(ignore_index=3, label_smoothing=0.1)).doubt
+    for make_loss in (nn.CrossEntropyLoss, partial(partial, functional.cross_entropy)):
+        with pytest.raises(CannotEvaluate, match="ignores the label 0"):
+            describe(loss=make_loss(ignore_index=0, label_smoothing=0.1))
+
+
+def test_targets_that_are_bytes_are_shifted_as_the_loss_shifts_them() -> None:
+    tokens = torch.arange(36).reshape(9, 4)
+    config = describe_evaluation(
+        nn.Embedding(256, 256),
+        (tokens.numpy(), tokens.numpy().astype("uint8")),
+        loss=lambda logits, labels: functional.cross_entropy(logits[:, :-1].mT, labels[:, 1:].long()),
+    )
+    assert config.rows.data.fields[config.target][0].tolist() == [1, 2, 3, -100]
