@@ -109,7 +109,18 @@ def _check_scores(verified: Verified, scores: list[Score], file: EvaluationFile 
     describe = from_folder or from_file
     assert describe is not None
 
-    matching = [score for score in scores if has_data(score, describe(score))]
+    matching = []
+    refusals: dict[str, SolventError] = {}
+    for score in scores:
+        try:
+            if has_data(score, describe(score)):
+                matching.append(score)
+        except InvalidCertificate:
+            raise
+        except SolventError as error:  # the others may be of release 0.5.0, which refused less
+            refusals[score.path] = error
+    if refusals and not matching:
+        raise next(iter(refusals.values()))
     if not matching:
         data = describe(scores[0]).rows.data
         raise InvalidCertificate(
@@ -118,6 +129,12 @@ def _check_scores(verified: Verified, scores: list[Score], file: EvaluationFile 
             f"{show_hash(scores[0].task.spec.data.root)}"
         )
     for score in scores:
+        if score.path in refusals:
+            verified.findings.unconfirmed.append(
+                f"Cannot check the score of {name_score(score)}: {str(refusals[score.path]).rstrip('.')}. If other "
+                f"data gave it, check it with that data, or leave it unchecked with --allow {score.path}."
+            )
+            continue
         if score not in matching:
             verified.findings.unconfirmed.append(
                 f"Other data than yours gave the score of {name_score(score)}. Check it with that data, or leave it "

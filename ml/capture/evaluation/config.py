@@ -26,7 +26,7 @@ from solvent.ml.capture.evaluation.binding import NEXT_TOKENS as NEXT_TOKENS
 from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
 from solvent.ml.capture.evaluation.binding import predict as predict
-from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, guess_by_convention
+from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, contradicts, guess_by_convention
 from solvent.ml.capture.evaluation.column_order import arrange_like
 from solvent.ml.capture.evaluation.own_loss import MULTI_LABEL, SOFT_LABELS
 from solvent.ml.capture.evaluation.rows import Rows, read_rows
@@ -66,6 +66,8 @@ class EvaluationConfig:
     """A warning about the score."""
     correction: str = ""
     """Why release 0.5.0 may have scored something else."""
+    ignores_target: bool = False
+    """Whether it scores another field than the user's ``target``, as release 0.5.0 could."""
 
     @property
     def target(self) -> str:
@@ -151,8 +153,11 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     size = max(1, min(batch_size or default_size, len(rows) // MIN_STEPS))
     if choice.scorer == CLASSIFICATION and not wishes.scorer and _has_one_label(model):
         correction = "the model's own loss is that of a classification"
+    remarks: dict[str, Any]
     remarks = {"note": choice.note, "doubt": choice.doubt, "correction": choice.correction or correction}
     config = EvaluationConfig(model, rows, objective, scorer, size, processor, choice.output, **remarks)
+    if is_compiling_as_0_5():
+        config = replace(config, ignores_target=contradicts(choice, target))
     if len(rows) * config.width > MAX_CELLS:
         raise CannotEvaluate(
             f"{len(rows):,} rows with {config.width:,} outputs are more than the {MAX_CELLS:,} results that one "

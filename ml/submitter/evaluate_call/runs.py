@@ -15,6 +15,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.submitter.engine.cost_cap import describe_excess, quote_maximum
 from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, list_runs, locked
 from solvent.ml.submitter.errors import BudgetExceeded
@@ -31,6 +32,8 @@ from solvent.terminal import print_line
 
 PUBLIC = "The rows, their labels and the weights become public."
 PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."
+CHECKED_CHOICE = "checked_choice"
+"""A key of a journal's extras, which release 0.5.0 did not write."""
 WITHOUT_RESULT = (tasks.TaskStatus.FAILED, tasks.TaskStatus.CANCELLED, tasks.TaskStatus.EXPIRED)
 
 
@@ -71,12 +74,14 @@ def claiming(payment: Payment, digests: Iterable[str], name: str) -> Iterator[No
 
 
 def list_paid_digests(payment: Payment) -> set[str]:
-    """Return the digests of this account's evaluations whose tasks are on chain, and have not failed."""
+    """Return the digests of the evaluations that release 0.5.0 paid for from this account, unless they failed."""
     client = payment.client
     owner = (client.genesis_hash(), account_of(payment.seed))
     digests = set()
     for journal in list_runs().values():
         if not journal.evaluation_digest or (journal.chain, journal.account) != owner or journal.latest is None:
+            continue
+        if CHECKED_CHOICE in journal.extras:
             continue
         task = client.read(tasks.TASKS, journal.latest)
         if task is not None and task.status not in WITHOUT_RESULT:
@@ -103,6 +108,8 @@ def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: 
         return run
     run = Run.create(payment.seed, client, as_compiled(bundle), SINGLE, request, name)
     run.journal.extras["evaluation"] = digest
+    if not is_compiling_as_0_5():
+        run.journal.extras[CHECKED_CHOICE] = "yes"
     return run
 
 

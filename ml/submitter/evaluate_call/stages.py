@@ -89,7 +89,7 @@ def describe_once(
 
     def is_paid(config: EvaluationConfig) -> bool:
         paid = list_paid_digests(payment)
-        if not paid:
+        if not paid or config.ignores_target:
             return False
         with tempfile.TemporaryDirectory(prefix="solvent-") as scratch:
             try:

@@ -106,3 +106,33 @@ def test_a_table_is_arranged_like_the_one_that_trained_the_model(notebook: Noteb
     solvent.train(model, nn.MSELoss(), optimizer, frame, steps=4, batch_size=4, **notebook.terms)
     first = solvent.evaluate(model, frame, **terms_of(notebook))
     assert solvent.evaluate(model, frame[sorted(frame)], **terms_of(notebook)).task == first.task
+
+
+def test_only_what_release_0_5_paid_for_is_recalled_and_never_for_another_target(notebook: Notebook) -> None:
+    def evaluate(**options: str) -> solvent.Evaluation:
+        return solvent.evaluate(model, data, **options, **terms_of(notebook))
+
+    model = nn.Linear(4, 3)
+    data = {"input": torch.randn(12, 4), "label_a": torch.arange(12) % 3, "label_b": torch.arange(12) // 4}
+    evaluate(target="label_b")
+    with pytest.raises(CannotEvaluate, match="ambiguous"):
+        evaluate()
+
+    model = nn.Linear(4, 3)
+    with compiling_as_0_5():
+        earlier = evaluate()
+    with pytest.raises(CannotEvaluate, match="but the fields are"):
+        evaluate(target="label_c")
+    assert evaluate(target="label_a").task != earlier.task
+
+
+def test_a_score_is_checked_although_another_cannot_be_described(notebook: Notebook, tmp_path: Path) -> None:
+    file = tmp_path / "task.py"
+    file.write_text(f"{TASK_FILE}\nHAS_LOSS = False\n")
+    names = runpy.run_path(str(file))
+    model = names["build"]()
+    with compiling_as_0_5():
+        for data in (names["DATA"], names["DATA"] | {"x": torch.randn(12, 4)}):
+            solvent.evaluate(model, data, certify=tmp_path / "both", **terms_of(notebook))
+    document = verify(notebook.site, tmp_path / "both", "--task", file)
+    assert (document["verdict"], "may be wrong" in " ".join(document["warnings"])) == ("unconfirmed", True)
