@@ -163,7 +163,8 @@ def _radam(update: _Update) -> Scalars:
     limit = 2 / (1 - beta2) - 1
     rate = update.rate / update.correction(0)
     # The variance is first used at step 6 if beta2 is near 1, later if it is smaller, and never up to 2/3.
-    rectified_steps = np.flatnonzero(DEFINITIONS[torch.optim.RAdam].columns(update.options, np.ones(200))[ROOT]) + 1
+    options = {**update.options, "betas": (0.0, beta2)}  # a scheduled beta1 has the length of the training
+    rectified_steps = np.flatnonzero(DEFINITIONS[torch.optim.RAdam].columns(options, np.ones(200))[ROOT]) + 1
     if not len(rectified_steps):
         return {RATE: rate, ROOT: time.lift(0.0)}
 

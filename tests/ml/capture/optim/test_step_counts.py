@@ -126,7 +126,7 @@ def test_a_rare_head_trains_as_in_pytorch_and_so_does_a_second_round(kind: str, 
         assert_alike(optimizer, theirs)
 
 
-@pytest.mark.parametrize("kind", list_cases(["adamw", "sgd", "asgd"], "sgd"))
+@pytest.mark.parametrize("kind", list_cases(["adamw", "sgd", "asgd", "radam"], "sgd"))
 def test_so_it_does_on_a_schedule(kind: str, tmp_path: Path) -> None:
     def build() -> tuple[nn.Module, optim.Optimizer, Any]:
         model = Heads()
