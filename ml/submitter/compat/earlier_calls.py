@@ -34,6 +34,7 @@ MAY_DIFFER = (
 )
 REARRANGED = "It packed, padded or filled the batches in a way that can change the loss."
 REFUSED = "Today it would be refused: {}."
+UNCHECKED = "Checking it again failed with {!r}."
 
 
 @contextmanager
@@ -142,4 +143,6 @@ def _find_further_faults(call: TrainingCall, earlier: UserObjects, may_compare: 
                 today.compile(Path(folder))
     except SolventError as refusal:
         return [REFUSED.format(refusal)]
+    except Exception as failure:  # this check only advises, so nothing in it may withhold a paid result
+        return [UNCHECKED.format(failure)]
     return []

@@ -15,6 +15,7 @@ from torch.utils.data import DataLoader, TensorDataset, default_collate
 
 import solvent
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.submitter.compat import earlier_calls
 from solvent.ml.submitter.errors import TrainingDiffers
 from solvent.runtime.errors import SolventError
 from tests.support.notebook import Notebook
@@ -74,6 +75,18 @@ def test_a_new_refusal_locks_no_paid_script_out(notebook: Notebook) -> None:
         assert torch.equal(train(notebook, rewind), paid)
     with pytest.raises(SolventError, match="generator"):
         train(notebook, rewind, rate=0.2)
+    assert len(notebook.tasks) == 1
+
+
+def test_nor_does_a_check_that_fails(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: Any) -> None:
+        raise MemoryError
+
+    with compiling_as_0_5():
+        paid = train(notebook, cross_entropy, compare=False)
+    monkeypatch.setattr(earlier_calls, "rearrange", fail)
+    with pytest.warns(TrainingDiffers, match="Checking it again failed with MemoryError"):
+        assert torch.equal(train(notebook, cross_entropy), paid)
     assert len(notebook.tasks) == 1
 
 
