@@ -8,17 +8,13 @@ from __future__ import annotations
 import torch
 
 from solvent.ml.capture.batches.arrangement import Change, Trial, describe_changes, show_gap
-from solvent.ml.capture.batches.probe import Probe, measure_gap, probing
+from solvent.ml.capture.batches.probe import MARGIN, ROUNDINGS, Probe, measure_gap, probing
 from solvent.ml.capture.batches.trials import CHEAP, estimate_cost, measure_side, measure_stored
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.capture.trace.eager import nudge
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.progress import stage
 
-ROUNDINGS = 16
-"""The rounding errors by which weights are perturbed, to learn how much of a gradient is noise."""
-MARGIN = 4
-"""How many times that noise a difference must be."""
 DIFFERS = (
     "The trained model differs from what PyTorch would have trained, because of {causes}: at the final weights, that "
     "changes an update's gradient by up to {gap}. To train the same, {remedies}."

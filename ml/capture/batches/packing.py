@@ -18,7 +18,7 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.batches.arrangement import PACKING, Fields, Step, Trial, count_elements, take_rows
 from solvent.ml.capture.batches.padding import IGNORED
-from solvent.ml.capture.batches.probe import BatchLoss, Probe, agree
+from solvent.ml.capture.batches.probe import BatchLoss, Probe, add_outcomes, agree
 from solvent.ml.samples.recording import MicroBatch, Update
 from solvent.ml.samples.sample_fields import Array
 from solvent.runtime.vm.operators_int8 import PRODUCT_GAS, QUANTIZE_GAS
@@ -204,7 +204,8 @@ def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) 
     groups = [list(list_spans(fields)) for fields in probed]
     spans = [span for group in groups for span in group]
     row = Packing(sum(span.length for span in spans) + 1, is_sum=True).join(probed[0], spans)
-    packed = replace(probe, loss=without_cache(probe.loss)).measure(row)
+    packed_probe = replace(probe, loss=without_cache(probe.loss))
+    packed = packed_probe.measure(row)
     if packed is None or len(probed) < 2:
         return None
     unpacked = [probe.measure(fields) for fields in probed]
@@ -212,7 +213,8 @@ def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) 
     is_likely_sum = bool(scalars)  # a sum is usually divided by num_items_in_batch
     for is_sum in (is_likely_sum, not is_likely_sum):
         weights = [1.0, 1.0] if is_sum else shares
-        if agree(packed, zip(weights, unpacked, strict=True)):
+        total = add_outcomes(zip(weights, unpacked, strict=True))
+        if agree(packed_probe.without_noisy_points([(1, row)], packed, total), [(1, total)]):
             probe.passed.append(Trial(frozenset({PACKING}), list(zip(weights, probed, strict=True)), [(1, row)]))
             return plan_packing(updates, probe.model, is_sum, int8)
     return None

@@ -134,7 +134,8 @@ def choose_padding(batches: Sequence[Fields], shapes: Mapping[str, Shape], probe
         expected = probe.measure(batch)
     for candidate in candidates:
         padded = candidate.apply(probed, PROBED_PADDING)
-        if agree(expected, [(1, probe.measure(padded))]):
+        actual = probe.measure(padded)
+        if agree(probe.without_noisy_points([(1, probed)], expected, actual), [(1, actual)]):
             probe.passed.append(Trial(frozenset({PADDING}), [(1, probed)], [(1, padded)]))
             return candidate
     return None

@@ -14,7 +14,7 @@ import numpy as np
 
 from solvent.ml.capture.batches.arrangement import FILLING, Fields, Step, Trial, count_rows, take_rows
 from solvent.ml.capture.batches.padding import IGNORED, is_labels
-from solvent.ml.capture.batches.probe import Outcome, Probe, agree
+from solvent.ml.capture.batches.probe import Outcome, Probe, add_outcomes, agree
 from solvent.ml.capture.validate.short_batches import LARGE_MODEL
 
 PROBED_ROWS = 4
@@ -82,8 +82,10 @@ def choose_filling(short: Fields, full: Fields, probe: Probe, may_weigh: bool) -
             expected_by_blocks[filling.blocks] = probe.measure(batch)
         expected = expected_by_blocks[filling.blocks]
         filled = [(weight, make()) for weight, make in filling.apply(batch, slots)]
-        parts = ((weight, probe.measure(fields)) for weight, fields in filled)
-        if expected is not None and agree(expected, parts):
+        if expected is None:
+            continue
+        actual = add_outcomes((weight, probe.measure(fields)) for weight, fields in filled)
+        if agree(probe.without_noisy_points([(1, batch)], expected, actual), [(1, actual)]):
             probe.passed.append(Trial(frozenset({FILLING}), [(1, batch)], filled))
             return filling
     return None

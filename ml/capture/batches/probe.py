@@ -27,6 +27,7 @@ from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.trace.eager import Training, restoring_state
 from solvent.ml.capture.trace.eager_step import suppressing_output
 from solvent.ml.capture.trace.float32_models import as_float32
+from solvent.ml.capture.trace.lazy_weights import ROUNDING
 from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.capture.trace.wrappers import disabling_wrappers
 from solvent.ml.samples.recording import Recording, seeded
@@ -44,6 +45,10 @@ LOSS_TOLERANCE = 1e-4
 """The relative difference between losses that counts as rounding."""
 GRADIENT_TOLERANCE = 1e-3
 """The relative distance between gradients that counts as rounding."""
+ROUNDINGS = 16
+"""The rounding errors by which weights are perturbed, to learn how much of a gradient is noise."""
+MARGIN = 4
+"""How many times that noise a difference must be."""
 MIN_DEVIATION = 0.1
 """The least noise that makes a tensor generic. Many start as zeros."""
 LOW_DRAW = 0.001
@@ -108,6 +113,36 @@ class Probe:
         unknown = np.full_like(present, np.nan)
         return np.stack([unknown if row is None else row for row in (present, low, high)])
 
+    def without_noisy_points(
+        self, batches: Iterable[tuple[float, Fields]], wanted: Outcome, actual: Outcome
+    ) -> Outcome:
+        """Return the ``wanted`` outcome of weighted ``batches``, unknown where rounding explains the ``actual`` one.
+
+        That concerns only generic weights. They can make a deep or recurrent model chaotic, so that one rounding
+        error moves its gradient by more than any fixed tolerance.
+        """
+        if wanted is None or actual is None or not self.generic_weights:
+            return wanted
+        if agree(wanted, [(1.0, actual)]) or not agree(wanted[0], [(1.0, actual[0])]):
+            return wanted
+        nudged_probe = self._with_nudged_weights()
+        nudged = add_outcomes((weight, nudged_probe.measure(fields)) for weight, fields in batches)
+        if nudged is None:
+            return wanted
+        known = wanted.copy()
+        for point in range(1, len(wanted)):
+            if _is_within_noise(wanted[point], actual[point], nudged[point]):
+                known[point] = np.nan
+        return known
+
+    def _with_nudged_weights(self) -> Probe:
+        generator = torch.Generator().manual_seed(1)
+        nudged = []
+        for values in self.generic_weights:
+            noise = torch.rand(values.shape, generator=generator, dtype=values.dtype).mul_(2).sub_(1)
+            nudged.append(noise.mul_(ROUNDING * ROUNDINGS).add_(1).mul_(values))
+        return replace(self, generic_weights=nudged)
+
     def _run(self, fields: Fields, draws: ConstantRandomFloats) -> Outcome:
         trained = self.trained
         try:
@@ -118,6 +153,19 @@ class Probe:
         except Exception:
             return None
         return sample_outcome(loss, trained, gradients)
+
+
+def _is_within_noise(wanted: np.ndarray, actual: np.ndarray, nudged: np.ndarray) -> bool:
+    """Return whether, at one point, ``actual`` is at most `MARGIN` times as far from ``wanted`` as ``nudged`` is."""
+    if np.isnan(nudged[0]):
+        return True
+    tolerance = MARGIN * measure_gap(wanted, nudged, tolerance=0.0)
+    if tolerance >= 1:  # the gradient is mostly noise, and even its size is arbitrary
+        return True
+    # The loss is one number, which a nudge may leave in place by chance. So the gradient's noise counts for it too.
+    loss_tolerance = max(MARGIN * abs(nudged[0] - wanted[0]), max(tolerance, LOSS_TOLERANCE) * abs(wanted[0]))
+    has_same_loss = abs(actual[0] - wanted[0]) <= loss_tolerance
+    return bool(has_same_loss) and not measure_gap(wanted, actual, max(tolerance, GRADIENT_TOLERANCE))
 
 
 @contextmanager

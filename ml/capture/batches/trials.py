@@ -117,6 +117,7 @@ def run_trial(probe: Probe, trial: Trial) -> Finding:
     if wanted is None:
         return Finding(True, 0.0)
     stored = measure_stored(probe, trial)
+    wanted = probe.without_noisy_points(trial.recorded, wanted, stored)
     return Finding(agree(wanted, [(1.0, stored)]), measure_gap(wanted, stored))
 
 
