@@ -279,7 +279,7 @@ def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, 
         notes.append(BORROWED.format(count=len(changes.borrowed), total=len(batches), size=size, reason=reason))
     if changes.filled and FILLING in doubted:
         notes.append(FILLED.format(count=len(changes.filled), total=len(batches), size=size))
-    elif changes.filled and probe and _has_batch_norm(probe.model):
+    elif changes.filled and probe and _updates_running_variance(probe.model):
         notes.append(REPEATED.format(count=len(changes.filled), total=len(batches), size=size))
         wrong[FILLING].update(changes.filled)
     elif changes.filled and probe and probe.written_buffers:
@@ -351,8 +351,9 @@ def _describe_difference(wrong: Mapping[Change, set[int]], total: int, is_certai
     return f"{difference} {GAP.format(show_gap(gap))}" if gap else difference
 
 
-def _has_batch_norm(model: nn.Module) -> bool:
-    return any(isinstance(layer, _BatchNorm) and layer.training for layer in model.modules())
+def _updates_running_variance(model: nn.Module) -> bool:
+    norms = (layer for layer in model.modules() if isinstance(layer, _BatchNorm))
+    return any(norm.training and norm.track_running_stats for norm in norms)
 
 
 def _padded(padding: Padding, make: Callable[[], Fields]) -> Fields:
