@@ -59,6 +59,8 @@ class OriginalData:
     data: Any = None
     seed: int = 0
     loss: Loss | None = None
+    epochs: float | None = None
+    """The epochs that were asked for, if the task shuffles the samples."""
 
 
 @dataclass(frozen=True, kw_only=True)

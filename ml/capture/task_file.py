@@ -138,7 +138,7 @@ def from_settings(
             steps = steps or (epochs or 0) * epoch
             validate_sizes(steps, batch_size, len(train))  # before a large model is built
             train = train if "DATA" in names else replace(train, note=NO_DATA)
-            originals = OriginalData(split_source(source)[0])
+            originals = OriginalData(split_source(source)[0], epochs=epochs)
             configure = partial(
                 TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size, given=originals
             )

@@ -87,7 +87,7 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
         test=test,
         steps=steps,
         batch_size=batch_size,
-        given=OriginalData(split_source(source)[0]),
+        given=OriginalData(split_source(source)[0], epochs=epochs),
         interval=choose_interval(schedule_interval, epochs or 0, steps, steps_per_epoch),
         **settings,
     )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from torch.utils.data import DataLoader
 
 from solvent.ml.capture.config import TrainingConfig
@@ -9,6 +11,10 @@ from solvent.ml.capture.config import TrainingConfig
 INT8 = (
     "This training differs from PyTorch's in all {count:,} updates, because linear layers multiply in int8; "
     'matmul="float32" trains the same.'
+)
+OTHER_LENGTH = (
+    "This training differs from PyTorch's in its number of updates: it has {steps:,}, and a loop over the loader has "
+    "{updates:,}. To make them equal, replace `epochs` with steps={updates} (in a task file, EPOCHS with STEPS)."
 )
 NO_SHORT_BATCH = (
     "This training differs from PyTorch's in {count:,} of {total:,} updates: each epoch of the loader ends with a "
@@ -20,10 +26,22 @@ NO_SHORT_BATCH = (
 def describe_difference(config: TrainingConfig, uses_int8: bool) -> str:
     """Say how many updates differ from those of the user's own loop, and why; empty if none is known to."""
     sentences = [
+        _describe_length(config),
         config.arrangement.difference if config.arrangement else _describe_short_batches(config),
         INT8.format(count=config.steps) if uses_int8 else "",
     ]
     return " ".join(filter(None, sentences))
+
+
+def _describe_length(config: TrainingConfig) -> str:
+    """Describe the epochs of a shuffling loader, which rounds each to whole batches in another way than the task."""
+    given = config.given
+    if given is None or given.epochs is None or not isinstance(given.data, DataLoader):
+        return ""
+    batches = len(config.train) / config.batch_size
+    batches_per_epoch = math.floor(batches) if given.data.drop_last else math.ceil(batches)
+    updates = math.ceil(given.epochs * batches_per_epoch)
+    return OTHER_LENGTH.format(steps=config.steps, updates=updates) if updates != config.steps else ""
 
 
 def _describe_short_batches(config: TrainingConfig) -> str:

@@ -20,7 +20,9 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.capture.validate.known_differences import describe_difference
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from tests.ml.capture.batches.recorded import record
 
@@ -139,6 +141,52 @@ def test_rounding_at_a_minimum_is_no_difference() -> None:
     model.weight.data = solution * (1 + 2e-7)
     model.bias.data = torch.tensor([0.1])
     assert describe_final_difference(config) == ""
+
+
+class Chaotic(nn.Linear):
+    """Away from its weights of 0, it amplifies a rounding error that depends on the batch's shape."""
+
+    def __init__(self, gain: float) -> None:
+        super().__init__(4, 2, bias=False)
+        nn.init.zeros_(self.weight)
+        self.gain = gain
+
+    def forward(self, x: Tensor) -> Tensor:
+        rounding = 1 + 2**-23 * (len(x) % 2)
+        return torch.sin(self.gain * super().forward(x * rounding))
+
+
+@pytest.mark.parametrize("gain", [1e5, 1e9])
+def test_rounding_that_generic_weights_amplify_is_no_difference(gain: float) -> None:
+    arranged = describe_rows(Chaotic(gain), cross_entropy).arrangement
+    assert (arranged.difference, arranged.notes) == ("", ())
+
+
+def test_batch_norm_without_running_statistics_may_see_each_row_twice() -> None:
+    model = nn.Sequential(nn.BatchNorm1d(4, track_running_stats=False), nn.Linear(4, 2))
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    arranged = from_objects(model, cross_entropy, optimizer, DataLoader(ROWS[:20], 8), epochs=1).arrangement
+    assert (arranged.difference, arranged.notes) == ("", ())
+
+
+@pytest.mark.parametrize(("drop_last", "of_call", "of_file", "of_loop"), [(True, 11, 8, 8), (False, 11, 8, 12)])
+def test_epochs_of_a_shuffling_loader_that_give_another_number_of_updates_are_named(
+    drop_last: bool, of_call: int, of_file: int, of_loop: int
+) -> None:
+    model = build_linear()
+    parts = (model, cross_entropy, torch.optim.SGD(model.parameters(), 0.1))
+    loader = DataLoader(TensorDataset(X, Y), 8, shuffle=True, drop_last=drop_last)
+    for config, steps in (
+        (from_objects(*parts, loader, epochs=4), of_call),
+        (from_settings({"DATA": loader, "EPOCHS": 4, "build": lambda: parts}, Path()), of_file),
+        (from_objects(*parts, loader, steps=of_loop), of_loop),
+    ):
+        assert config.steps == steps
+        difference = describe_difference(config, uses_int8=False)
+        if steps == of_loop:
+            assert "number of updates" not in difference
+        else:
+            assert re.search(rf"it has {steps}, .* has {of_loop}\. .* steps={of_loop} ", difference)
 
 
 def test_a_buffer_that_filling_may_change_is_named() -> None:
