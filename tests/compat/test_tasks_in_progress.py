@@ -1,7 +1,7 @@
 """A chain of a sealed runtime upgrades to the draft at every stage of a task, which then ends as it must.
 
-Each story is played once under that version by the shipped workers. Whenever it reaches a new stage, a copy of the market
-is upgraded and played to its end.
+Each story is played once under that version by the shipped workers. Whenever it reaches a new stage, a copy of the
+market is upgraded and played to its end.
 """
 
 from __future__ import annotations
