@@ -145,6 +145,7 @@ def market_tasks(world: World) -> Iterator[Case]:
     yield Case("tasks.heartbeat", call(fat.SOLVER, tasks.Heartbeat(names["training"], 5, 7)))
     yield Case("tasks.attach_losses", call(fat.SOLVER, tasks.AttachLosses(names["training"], bytes(32))))
     yield Case("tasks.cancel", call(fat.SUBMITTER, tasks.Cancel(names["assigned"])))
+    world.write(lambda state: _let_deadline_pass(state, names["assigned"]))
     yield Case("tasks.deadline", due_turn(names["assigned"]))
     yield Case("tasks.look", look)
     yield Case("tasks.deadline.draw", due_turn(names["pooled"]))
@@ -152,6 +153,10 @@ def market_tasks(world: World) -> Iterator[Case]:
     urls = (tasks.Location(bytes(32), "u" * MAXIMUM_URL),) * MAXIMUM_LOCATIONS
     yield Case("tasks.locate", call(fat.SUBMITTER, tasks.Locate(names["training"], urls)))
     yield Case("tasks.name", call(fat.SUBMITTER, tasks.Name(names["training"], "n" * MAXIMUM_NAME)))
+
+
+def _let_deadline_pass(state: State, task_id: bytes) -> None:
+    tasks.TASKS.put(state, task_id, replace(tasks.require_task(state, task_id), deadline=FINALIZED))
 
 
 def look(ctx: Context) -> None:
