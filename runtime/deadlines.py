@@ -38,14 +38,14 @@ class DeadlineQueue(Generic[T]):
     def __init__(self, pallet: Pallet, name: str, kind: Any) -> None:
         self.entries: Map[tuple[int, int], T] = pallet.map(name, tuple[U63, U32], kind)
         self.counts: Map[int, int] = pallet.map(f"{name}_counts", U63, U32)
-        self.cursor: Value[Cursor] = pallet.value(f"{name}_cursor", Cursor, Cursor(0, 0))
+        self.cursor: Value[Cursor] = pallet.value(f"{name}_cursor", Cursor, Cursor(block=0, index=0))
 
     def schedule(self, state: State, block: int, item: T) -> None:
         """Schedule ``item`` for ``block``. If that is past, the item comes out with the next ones taken."""
         cursor = self.cursor.get(state)
         due = max(block, cursor.block - AHEAD)
         if due < cursor.block:
-            self.cursor.put(state, Cursor(due, 0))
+            self.cursor.put(state, Cursor(block=due, index=0))
         index = self.counts.get(state, due) or 0
         self.entries.put(state, (due, index), item)
         self.counts.put(state, due, index + 1)
@@ -58,18 +58,18 @@ class DeadlineQueue(Generic[T]):
         while cursor.block <= now and len(taken) < limit and walked < MAXIMUM_WALK:
             item = self.entries.get(state, (cursor.block, cursor.index))
             if item is None and cursor.index < (self.counts.get(state, cursor.block) or 0):
-                cursor = Cursor(cursor.block, cursor.index + 1)  # it was taken before, or dropped
+                cursor = Cursor(block=cursor.block, index=cursor.index + 1)  # it was taken before, or dropped
                 continue
             if item is None:
                 self.counts.delete(state, cursor.block)
-                cursor = Cursor(cursor.block + 1, 0)
+                cursor = Cursor(block=cursor.block + 1, index=0)
                 walked += 1
                 continue
             taken.append(item)
             self.entries.delete(state, (cursor.block, cursor.index))
-            cursor = Cursor(cursor.block, cursor.index + 1)
+            cursor = Cursor(block=cursor.block, index=cursor.index + 1)
         if start.block <= now < cursor.block:
-            cursor = Cursor(self._next_used(state, cursor.block, now + 1 + AHEAD), 0)
+            cursor = Cursor(block=self._next_used(state, cursor.block, now + 1 + AHEAD), index=0)
         if cursor != start:
             self.cursor.put(state, cursor)
         return taken

@@ -77,7 +77,7 @@ class Failure(Record):
     message: str
 
 
-SUCCESS = Failure("", "", "")
+SUCCESS = Failure(pallet="", code="", message="")
 MAX_MESSAGE = 1_000
 """Characters of a failure's message that are kept."""
 
@@ -154,9 +154,11 @@ def apply_extrinsic(ctx: Context, raw: bytes, verified: bool = False) -> Receipt
         ctx.normal_weight += ctx.weight - weight_before
         ctx.normal_length += checked.length
     if failure is SUCCESS:
-        ctx.deposit(system.ExtrinsicSucceeded(checked.weight, checked.fee))
+        ctx.deposit(system.ExtrinsicSucceeded(weight=checked.weight, fee=checked.fee))
     else:
-        ctx.deposit(system.ExtrinsicFailed(failure.pallet, failure.code, checked.weight, checked.fee))
+        ctx.deposit(
+            system.ExtrinsicFailed(pallet=failure.pallet, code=failure.code, weight=checked.weight, fee=checked.fee)
+        )
     return _close(ctx, raw, failure, checked.fee, checked.weight, first_event)
 
 
@@ -192,7 +194,7 @@ def _run_hook(ctx: Context, pallet: str, hook: Callable[[Context], None]) -> Non
             ctx.defects.append(Defect(pallet, hook.__name__, ctx.extrinsic, error))
             # Which of its own errors Python raises may differ from version to version, and events are consensus.
             name = type(error).__name__ if isinstance(error, SolventError) else "Defect"
-            ctx.deposit(system.HookFailed(pallet, hook.__name__, name))
+            ctx.deposit(system.HookFailed(pallet=pallet, hook=hook.__name__, error=name))
         if ctx.retry_deadline is None:
             return
         ctx.retry_deadline(ctx.state)
@@ -330,7 +332,7 @@ def _fail(pallet: str, code: str, error: Exception) -> Failure:
     message = str(error)
     if len(message) > MAX_MESSAGE:
         message = f"{message[:MAX_MESSAGE]}..."
-    return Failure(pallet, code, message)
+    return Failure(pallet=pallet, code=code, message=message)
 
 
 def _apply_inherent(ctx: Context, raw: bytes, item: Inherent) -> Receipt:
@@ -357,7 +359,14 @@ def _apply_inherent(ctx: Context, raw: bytes, item: Inherent) -> Receipt:
 
 
 def _close(ctx: Context, raw: bytes, failure: Failure, fee: int, weight: int, first_event: int) -> Receipt:
-    receipt = Receipt(failure is SUCCESS, failure, fee, weight, first_event, len(ctx.events) - first_event)
+    receipt = Receipt(
+        ok=failure is SUCCESS,
+        error=failure,
+        fee=fee,
+        weight=weight,
+        first_event=first_event,
+        event_count=len(ctx.events) - first_event,
+    )
     ctx.body.append(raw)
     ctx.receipts.append(receipt)
     ctx.extrinsic = -1

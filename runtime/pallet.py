@@ -106,7 +106,9 @@ class Context:
     def deposit(self, event: Record) -> None:
         """Add an event, declared with ``@PALLET.event``, to the block."""
         owner = _event_owners[type(event)]
-        self.events.append(EventRecord(self.extrinsic, owner, type(event).__name__, encode(event)))
+        self.events.append(
+            EventRecord(extrinsic=self.extrinsic, pallet=owner, name=type(event).__name__, data=encode(event))
+        )
 
     def consume(self, weight: int) -> None:
         """Add ``weight`` nanoseconds to the block, for a hook's work or a call's extra work. A failure does not undo

@@ -96,7 +96,13 @@ class Stakes:
     @classmethod
     def priced(cls, stakes: Iterable[tuple[int, bytes, int]]) -> Stakes:
         """Build stakes from a short list of (price, account, stake)."""
-        return cls(tuple(Entry(price, account, stake, 1, 0) for price, account, stake in sorted(stakes) if stake))
+        return cls(
+            tuple(
+                Entry(price=price, account=account, stake=stake, count=1, child=0)
+                for price, account, stake in sorted(stakes)
+                if stake
+            )
+        )
 
     def total(self, limit: int = ANY_PRICE) -> tuple[int, int]:
         """Return the sum and the number of the stakes whose price is at most ``limit``."""
@@ -179,7 +185,7 @@ class Sortition:
         self.nodes: Map[int, Node] = pallet.map(f"{name}_nodes", U63, Node)
         self.next_node: Value[int] = pallet.value(f"{name}_next_node", U63, 1)
         self.versions: Value[tuple[Version, ...]] = pallet.value(
-            f"{name}_versions", tuple[Version, ...], (Version(0, 0, 1),)
+            f"{name}_versions", tuple[Version, ...], (Version(block=0, root=0, first=1),)
         )
         self.offers: Map[bytes, tuple[Offer, ...]] = pallet.map(f"{name}_offers", AccountId, tuple[Offer, ...])
         self.obsolete: DeadlineQueue[Obsolete] = DeadlineQueue(pallet, f"{name}_obsolete", Obsolete)
@@ -188,7 +194,7 @@ class Sortition:
 
     def start_pruning(self, state: State) -> None:
         """Start the queue of replaced nodes at the current height."""
-        self.obsolete.cursor.put(state, Cursor(system.CLOCK.get(state), 0))
+        self.obsolete.cursor.put(state, Cursor(block=system.CLOCK.get(state), index=0))
 
     def remembers(self, state: State, block: int) -> bool:
         """Return whether the stakes at the end of ``block`` are still readable."""
@@ -206,27 +212,32 @@ class Sortition:
 
     def offer(self, state: State, block: int, account: bytes) -> Offer:
         """Return an account's price and stake at the end of ``block``."""
-        offers = (Offer(0, 0, 0), *(self.offers.get(state, account) or ()))
+        offers = (Offer(block=0, price=0, stake=0), *(self.offers.get(state, account) or ()))
         return offers[bisect_right(offers, block, key=_by_block) - 1]
 
     def update(self, state: State, block: int, account: bytes, stake: int, price: int = 0) -> None:
         """Commit an account's stake and price from ``block`` on; a stake of 0 removes it. Migrations give block 0."""
         offers, versions = self.offers.get(state, account) or (), self.versions.get(state)
-        old, new = offers[-1] if offers else Offer(0, 0, 0), Offer(block, price if stake else 0, stake)
+        old, new = (
+            offers[-1] if offers else Offer(block=0, price=0, stake=0),
+            Offer(block=block, price=price if stake else 0, stake=stake),
+        )
         if (old.price, old.stake) == (new.price, new.stake):
             return
         last = versions[-1]
         edit = _Edit(self, state, last.first if last.block == block else self.next_node.get(state))
         root = last.root
         if old.stake and (not stake or old.price != price):
-            root = edit.apply(root, Entry(old.price, account, 0, 1, 0))
+            root = edit.apply(root, Entry(price=old.price, account=account, stake=0, count=1, child=0))
         if stake:
-            root = edit.apply(root, Entry(price, account, stake, 1, 0))
+            root = edit.apply(root, Entry(price=price, account=account, stake=stake, count=1, child=0))
         earlier = versions[:-1] if last.block == block else versions
-        self.versions.put(state, (*earlier, Version(block, root, edit.first)))
+        self.versions.put(state, (*earlier, Version(block=block, root=root, first=edit.first)))
         self.offers.put(state, account, (*(offers[:-1] if old.block == block else offers), new))
         if block:
-            self.obsolete.schedule(state, block + HISTORY, Obsolete(block, account, tuple(edit.replaced)))
+            self.obsolete.schedule(
+                state, block + HISTORY, Obsolete(block=block, account=account, nodes=tuple(edit.replaced))
+            )
             self._prune(state)
 
     def prune_stakes(self, ctx: Context) -> None:
@@ -293,4 +304,4 @@ class _Edit:
         self.tree.next_node.put(self.state, number + 1)
         self.tree.nodes.put(self.state, number, node)
         stake, count = sum(one.stake for one in node), sum(one.count for one in node)
-        return Entry(node[0].price, node[0].account, stake, count, number)
+        return Entry(price=node[0].price, account=node[0].account, stake=stake, count=count, child=number)

@@ -64,7 +64,7 @@ def open_game(claim: Claim) -> Game:
     return Game(
         claim=claim,
         phase=Phase.SEGMENT_ROOT,
-        cursor=Cursor(Level.SEGMENT, 0, 0, 0, NO_HASH),
+        cursor=Cursor(level=Level.SEGMENT, width=0, height=0, index=0, node=NO_HASH),
         revealed=(),
         trail=(),
         segment_root=NO_HASH,
@@ -244,14 +244,14 @@ def _require_leaf(root: Hash, width: int, index: int, leaf: Hash, path: tuple[Ha
 def _enter(game: Game, checked: CheckedProgram, level: Level, root: Hash, width: int) -> Game | Verdict:
     """Move the cursor to the root of a tree. In a tree of one leaf, that is already the leaf."""
     height = depth_of(width)
-    game = replace(game, phase=Phase.REVEAL, cursor=Cursor(level, width, height, 0, root))
+    game = replace(game, phase=Phase.REVEAL, cursor=Cursor(level=level, width=width, height=height, index=0, node=root))
     return game if height else _arrive(game, checked)
 
 
 def _arrive(game: Game, checked: CheckedProgram) -> Game | Verdict:
     """Turn the leaf that the cursor reached into the next question."""
     cursor = game.cursor
-    game = replace(game, trail=(*game.trail, Descent(cursor.level, cursor.width, cursor.index)))
+    game = replace(game, trail=(*game.trail, Descent(level=cursor.level, width=cursor.width, leaf=cursor.index)))
     if cursor.level is Level.SEGMENT:
         return replace(game, phase=Phase.STEP_ROOT, step=cursor.index, after=cursor.node)
     if cursor.level is Level.STEP:

@@ -78,15 +78,15 @@ def judge_group(game: Game, checked: CheckedProgram, after: bytes | None) -> Ver
         claimed = None if after is None else Registers.from_bytes(after)
     except VmHalt as halt:
         evidence = replace(_evidence_at(game, checked), computed=str(halt))
-        return Verdict(Party.CHALLENGER, Reason.HALTED, evidence, game.trail)
+        return Verdict(winner=Party.CHALLENGER, reason=Reason.HALTED, evidence=evidence, trail=game.trail)
     computed = result.registers_after
     agrees = holds_element(game, checked, computed.to_bytes()) if claimed is None else computed == claimed
     if agrees and game.operands:
         return None
     evidence = _evidence_of_result(game, checked, result, claimed)
     if agrees:
-        return Verdict(Party.DEFENDER, Reason.NOTHING_TO_DISPUTE, evidence, game.trail)
-    return Verdict(Party.CHALLENGER, Reason.WRONG_RESULT, evidence, game.trail)
+        return Verdict(winner=Party.DEFENDER, reason=Reason.NOTHING_TO_DISPUTE, evidence=evidence, trail=game.trail)
+    return Verdict(winner=Party.CHALLENGER, reason=Reason.WRONG_RESULT, evidence=evidence, trail=game.trail)
 
 
 def operand_address(game: Game, checked: CheckedProgram) -> tuple[Address, str]:
@@ -111,8 +111,8 @@ def judge_operand(game: Game, checked: CheckedProgram, move: OpenOperand) -> Ver
         computed=_hexadecimal(opened),
     )
     if opened != posted:
-        return Verdict(Party.CHALLENGER, Reason.WRONG_OPERAND, evidence, game.trail)
-    return Verdict(Party.DEFENDER, Reason.OPERAND_CONFIRMED, evidence, game.trail)
+        return Verdict(winner=Party.CHALLENGER, reason=Reason.WRONG_OPERAND, evidence=evidence, trail=game.trail)
+    return Verdict(winner=Party.DEFENDER, reason=Reason.OPERAND_CONFIRMED, evidence=evidence, trail=game.trail)
 
 
 def judge_pack(game: Game, checked: CheckedProgram, tensor: Hash) -> Verdict:
@@ -138,8 +138,8 @@ def judge_pack(game: Game, checked: CheckedProgram, tensor: Hash) -> Verdict:
         log=(),
     )
     if agrees:
-        return Verdict(Party.DEFENDER, Reason.PACK_CONFIRMED, evidence, game.trail)
-    return Verdict(Party.CHALLENGER, Reason.WRONG_PACK, evidence, game.trail)
+        return Verdict(winner=Party.DEFENDER, reason=Reason.PACK_CONFIRMED, evidence=evidence, trail=game.trail)
+    return Verdict(winner=Party.CHALLENGER, reason=Reason.WRONG_PACK, evidence=evidence, trail=game.trail)
 
 
 def source_of(game: Game, checked: CheckedProgram, address: Address) -> Source:
@@ -191,7 +191,7 @@ def _hexadecimal(scalar: Scalar) -> str:
 
 def _operation(executed: Executed) -> Operation:
     operands = tuple(_hexadecimal(operand) for operand in executed.operands)
-    return Operation(executed.opcode.name, operands, _hexadecimal(executed.result))
+    return Operation(opcode=executed.opcode.name, operands=operands, result=_hexadecimal(executed.result))
 
 
 def _operator_name(game: Game, checked: CheckedProgram) -> str:

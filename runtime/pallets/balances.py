@@ -43,7 +43,7 @@ class Account(Record):
     held: U63
 
 
-EMPTY = Account(0, 0)
+EMPTY = Account(free=0, held=0)
 
 # --- storage
 
@@ -204,7 +204,7 @@ def build(state: State, config: dict[str, Any]) -> None:
         if units < minimum:
             raise ValueError(f"{address} starts with {units} units, below the existential deposit of {minimum} units")
         total += units
-        ACCOUNTS.put(state, from_ss58(address), Account(units, 0))
+        ACCOUNTS.put(state, from_ss58(address), Account(free=units, held=0))
     if total > MAX_ISSUANCE:
         raise ValueError(f"the genesis balances add up to {total} units; the total must be below 2^63")
     ISSUANCE.put(state, total)
@@ -284,14 +284,14 @@ def transfer(ctx: Context, source: bytes, to: bytes, amount: int, keep_alive: bo
         )
     withdraw(ctx, source, amount, keep_alive)
     credit(ctx, to, amount)
-    ctx.deposit(Transferred(source, to, amount))
+    ctx.deposit(Transferred(source=source, to=to, amount=amount))
 
 
 def pay(ctx: Context, source: bytes, to: bytes, amount: int) -> None:
     """Pay from a system account, in a hook. If the amount cannot create the payee's account, it is burned."""
     withdraw(ctx, source, amount)
     credit(ctx, to, amount)
-    ctx.deposit(Transferred(source, to, amount))
+    ctx.deposit(Transferred(source=source, to=to, amount=amount))
 
 
 def withdraw(ctx: Context, who: bytes, amount: int, keep_alive: bool = True) -> None:
@@ -302,14 +302,14 @@ def withdraw(ctx: Context, who: bytes, amount: int, keep_alive: bool = True) -> 
     caps.on_withdrawal(ctx, who, amount)
     left = before.free - amount
     if left >= existential_deposit(ctx.state):
-        ACCOUNTS.put(ctx.state, who, Account(left, before.held))
+        ACCOUNTS.put(ctx.state, who, Account(free=left, held=before.held))
         return
     if keep_alive or before.held:
         raise KeepAlive(f"{left} units would be left; keep at least {existential_deposit(ctx.state)} units")
     ACCOUNTS.delete(ctx.state, who)
     nonces.on_closed(ctx, who)
     ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - left)
-    ctx.deposit(AccountRemoved(who, left))
+    ctx.deposit(AccountRemoved(account=who, dust=left))
 
 
 def credit(ctx: Context, who: bytes, amount: int) -> None:
@@ -319,10 +319,10 @@ def credit(ctx: Context, who: bytes, amount: int) -> None:
     if before.free + amount >= existential_deposit(ctx.state):
         if before == EMPTY:
             nonces.on_opened(ctx.state, who)
-        ACCOUNTS.put(ctx.state, who, Account(before.free + amount, before.held))
+        ACCOUNTS.put(ctx.state, who, Account(free=before.free + amount, held=before.held))
     elif amount:
         ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - amount)
-        ctx.deposit(DustBurned(who, amount))
+        ctx.deposit(DustBurned(account=who, amount=amount))
 
 
 def hold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
@@ -335,9 +335,9 @@ def hold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     already = held(ctx.state, who, reason)
     if reason != GOVERNANCE:  # votes lose nothing
         caps.on_hold(ctx, who, reason, already, amount)
-    ACCOUNTS.put(ctx.state, who, Account(before.free - amount, before.held + amount))
+    ACCOUNTS.put(ctx.state, who, Account(free=before.free - amount, held=before.held + amount))
     HOLDS.put(ctx.state, (who, reason), already + amount)
-    ctx.deposit(Held(who, reason, amount))
+    ctx.deposit(Held(account=who, reason=reason, amount=amount))
 
 
 def release(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
@@ -353,8 +353,8 @@ def _unhold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
         return
     _take_held(ctx.state, who, reason, amount, is_lost=False)
     before = account(ctx.state, who)
-    ACCOUNTS.put(ctx.state, who, Account(before.free + amount, before.held))
-    ctx.deposit(Released(who, reason, amount))
+    ACCOUNTS.put(ctx.state, who, Account(free=before.free + amount, held=before.held))
+    ctx.deposit(Released(account=who, reason=reason, amount=amount))
 
 
 def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -> None:
@@ -364,7 +364,7 @@ def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -
     _take_held(ctx.state, who, reason, amount, is_lost=True)
     _note_loss(ctx, who)
     credit(ctx, to, amount)
-    ctx.deposit(HeldMoved(who, reason, to, amount))
+    ctx.deposit(HeldMoved(account=who, reason=reason, to=to, amount=amount))
 
 
 def move_hold(ctx: Context, who: bytes, reason: bytes, new_reason: bytes, amount: int) -> None:
@@ -377,7 +377,7 @@ def burn(ctx: Context, who: bytes, amount: int) -> None:
     """Burn free balance. This may reap the account."""
     withdraw(ctx, who, amount, keep_alive=False)
     ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - amount)
-    ctx.deposit(Burned(who, amount))
+    ctx.deposit(Burned(account=who, amount=amount))
 
 
 def burn_held(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
@@ -387,7 +387,7 @@ def burn_held(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     _take_held(ctx.state, who, reason, amount, is_lost=True)
     _note_loss(ctx, who)
     ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - amount)
-    ctx.deposit(Burned(who, amount))
+    ctx.deposit(Burned(account=who, amount=amount))
 
 
 def mint(ctx: Context, who: bytes, amount: int) -> None:
@@ -416,7 +416,7 @@ def _take_held(state: State, who: bytes, reason: bytes, amount: int, is_lost: bo
     else:
         HOLDS.put(state, (who, reason), under_reason - amount)
     before = account(state, who)
-    ACCOUNTS.put(state, who, Account(before.free, before.held - amount))
+    ACCOUNTS.put(state, who, Account(free=before.free, held=before.held - amount))
 
 
 def _cut_pledge(state: State, who: bytes) -> int:

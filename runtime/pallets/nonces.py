@@ -44,7 +44,7 @@ def on_opened(state: State, account: bytes) -> None:
 
 def on_closed(ctx: Context, account: bytes) -> None:
     """Schedule a reaped account's nonce for pruning."""
-    CLOSED.schedule(ctx.state, ctx.clock + REMEMBERED, Closed(account))
+    CLOSED.schedule(ctx.state, ctx.clock + REMEMBERED, Closed(account=account))
 
 
 def forget(ctx: Context, is_open: Callable[[State, bytes], bool]) -> None:

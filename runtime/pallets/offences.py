@@ -144,7 +144,10 @@ def note_equivocation(ctx: Context, args: ReportEquivocation) -> None:
 def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> None:
     accused, member = validate_report(ctx.state, args), args.ownership.member
     kind = "header" if isinstance(args.evidence, HeaderEquivocation) else "vote"
-    everyone = (*(OFFENDERS.get(ctx.state, accused.index) or ()), Offender(member.account, member.weight, 0))
+    everyone = (
+        *(OFFENDERS.get(ctx.state, accused.index) or ()),
+        Offender(account=member.account, weight=member.weight, forfeit=0),
+    )
     offending = sum(offender.weight for offender in everyone)
     taken, reward = _punish(ctx, reporter, accused, everyone, offending)
     staking.stop_validating(ctx, member.account)
@@ -164,7 +167,7 @@ def _punish(
         forfeit = compute_forfeit(offender.weight, offending, accused.total)
         slashed, rewarded = staking.slash(ctx, offender.account, forfeit - offender.forfeit, reporter)
         taken, reward = taken + slashed, reward + rewarded
-        updated.append(Offender(offender.account, offender.weight, forfeit))
+        updated.append(Offender(account=offender.account, weight=offender.weight, forfeit=forfeit))
     OFFENDERS.put(ctx.state, accused.index, tuple(updated))
     return taken, reward
 
@@ -243,7 +246,7 @@ def session_of(state: State, evidence: Evidence) -> session.Session:
 
 def build_inherent(report: ReportEquivocation) -> bytes:
     """Return the bytes of the inherent that reports an equivocation."""
-    return encode(Inherent(Call(PALLET.name, "note_equivocation", encode(report))))
+    return encode(Inherent(call=Call(pallet=PALLET.name, name="note_equivocation", arguments=encode(report))))
 
 
 def validate_headers(evidence: HeaderEquivocation, genesis_hash: bytes) -> bytes:

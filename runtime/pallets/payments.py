@@ -102,7 +102,7 @@ WAITING: Value[tuple[int, ...]] = PALLET.value("waiting", tuple[U63, ...], ())
 """Numbers of the requests that wait for the council."""
 PINNED: Value[tuple[int, ...]] = PALLET.value("pinned", tuple[U63, ...], ())
 """Numbers of requests, once for each motion that names one. These are neither withdrawn nor displaced."""
-SPENDING = PALLET.value("spending", Spending, Spending(0, 0))
+SPENDING = PALLET.value("spending", Spending, Spending(until=0, amount=0))
 PAYMENTS: Map[int, Payment] = PALLET.map("payments", U63, Payment)
 DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
 OVER: DeadlineQueue[Over] = DeadlineQueue(PALLET, "over", Over)
@@ -219,9 +219,9 @@ def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
     if len(WAITING.get(ctx.state)) >= MAXIMUM_REQUESTS:
         _displace_smallest(ctx, bond)
     balances.hold(ctx, origin, bond_reason(number), bond)
-    REQUESTS.put(ctx.state, number, Request(origin, args.payment, bond, ctx.clock))
+    REQUESTS.put(ctx.state, number, Request(asker=origin, payment=args.payment, bond=bond, asked=ctx.clock))
     WAITING.put(ctx.state, (*WAITING.get(ctx.state), number))
-    ctx.deposit(PaymentAsked(number, origin, args.payment.to, amount, bond))
+    ctx.deposit(PaymentAsked(request=number, asker=origin, to=args.payment.to, amount=amount, bond=bond))
 
 
 @PALLET.call(weight=CALLS["payments.withdraw"])
@@ -301,7 +301,7 @@ def unpin_request(state: State, number: int) -> None:
 def spending_at(state: State, clock: int) -> Spending:
     """Return what the council has approved in the spend period of that clock height."""
     last = SPENDING.get(state)
-    return last if clock < last.until else Spending(day_of_payment(state, clock + 1), 0)
+    return last if clock < last.until else Spending(until=day_of_payment(state, clock + 1), amount=0)
 
 
 def council_budget(state: State, clock: int) -> int:
@@ -352,14 +352,18 @@ def _end_request(ctx: Context, number: int, request: Request, how: str) -> None:
     balances.release(ctx, request.asker, bond_reason(number), request.bond)
     REQUESTS.delete(ctx.state, number)
     WAITING.put(ctx.state, tuple(other for other in WAITING.get(ctx.state) if other != number))
-    ctx.deposit(RequestEnded(number, how, request.bond))
+    ctx.deposit(RequestEnded(request=number, how=how, bond=request.bond))
 
 
 def _owe(ctx: Context, number: int, payment: Pay) -> None:
-    PAYMENTS.put(ctx.state, number, Payment(payment, ctx.clock, 0, 0))
+    PAYMENTS.put(ctx.state, number, Payment(payment=payment, approved=ctx.clock, paid=0, lapsed=0))
     for place, part in enumerate(payment.parts):
-        DUES.schedule(ctx.state, day_of_payment(ctx.state, ctx.clock + max(part.after, 1)), Due(number, place, 0))
-    ctx.deposit(PaymentApproved(number, payment.to, total(payment)))
+        DUES.schedule(
+            ctx.state,
+            day_of_payment(ctx.state, ctx.clock + max(part.after, 1)),
+            Due(payment=number, part=place, missed=0),
+        )
+    ctx.deposit(PaymentApproved(payment=number, to=payment.to, amount=total(payment)))
 
 
 def day_of_payment(state: State, height: int) -> int:
@@ -383,21 +387,21 @@ def pay_dues(ctx: Context) -> None:
         if balances.spendable(ctx.state, treasury.ACCOUNT) >= amount:
             balances.pay(ctx, treasury.ACCOUNT, to, amount)
             _put(ctx, due.payment, replace(owed, paid=owed.paid + amount))
-            ctx.deposit(PartPaid(due.payment, due.part, to, amount))
+            ctx.deposit(PartPaid(payment=due.payment, part=due.part, to=to, amount=amount))
             continue
         until = day_of_payment(ctx.state, ctx.clock + 1) if due.missed + 1 < PATIENCE else 0
         if until:
             DUES.schedule(ctx.state, until, replace(due, missed=due.missed + 1))
         else:
             _put(ctx, due.payment, replace(owed, lapsed=owed.lapsed + amount))
-        ctx.deposit(PartPostponed(due.payment, due.part, amount, until))
+        ctx.deposit(PartPostponed(payment=due.payment, part=due.part, amount=amount, until=until))
 
 
 def _put(ctx: Context, number: int, owed: Payment) -> None:
     """Store a payment, and schedule it for pruning if it is complete."""
     PAYMENTS.put(ctx.state, number, owed)
     if owed.paid + owed.lapsed == total(owed.payment):
-        OVER.schedule(ctx.state, ctx.clock + KEPT, Over(number))
+        OVER.schedule(ctx.state, ctx.clock + KEPT, Over(payment=number))
 
 
 @PALLET.on_initialize

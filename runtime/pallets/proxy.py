@@ -138,7 +138,7 @@ def add_proxy(ctx: Context, origin: AccountId, args: AddProxy) -> None:
         raise BadProxy("the account has a worker proxy already; remove that one first")
     if len(others) >= MAXIMUM_PROXIES:
         raise BadProxy(f"the account has {MAXIMUM_PROXIES} proxies already")
-    added = Proxy(args.key, args.kind, args.cap, known.lost if known else 0)
+    added = Proxy(key=args.key, kind=args.kind, cap=args.cap, lost=known.lost if known else 0)
     if (missing := -caps.headroom(ctx.state, origin, added)) > 0:
         raise CapExceeded(f"{args.cap + missing} units are spent or at risk already, more than {args.cap} units")
     if known is None:
@@ -146,7 +146,7 @@ def add_proxy(ctx: Context, origin: AccountId, args: AddProxy) -> None:
         KEYS.put(ctx.state, args.key, (KEYS.get(ctx.state, args.key) or 0) + 1)
         nonces.on_opened(ctx.state, args.key)
     PROXIES.put(ctx.state, origin, (*others, added))
-    ctx.deposit(ProxyAdded(origin, args.key, args.kind, args.cap))
+    ctx.deposit(ProxyAdded(account=origin, key=args.key, kind=args.kind, cap=args.cap))
 
 
 def _is_known(state: State, origin: bytes, args: RemoveProxy) -> bool:
@@ -177,8 +177,8 @@ def remove_proxy(ctx: Context, origin: AccountId, args: RemoveProxy) -> None:
         worker = workers.WORKERS.get(ctx.state, (origin, role))
         if worker is not None and worker.capacity:
             put_worker(ctx.state, replace(worker, capacity=0, since=ctx.number))
-            ctx.deposit(workers.AskChanged(origin, role, worker.price, 0))
-    ctx.deposit(ProxyRemoved(origin, args.key, removed.kind, removed.lost))
+            ctx.deposit(workers.AskChanged(account=origin, role=role, price=worker.price, capacity=0))
+    ctx.deposit(ProxyRemoved(account=origin, key=args.key, kind=removed.kind, lost=removed.lost))
 
 
 def _weigh_carried(state: State, args: Proxied) -> int:

@@ -65,7 +65,7 @@ def gather(ctx: Context) -> None:
         CURRENT.put(state, NEXT.get(state))
         NEXT.put(state, announced)
         GATHERED.put(state, bytes(32))
-        ctx.deposit(RandomnessAnnounced(following, announced))
+        ctx.deposit(RandomnessAnnounced(session=following, randomness=announced))
     GATHERED.put(state, hash_tagged(b"solvent:gather", encode((GATHERED.get(state), ctx.output))))
     ctx.consume(CALLS["randomness.gather"])
 
@@ -85,7 +85,11 @@ def build(state: State, config: dict[str, Any]) -> None:
 
 def epoch_at(state: State, slot: int) -> Epoch:
     """Return the authorities and randomness for a block in ``slot`` on top of this state."""
-    return Epoch(session.epoch_of(state, slot), randomness_for(state, slot), session.authorities_for(state, slot))
+    return Epoch(
+        index=session.epoch_of(state, slot),
+        randomness=randomness_for(state, slot),
+        authorities=session.authorities_for(state, slot),
+    )
 
 
 def randomness_for(state: State, slot: int) -> bytes:

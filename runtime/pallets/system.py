@@ -60,7 +60,7 @@ class Upgrade(Record):
     height: U63
 
 
-UPGRADE = PALLET.value("upgrade", Upgrade, Upgrade(0, 0))
+UPGRADE = PALLET.value("upgrade", Upgrade, Upgrade(version=0, height=0))
 """The scheduled upgrade. `solvent.runtime.pallets.session.is_upgrade_due` decides when it happens."""
 AUTHORITIES: Value[tuple[bytes, ...]] = PALLET.value("authorities", tuple[AccountId, ...], ())
 NUMBER = PALLET.value("number", U63, 0)
@@ -152,7 +152,7 @@ def remark(ctx: Context, origin: AccountId, args: Remark) -> None:
     """Make an on-chain remark, which the runtime does not interpret."""
     if len(args.data) > MAX_REMARK_BYTES:
         raise RemarkTooLong(f"the remark has {len(args.data)} bytes; at most {MAX_REMARK_BYTES} are allowed")
-    ctx.deposit(Remarked(origin, hash_tagged(b"solvent:remark", args.data)))
+    ctx.deposit(Remarked(sender=origin, hash=hash_tagged(b"solvent:remark", args.data)))
 
 
 class NoteFinalized(Record):
@@ -189,7 +189,7 @@ def record_parent(ctx: Context) -> None:
     if parent == 0:
         GENESIS_HASH.put(state, ctx.parent_hash)
     page = LINKS.get(state, parent // PAGE_LINKS) or ()
-    LINKS.put(state, parent // PAGE_LINKS, (*page, Link(ctx.parent_hash, ctx.output)))
+    LINKS.put(state, parent // PAGE_LINKS, (*page, Link(parent=ctx.parent_hash, output=ctx.output)))
     forgotten = _oldest_page(state, parent) - 1
     if forgotten >= 0:
         LINKS.delete(state, forgotten)
@@ -338,7 +338,11 @@ def beacon(state: State, number: int, domain: bytes, identity: bytes) -> bytes |
 
 def build_inherent(finalized: int) -> bytes:
     """Return the bytes of the inherent that notes a height as final."""
-    return encode(Inherent(Call(PALLET.name, "note_finalized", encode(NoteFinalized(finalized)))))
+    return encode(
+        Inherent(
+            call=Call(pallet=PALLET.name, name="note_finalized", arguments=encode(NoteFinalized(number=finalized)))
+        )
+    )
 
 
 @PALLET.check

@@ -64,7 +64,7 @@ def set(ctx: Context, args: Set) -> None:
         raise NotTheSlot(f"timestamp {args.now} ms is not the start of slot {ctx.slot}, which is {start} ms")
     NOW.put(ctx.state, args.now)
     if before and args.now - before > 2 * system.parameters(ctx.state).block.slot_milliseconds:
-        ctx.deposit(Gap(before, args.now))
+        ctx.deposit(Gap(before=before, now=args.now))
 
 
 # --- functions for other pallets and the author
@@ -97,4 +97,4 @@ def check(state: State) -> None:
 
 def build_inherent(milliseconds: int) -> bytes:
     """Return the bytes of the inherent that sets the time."""
-    return encode(Inherent(Call(PALLET.name, "set", encode(Set(milliseconds)))))
+    return encode(Inherent(call=Call(pallet=PALLET.name, name="set", arguments=encode(Set(now=milliseconds)))))

@@ -110,7 +110,7 @@ def charge(ctx: Context, who: bytes, fee: int, tip: int) -> None:
     require_means(ctx.state, who, fee)
     balances.withdraw(ctx, who, fee, keep_alive=True)
     ctx.fees += fee
-    ctx.deposit(FeePaid(who, fee, tip))
+    ctx.deposit(FeePaid(payer=who, fee=fee, tip=tip))
 
 
 def compute_fullness(limits: BlockParameters, weight: int, length: int) -> int:

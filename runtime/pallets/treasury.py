@@ -53,7 +53,7 @@ def distribute_fees(ctx: Context) -> None:
         return
     balances.credit(ctx, ACCOUNT, share)
     balances.credit(ctx, ctx.author, rest)
-    ctx.deposit(FeesDistributed(ctx.author, rest, share))
+    ctx.deposit(FeesDistributed(author=ctx.author, author_amount=rest, treasury_amount=share))
     ctx.fees = 0
 
 
@@ -62,7 +62,7 @@ def build(state: State, config: dict[str, Any]) -> None:
     """Open both accounts with the existential deposit, so that no share is ever too small for them."""
     minimum = balances.existential_deposit(state)
     for account in (ACCOUNT, POT):
-        balances.ACCOUNTS.put(state, account, balances.Account(minimum, 0))
+        balances.ACCOUNTS.put(state, account, balances.Account(free=minimum, held=0))
         balances.ISSUANCE.put(state, balances.ISSUANCE.get(state) + minimum)
 
 

@@ -54,7 +54,7 @@ class BatchAll(Record, dict=True):
         return resolve_batch(self)
 
 
-_VAST_BATCH = encode(BatchAll(()))[:-1] + b"\xdd"
+_VAST_BATCH = encode(BatchAll(calls=()))[:-1] + b"\xdd"
 """How a batch of 65,536 calls or more begins: with MessagePack's header of such an array."""
 
 
@@ -115,4 +115,4 @@ def execute_batch(ctx: Context, args: BatchAll, run: Callable[[CallDefinition, R
         if left < 0:
             raise Overweight(f"{definition.pallet}.{definition.name} has become {-left} ns too heavy for its batch")
         run(definition, one)
-        ctx.deposit(ItemCompleted(index))
+        ctx.deposit(ItemCompleted(index=index))

@@ -92,10 +92,10 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
     placement = PLACEMENTS.get(ctx.state, args.placement)
     if placement is None or placement.status not in OPEN:
         raise UnknownPlacement(f"placement {args.placement.hex()} is not open")
-    if Seat(args.holder, True) not in placement.seats or args.holder == origin:
+    if Seat(holder=args.holder, signed=True) not in placement.seats or args.holder == origin:
         raise NotHeld("that account signed no receipt for the placement, or is the challenger")
     _require_chunk(ctx.state, args.placement, args.item, args.chunk)
-    key = ChallengeKey(args.placement, args.holder, args.item, args.chunk)
+    key = ChallengeKey(placement=args.placement, holder=args.holder, item=args.item, chunk=args.chunk)
     count = CHALLENGED.get(ctx.state, args.placement) or 0
     if CHALLENGES.contains(ctx.state, key) or count >= figures.maximum_challenges:
         raise TooManyChallenges(f"{count} chunks are challenged; at most {figures.maximum_challenges}, each once")
@@ -103,7 +103,7 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
     transaction_payment.prepay(ctx, origin, args.placement, fee)
     balances.hold(ctx, origin, challenge_reason(key), figures.challenge_bond)
     deadline = ctx.clock + figures.challenge_blocks
-    CHALLENGES.put(ctx.state, key, Challenge(origin, figures.challenge_bond, deadline))
+    CHALLENGES.put(ctx.state, key, Challenge(challenger=origin, bond=figures.challenge_bond, deadline=deadline))
     CHALLENGED.put(ctx.state, args.placement, count + 1)
     ANSWERS.schedule(ctx.state, deadline, key)
     ctx.deposit(ChunkChallenged(*_fields(key), origin, deadline))
@@ -118,7 +118,9 @@ def _require_chunk(state: State, placement: bytes, item: int, chunk: int) -> Ite
 
 
 def _key_of(state: State, origin: bytes, args: PostChunk) -> ChallengeKey:
-    return ChallengeKey(args.placement, seat_owner(state, args.placement, origin), args.item, args.chunk)
+    return ChallengeKey(
+        placement=args.placement, holder=seat_owner(state, args.placement, origin), item=args.item, chunk=args.chunk
+    )
 
 
 def _is_challenged(state: State, origin: bytes, args: PostChunk) -> bool:
@@ -165,7 +167,7 @@ def process_answers(ctx: Context) -> None:
         balances.release(ctx, challenge.challenger, challenge_reason(key), challenge.bond)
         _forget(ctx, key)
         placement = PLACEMENTS.get(ctx.state, key.placement)
-        if placement is None or Seat(key.holder, True) not in placement.seats:
+        if placement is None or Seat(holder=key.holder, signed=True) not in placement.seats:
             continue
         drop_seat(ctx, key.placement, placement, key.holder)
         reward = 0 if asked_validators(ctx.state, key.placement) else _slash(ctx, key, placement, challenge.challenger)

@@ -47,7 +47,7 @@ def register_holder(ctx: Context, origin: AccountId, args: RegisterHolder) -> No
     known = HOLDERS.get(ctx.state, origin)
     if known is None and len(ROSTER.get(ctx.state)) >= figures.maximum_holders:
         _make_room(ctx, args.bond)
-    holder = known or Holder(origin, 0, 0, 0, 0, False, 0, 0)
+    holder = known or Holder(account=origin, bond=0, locked=0, seats=0, since=0, leaving=False, faults=0, slashed=0)
     bond = holder.bond + args.bond
     if bond < figures.minimum_bond:
         raise HolderBondTooSmall(f"the bond would be {bond} units; at least {figures.minimum_bond} are needed")
@@ -55,7 +55,7 @@ def register_holder(ctx: Context, origin: AccountId, args: RegisterHolder) -> No
     _put(ctx, replace(holder, bond=bond, since=ctx.number, leaving=False))
     if known is None:
         ROSTER.put(ctx.state, (*ROSTER.get(ctx.state), origin))
-    ctx.deposit(HolderRegistered(origin, bond))
+    ctx.deposit(HolderRegistered(account=origin, bond=bond))
 
 
 @PALLET.call(weight=CALLS["blobs.leave_holder"] + CALLS["sortition.update"])
@@ -64,7 +64,7 @@ def leave_holder(ctx: Context, origin: AccountId, args: LeaveHolder) -> None:
     holder = replace(require_holder(ctx.state, origin), leaving=True)
     if holder.seats:
         _put(ctx, holder)
-        ctx.deposit(HolderLeft(origin, 0))
+        ctx.deposit(HolderLeft(account=origin, returned=0))
         return
     _dismiss(ctx, holder)
 
@@ -162,7 +162,7 @@ def _dismiss(ctx: Context, holder: Holder) -> None:
     balances.release(ctx, holder.account, HOLDER_REASON, holder.bond)
     POOL.update(ctx.state, ctx.number, holder.account, 0)
     ROSTER.put(ctx.state, tuple(other for other in ROSTER.get(ctx.state) if other != holder.account))
-    ctx.deposit(HolderLeft(holder.account, holder.bond))
+    ctx.deposit(HolderLeft(account=holder.account, returned=holder.bond))
 
 
 @PALLET.on_upgrade(4)

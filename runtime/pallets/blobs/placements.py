@@ -133,7 +133,7 @@ def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
     the validators if those have no room or do not sign."""
     placement = _open(ctx, name, payer, items)
     if to_holders:
-        FALLBACKS.put(ctx.state, name, Fallback((), ()))
+        FALLBACKS.put(ctx.state, name, Fallback(validators=(), reporters=()))
         _await_draw(ctx, name, placement, ctx.number)
     else:
         _ask_validators(ctx, name, placement)
@@ -142,8 +142,20 @@ def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
 def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
     figures, pot = parameters(ctx.state), balances.held(ctx.state, payer, pot_reason(name))
     ITEMS.put(ctx.state, name, items)
-    ctx.deposit(PlacementOpened(name, payer, len(items), sum(item.size for item in items), pot))
-    return Placement(payer, DRAWING, 0, ctx.number, 0, (), pot, pot // (COMMITTEES * figures.committee), figures.lock)
+    ctx.deposit(
+        PlacementOpened(placement=name, payer=payer, items=len(items), size=sum(item.size for item in items), pot=pot)
+    )
+    return Placement(
+        payer=payer,
+        status=DRAWING,
+        committees=0,
+        since=ctx.number,
+        deadline=0,
+        seats=(),
+        pot=pot,
+        pay=pot // (COMMITTEES * figures.committee),
+        lock=figures.lock,
+    )
 
 
 def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
@@ -203,7 +215,7 @@ def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
         ctx.consume(CALLS["blobs.deadline"])
         release(ctx, name)
     if len(names) > RELEASED_AT_ONCE:
-        RELEASES.schedule(ctx.state, ctx.clock, Pointless(names[RELEASED_AT_ONCE:]))
+        RELEASES.schedule(ctx.state, ctx.clock, Pointless(names=names[RELEASED_AT_ONCE:]))
 
 
 # --- what holders do
@@ -211,7 +223,10 @@ def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
 
 def _is_asked(state: State, origin: bytes, args: SignReceipt) -> bool:
     """Return whether the signer owes a receipt now, and so may use a block's reserved share."""
-    placement, seat = PLACEMENTS.get(state, args.placement), Seat(seat_owner(state, args.placement, origin), False)
+    placement, seat = (
+        PLACEMENTS.get(state, args.placement),
+        Seat(holder=seat_owner(state, args.placement, origin), signed=False),
+    )
     return placement is not None and seat in placement.seats and system.CLOCK.get(state) < placement.deadline
 
 
@@ -227,14 +242,14 @@ def _weigh_receipt(state: State, args: SignReceipt) -> int:
 def sign_receipt(ctx: Context, origin: AccountId, args: SignReceipt) -> None:
     """Sign for a seat; with enough receipts the blobs are available."""
     placement, holder = PLACEMENTS.get(ctx.state, args.placement), seat_owner(ctx.state, args.placement, origin)
-    if placement is None or Seat(holder, False) not in placement.seats or ctx.clock >= placement.deadline:
+    if placement is None or Seat(holder=holder, signed=False) not in placement.seats or ctx.clock >= placement.deadline:
         raise NotAsked(f"no receipt of placement {args.placement.hex()} is asked of this account now")
-    seats = tuple(Seat(holder, True) if seat.holder == holder else seat for seat in placement.seats)
+    seats = tuple(Seat(holder=holder, signed=True) if seat.holder == holder else seat for seat in placement.seats)
     changed = replace(placement, seats=seats)
-    ctx.deposit(ReceiptSigned(args.placement, holder, count_receipts(changed)))
+    ctx.deposit(ReceiptSigned(placement=args.placement, holder=holder, receipts=count_receipts(changed)))
     if placement.status == PLACING and has_quorum(ctx.state, args.placement, changed):
         changed = replace(changed, status=PLACED)
-        ctx.deposit(Placed(args.placement))
+        ctx.deposit(Placed(placement=args.placement))
     PLACEMENTS.put(ctx.state, args.placement, changed)
 
 
@@ -250,7 +265,7 @@ def drop_seat(ctx: Context, name: bytes, placement: Placement, holder: bytes) ->
     """
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.holder != holder))
     if placement.status == PLACED and not has_quorum(ctx.state, name, left):
-        ctx.deposit(PlacementLost(name, count_receipts(left)))
+        ctx.deposit(PlacementLost(placement=name, receipts=count_receipts(left)))
         left = replace(left, status=LOST)
     PLACEMENTS.put(ctx.state, name, left)
 
@@ -285,7 +300,11 @@ def process_releases(ctx: Context) -> None:
 def _await_draw(ctx: Context, name: bytes, placement: Placement, since: int) -> None:
     """Schedule a committee's draw with the beacon of block ``since``."""
     PLACEMENTS.put(ctx.state, name, replace(placement, status=DRAWING, since=since, deadline=0))
-    DUES.schedule(ctx.state, system.beacon_due(ctx.state, since), Due(name, DRAWING, placement.committees))
+    DUES.schedule(
+        ctx.state,
+        system.beacon_due(ctx.state, since),
+        Due(placement=name, status=DRAWING, committees=placement.committees),
+    )
 
 
 def _draw(ctx: Context, due: Due, placement: Placement) -> None:
@@ -317,17 +336,17 @@ def _ask(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes
     """Seat a committee, and start its time for receipts."""
     deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, name) or ())
     deadline += REPORT_BLOCKS if asked_validators(ctx.state, name) else 0
-    seats = (*placement.seats, *(Seat(account, False) for account in committee))
+    seats = (*placement.seats, *(Seat(holder=account, signed=False) for account in committee))
     PLACEMENTS.put(ctx.state, name, replace(placement, status=PLACING, seats=seats, deadline=deadline))
-    DUES.schedule(ctx.state, deadline, Due(name, PLACING, placement.committees))
-    ctx.deposit(CommitteeDrawn(name, committee, deadline))
+    DUES.schedule(ctx.state, deadline, Due(placement=name, status=PLACING, committees=placement.committees))
+    ctx.deposit(CommitteeDrawn(placement=name, committee=committee, deadline=deadline))
 
 
 def _ask_validators(ctx: Context, name: bytes, placement: Placement) -> None:
     """Begin a round in which the active validators are asked for a state. Earlier receipts and reports lapse."""
     _free_seats(ctx, name, placement.seats, placement.lock)
     validators = list_validators(ctx.state)
-    FALLBACKS.put(ctx.state, name, Fallback(validators, ()))
+    FALLBACKS.put(ctx.state, name, Fallback(validators=validators, reporters=()))
     last = replace(placement, committees=max(placement.committees + 1, COMMITTEES), seats=(), lock=0)
     _ask(ctx, name, last, tuple(one.account for one in validators))
 
@@ -340,7 +359,7 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
     PLACEMENTS.put(ctx.state, name, left)
     if placement.status == PLACING and _is_last_round(ctx.state, name, left):
-        ctx.deposit(PlacementFailed(name, count_receipts(left)))
+        ctx.deposit(PlacementFailed(placement=name, receipts=count_receipts(left)))
         _close(ctx, name, replace(left, pay=0))
         PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=(), pot=0))
     elif placement.status == PLACING and FALLBACKS.contains(ctx.state, name):
@@ -372,4 +391,4 @@ def _close(ctx: Context, name: bytes, placement: Placement) -> None:
     _free_seats(ctx, name, placement.seats, placement.lock)
     paid = pay * len(signers)
     balances.release(ctx, placement.payer, pot_reason(name), placement.pot - paid)
-    ctx.deposit(PlacementReleased(name, paid, placement.pot - paid))
+    ctx.deposit(PlacementReleased(placement=name, paid=paid, returned=placement.pot - paid))

@@ -47,7 +47,7 @@ class ReportMissing(Record):
 def list_validators(state: State) -> tuple[Member, ...]:
     """List the active validators, or the author of a development chain."""
     if system.has_one_author(state):
-        return tuple(Member(author, author, 1) for author in system.AUTHORITIES.get(state))
+        return tuple(Member(account=author, key=author, weight=1) for author in system.AUTHORITIES.get(state))
     return session.MEMBERS.get(state)
 
 
@@ -113,7 +113,11 @@ def may_report(state: State, origin: bytes, args: ReportMissing) -> bool:
     if placement is None or placement.status != PLACING or fallback is None or not fallback.validators:
         return False
     account, left = seat_owner(state, args.placement, origin), placement.deadline - system.CLOCK.get(state)
-    return 0 < left <= REPORT_BLOCKS and Seat(account, False) in placement.seats and account not in fallback.reporters
+    return (
+        0 < left <= REPORT_BLOCKS
+        and Seat(holder=account, signed=False) in placement.seats
+        and account not in fallback.reporters
+    )
 
 
 @PALLET.call(weight=CALLS["blobs.report_missing"], operational=may_report, free=may_report)

@@ -68,7 +68,7 @@ def stand(ctx: Context, origin: AccountId, args: Stand) -> None:
         _stop_standing(ctx, last)
     governance.set_lock(ctx, origin, CANDIDACY, governance.figures(ctx.state).candidacy_lock)
     CANDIDATES.put(ctx.state, (*CANDIDATES.get(ctx.state), origin))
-    ctx.deposit(Stood(origin))
+    ctx.deposit(Stood(account=origin))
 
 
 @PALLET.call(weight=CALLS["council.retire"])
@@ -86,7 +86,7 @@ def retire(ctx: Context, origin: AccountId, args: Retire) -> None:
     MEMBERS.put(ctx.state, (*left, *following))
     RUNNERS_UP.put(ctx.state, runners_up[1:])
     for account in following:
-        ctx.deposit(GapFilled(origin, account))
+        ctx.deposit(GapFilled(left=origin, account=account))
 
 
 @PALLET.call(weight=CALLS["council.elect"])
@@ -104,13 +104,13 @@ def elect(ctx: Context, origin: AccountId, args: Elect) -> None:
         governance.serve(ctx, origin, before.amount, term_end)
     governance.set_lock(ctx, origin, BALLOT, args.amount)
     FIRST_ELECTION.put(ctx.state, origin, term_end)
-    _put_ballot(ctx.state, origin, Ballot(args.names, args.amount))
-    ctx.deposit(BallotCast(origin, len(args.names), args.amount))
+    _put_ballot(ctx.state, origin, Ballot(names=args.names, amount=args.amount))
+    ctx.deposit(BallotCast(voter=origin, names=len(args.names), amount=args.amount))
 
 
 def _put_ballot(state: State, voter: bytes, ballot: Ballot) -> None:
     """Replace an account's ballot and the support that it gives. A ballot without tokens is removed."""
-    for one, sign in ((BALLOTS.get(state, voter) or Ballot((), 0), -1), (ballot, 1)):
+    for one, sign in ((BALLOTS.get(state, voter) or Ballot(names=(), amount=0), -1), (ballot, 1)):
         for name in one.names:
             _support(state, name, sign * weight_per_name(one))
     if ballot.amount:
@@ -157,7 +157,7 @@ def _stop_standing(ctx: Context, account: bytes) -> None:
     CANDIDATES.put(ctx.state, tuple(one for one in CANDIDATES.get(ctx.state) if one != account))
     RUNNERS_UP.put(ctx.state, tuple(one for one in RUNNERS_UP.get(ctx.state) if one != account))
     governance.set_lock(ctx, account, CANDIDACY, 0)
-    ctx.deposit(Retired(account))
+    ctx.deposit(Retired(account=account))
 
 
 # --- hooks
@@ -179,7 +179,7 @@ def hold_election(ctx: Context) -> None:
     SEATS.put(state, figures.seats)
     if members or MEMBERS.get(state):
         MEMBERS.put(state, members)
-        ctx.deposit(CouncilElected(members, until))
+        ctx.deposit(CouncilElected(members=members, until=until))
 
 
 @PALLET.on_finalize
@@ -188,7 +188,7 @@ def reduce_ballots(ctx: Context) -> None:
     for who in ctx.unbacked:
         ballot, left = BALLOTS.get(ctx.state, who), governance.backing(ctx.state, who)
         if ballot is not None and ballot.amount > left:
-            _put_ballot(ctx.state, who, Ballot(ballot.names, left))
+            _put_ballot(ctx.state, who, Ballot(names=ballot.names, amount=left))
 
 
 @PALLET.genesis

@@ -64,10 +64,10 @@ def move(ctx: Context, origin: AccountId, args: Move) -> None:
     _make_room(ctx, origin)
     number, end = MOTION_COUNT.get(ctx.state), ctx.clock + governance.figures(ctx.state).motion_blocks
     MOTION_COUNT.put(ctx.state, number + 1)
-    motion = Motion(args.action, origin, (origin,), (), end)
+    motion = Motion(action=args.action, mover=origin, ayes=(origin,), nays=(), end=end)
     MOTIONS.put(ctx.state, number, motion)
-    DUES.schedule(ctx.state, end, Due(number))
-    ctx.deposit(Moved(number, origin, end))
+    DUES.schedule(ctx.state, end, Due(motion=number))
+    ctx.deposit(Moved(motion=number, mover=origin, end=end))
     _consider(ctx, number, motion)
 
 
@@ -81,7 +81,7 @@ def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
     ayes, nays = (tuple(one for one in side if one != origin) for side in (motion.ayes, motion.nays))
     changed = replace(motion, ayes=(*ayes, origin) if args.aye else ayes, nays=nays if args.aye else (*nays, origin))
     MOTIONS.put(ctx.state, args.motion, changed)
-    ctx.deposit(Spoken(args.motion, origin, args.aye))
+    ctx.deposit(Spoken(motion=args.motion, member=origin, aye=args.aye))
     _consider(ctx, args.motion, changed)
 
 
@@ -115,7 +115,7 @@ def _end(ctx: Context, number: int, motion: Motion, how: str) -> None:
     if not isinstance(motion.action, PutToVote):
         payments.unpin_request(ctx.state, motion.action.request)
     ayes = sum(member in motion.ayes for member in MEMBERS.get(ctx.state))
-    ctx.deposit(MotionEnded(number, how, ayes, SEATS.get(ctx.state)))
+    ctx.deposit(MotionEnded(motion=number, how=how, ayes=ayes, seats=SEATS.get(ctx.state)))
 
 
 def _require_member(state: State, account: bytes) -> None:

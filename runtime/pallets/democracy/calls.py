@@ -92,9 +92,9 @@ def propose(ctx: Context, origin: AccountId, args: Propose) -> None:
     number = PROPOSAL_COUNT.get(state)
     balances.hold(ctx, origin, proposal_reason(number), args.deposit)
     PROPOSAL_COUNT.put(state, number + 1)
-    PROPOSALS.put(state, number, Proposal(args.decision, args.deposit, (origin,)))
+    PROPOSALS.put(state, number, Proposal(decision=args.decision, deposit=args.deposit, backers=(origin,)))
     WAITING.put(state, (*WAITING.get(state), number))
-    ctx.deposit(Proposed(number, origin, args.deposit))
+    ctx.deposit(Proposed(proposal=number, proposer=origin, deposit=args.deposit))
 
 
 @PALLET.call(weight=CALLS["democracy.back"])
@@ -108,28 +108,30 @@ def back(ctx: Context, origin: AccountId, args: Back) -> None:
     balances.hold(ctx, origin, proposal_reason(args.proposal), proposal.deposit)
     backed = replace(proposal, backers=(*proposal.backers, origin))
     PROPOSALS.put(ctx.state, args.proposal, backed)
-    ctx.deposit(Backed(args.proposal, origin, money_behind(backed)))
+    ctx.deposit(Backed(proposal=args.proposal, backer=origin, total=money_behind(backed)))
 
 
 @PALLET.call(weight=CALLS["democracy.vote"])
 def vote(ctx: Context, origin: AccountId, args: Vote) -> None:
     """Vote in a referendum."""
-    cast(ctx, origin, Cast(args.referendum, args.aye, args.conviction, args.amount))
-    ctx.deposit(Voted(args.referendum, origin, args.aye, args.conviction, args.amount))
+    cast(ctx, origin, Cast(referendum=args.referendum, aye=args.aye, conviction=args.conviction, amount=args.amount))
+    ctx.deposit(
+        Voted(referendum=args.referendum, voter=origin, aye=args.aye, conviction=args.conviction, amount=args.amount)
+    )
 
 
 @PALLET.call(weight=CALLS["democracy.take_back"], name="take_back")
 def call_take_back(ctx: Context, origin: AccountId, args: TakeBack) -> None:
     """Remove a vote from a running referendum."""
     take_back(ctx, origin, args.referendum)
-    ctx.deposit(VoteWithdrawn(args.referendum, origin))
+    ctx.deposit(VoteWithdrawn(referendum=args.referendum, voter=origin))
 
 
 @PALLET.call(weight=CALLS["democracy.delegate"], name="delegate")
 def call_delegate(ctx: Context, origin: AccountId, args: Delegate) -> None:
     """Delegate voting power to another account."""
     delegate(ctx, origin, args.to, args.amount, args.conviction)
-    ctx.deposit(Delegated(origin, args.to, args.conviction, args.amount))
+    ctx.deposit(Delegated(voter=origin, delegate=args.to, conviction=args.conviction, amount=args.amount))
 
 
 @PALLET.call(weight=CALLS["democracy.end_delegation"], name="end_delegation")

@@ -92,11 +92,11 @@ def enact(ctx: Context, decision: Decision) -> None:
     elif isinstance(decision, ScheduleRules):
         notice = system.parameters(ctx.state).consensus.epoch_slots
         height = max(decision.height, ctx.number + notice)  # nodes can warn for a session at least
-        system.UPGRADE.put(ctx.state, system.Upgrade(decision.version, height))
+        system.UPGRADE.put(ctx.state, system.Upgrade(version=decision.version, height=height))
     elif isinstance(decision, CancelReferendum):
         found = _require_open(ctx.state, decision)
         end_referendum(ctx.state, decision.referendum, found, CANCELLED)
-        ctx.deposit(ReferendumCancelled(decision.referendum))
+        ctx.deposit(ReferendumCancelled(referendum=decision.referendum))
     else:
         payments.approve(ctx, decision)
 

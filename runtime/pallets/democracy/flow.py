@@ -61,7 +61,7 @@ def end_proposal(ctx: Context, number: int, proposal: Proposal, referendum: int 
         balances.release(ctx, backer, proposal_reason(number), amount)
     PROPOSALS.delete(ctx.state, number)
     WAITING.put(ctx.state, tuple(other for other in WAITING.get(ctx.state) if other != number))
-    ctx.deposit(ProposalEnded(number, referendum is not None, referendum or 0))
+    ctx.deposit(ProposalEnded(proposal=number, launched=referendum is not None, referendum=referendum or 0))
 
 
 # --- hooks
@@ -106,8 +106,8 @@ def _end(ctx: Context, number: int, found: Referendum) -> None:
     end_referendum(ctx.state, number, found, PASSED if carried else REJECTED)
     effective = found.end + found.delay if carried else 0
     if carried:
-        DUES.schedule(ctx.state, effective, Due(number, PASSED))
-    ctx.deposit(ReferendumEnded(number, carried, effective))
+        DUES.schedule(ctx.state, effective, Due(referendum=number, status=PASSED))
+    ctx.deposit(ReferendumEnded(referendum=number, carried=carried, effective=effective))
 
 
 def _enact(ctx: Context, number: int, found: Referendum) -> None:
@@ -118,9 +118,9 @@ def _enact(ctx: Context, number: int, found: Referendum) -> None:
             enact(ctx, found.decision)
     except DispatchError as error:
         REFERENDA.put(ctx.state, number, replace(found, status=FAILED))
-        ctx.deposit(EnactmentFailed(number, error.pallet, error.code))
+        ctx.deposit(EnactmentFailed(referendum=number, pallet=error.pallet, code=error.code))
     else:
-        ctx.deposit(ReferendumEnacted(number))
+        ctx.deposit(ReferendumEnacted(referendum=number))
 
 
 @PALLET.check

@@ -50,8 +50,8 @@ def begin_referendum(ctx: Context, decision: Decision, threshold: str, origin: s
     REFERENDUM_COUNT.put(state, number + 1)
     REFERENDA.put(state, number, found)
     RUNNING.put(state, (*running, number))
-    DUES.schedule(state, end, Due(number, VOTING))
-    ctx.deposit(ReferendumBegan(number, threshold, origin, end))
+    DUES.schedule(state, end, Due(referendum=number, status=VOTING))
+    ctx.deposit(ReferendumBegan(referendum=number, threshold=threshold, origin=origin, end=end))
     return number
 
 

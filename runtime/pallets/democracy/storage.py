@@ -99,7 +99,7 @@ class Voter(Record):
     trusted: Stakes
 
 
-NOBODY = Voter((), b"", 0, 0, NOTHING)
+NOBODY = Voter(votes=(), delegate=b"", conviction=0, amount=0, trusted=NOTHING)
 
 
 class Due(Record):

@@ -72,7 +72,7 @@ def put_waiting(state: State, number: int, dispute: Dispute, game: Game) -> None
     """Store a dispute whose mover's clock has begun to run."""
     DISPUTES.put(state, number, dispute)
     GAMES.put(state, number, game)
-    TIMEOUTS.schedule(state, dispute.deadline, Timeout(number, dispute.moves))
+    TIMEOUTS.schedule(state, dispute.deadline, Timeout(dispute=number, moves=dispute.moves))
 
 
 def stop_clock(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:

@@ -189,7 +189,7 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     """Demand a state of its solver. Unless an audit needs that state, a bond and the holders' pay are held. A verifier
     that drew a state which somebody else has demanded only gets the time to wait for it."""
     groups.require_reader(ctx, args.task, origin)
-    key = DemandKey(args.task, args.segment)
+    key = DemandKey(task=args.task, segment=args.segment)
     task = tasks.require_task(ctx.state, args.task)
     if not allows_demands(blobs.parameters(ctx.state).receipts, DEMANDS_SINCE.get(ctx.state), task, args.segment):
         raise blobs.AvailabilityOff("this attempt began before such a state could be demanded on this network")
@@ -230,9 +230,24 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         proofs.keep_window_open(ctx, args.task, until + task.estimate.challenge_blocks)
     if _is_final(task, args.segment):
         proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, sizes))
-    DEMANDS.put(ctx.state, key, Demand(task.attempt, number, origin, is_audit, name, deadline, False, True))
-    DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key, name))
-    ctx.deposit(StateDemanded(args.task, args.segment, origin, is_audit, deadline))
+    DEMANDS.put(
+        ctx.state,
+        key,
+        Demand(
+            attempt=task.attempt,
+            number=number,
+            demander=origin,
+            by_verifier=is_audit,
+            placement=name,
+            deadline=deadline,
+            answered=False,
+            open=True,
+        ),
+    )
+    DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key=key, placement=name))
+    ctx.deposit(
+        StateDemanded(task=args.task, segment=args.segment, demander=origin, by_verifier=is_audit, deadline=deadline)
+    )
 
 
 def _pay_for_answer(
@@ -290,7 +305,10 @@ def _weigh_place(args: PlaceState) -> int:
 
 def may_place(state: State, origin: bytes, args: Any) -> bool:
     """Return whether an answer is the solver's, to an open demand. It is then free and operational."""
-    task, demand = tasks.TASKS.get(state, args.task), DEMANDS.get(state, DemandKey(args.task, args.segment))
+    task, demand = (
+        tasks.TASKS.get(state, args.task),
+        DEMANDS.get(state, DemandKey(task=args.task, segment=args.segment)),
+    )
     return task is not None and origin == task.solver and demand is not None and demand.open and not demand.answered
 
 
@@ -298,7 +316,7 @@ def may_place(state: State, origin: bytes, args: Any) -> bool:
 def place_state(ctx: Context, origin: AccountId, args: PlaceState) -> None:
     """Answer a demand: the state goes to a committee."""
     groups.require_form(ctx.state, args.task, sealed=False)
-    answer(ctx, origin, DemandKey(args.task, args.segment), args.tensors)
+    answer(ctx, origin, DemandKey(task=args.task, segment=args.segment), args.tensors)
 
 
 def answer(
@@ -320,14 +338,14 @@ def answer(
         raise WrongState(f"these tensors are not those of the checkpoint before segment {key.segment}")
     if public:
         items = state_items(ctx, task.spec, sealed, is_sealed=True)
-        SEALED.put(ctx.state, demand.placement, Sealed(tuple(tensors), public))
+        SEALED.put(ctx.state, demand.placement, Sealed(tensors=tuple(tensors), public=public))
     payer = _fund(ctx, task, key, demand, blobs.compute_pot(ctx.state, items))
     to_holders = payer is not None and blobs.is_on(ctx.state) and not APPEALS.contains(ctx.state, demand.placement)
     APPEALS.delete(ctx.state, demand.placement)
     blobs.open_state(ctx, demand.placement, payer or origin, items, to_holders)
     proofs.note_placed_state(ctx, key.task, demand.placement)
     DEMANDS.put(ctx.state, key, replace(demand, answered=True))
-    DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, DemandDue(key, demand.placement))
+    DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, DemandDue(key=key, placement=demand.placement))
 
 
 def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) -> bytes | None:
@@ -361,7 +379,7 @@ def state_items(
     given = roots if roots is not None else (bytes(32),) * len(entries)
     plain = (tensor_bytes(kind.dtype, kind.shape) for _, _, kind in entries)
     sizes = map(sealed_tensor_bytes, plain) if is_sealed else plain
-    return tuple(blobs.Item(root, size) for root, size in zip(given, sizes, strict=True))
+    return tuple(blobs.Item(root=root, size=size) for root, size in zip(given, sizes, strict=True))
 
 
 def _state_root(ctx: Context, spec: TaskSpec, roots: Sequence[bytes]) -> bytes:
@@ -399,7 +417,7 @@ def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
     _end(ctx, key, demand, PARTS if _is_for_model(task, key.segment, demand.demander) else TROUBLE, fetching)
     proofs.keep_window_open(ctx, key.task, ctx.clock + fetching if fetching else 0)
     proofs.on_state_delivered(ctx, key.task, key.segment, demand.demander)
-    ctx.deposit(StateDelivered(key.task, key.segment, demand.placement))
+    ctx.deposit(StateDelivered(task=key.task, segment=key.segment, placement=demand.placement))
 
 
 def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
@@ -429,7 +447,7 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     has_bond = _is_bonded(state, demand) and not _is_for_model(task, key.segment, demand.demander)
     is_rewarded = is_fault and (demand.by_verifier or has_bond)
     _end(ctx, key, demand, trouble=0)
-    ctx.deposit(StateWithheld(key.task, key.segment, task.solver, demand.demander))
+    ctx.deposit(StateWithheld(task=key.task, segment=key.segment, solver=task.solver, demander=demand.demander))
     if is_rewarded:
         proofs.on_state_withheld(ctx, key.task, key.segment, demand.demander)
     else:

@@ -65,7 +65,7 @@ def look_at_old_demands(ctx: Context) -> None:
 def forget_later(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """Schedule the pruning of a demand that has ended."""
     until = tasks.kept_until(max(demand.deadline, ctx.clock))
-    DEMAND_DUES.schedule(ctx.state, until, DemandDue(key, demand.placement))
+    DEMAND_DUES.schedule(ctx.state, until, DemandDue(key=key, placement=demand.placement))
 
 
 def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
@@ -86,7 +86,7 @@ def _forget_task(state: State, name: bytes, task: tasks.Task) -> None:
     for solver in filter(None, (task.solver, *task.excluded)):
         TASK_REPLAYS.delete(state, (name, solver))
     for segment in range(1, count_demands_to_check(task) + 1):
-        key = DemandKey(name, segment)
+        key = DemandKey(task=name, segment=segment)
         if (demand := DEMANDS.get(state, key)) is not None:
             DEMANDS.put(state, key, replace(demand, attempt=BEFORE_ANY))
 

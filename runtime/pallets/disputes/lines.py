@@ -20,11 +20,11 @@ def join(state: State, task: bytes, number: int) -> None:
     """Append a dispute to its proof's list of open disputes."""
     line = LINES.get(state, task)
     if line is None:
-        LINES.put(state, task, Line(number, number))
-        LINKS.put(state, number, Link(END, END))
+        LINES.put(state, task, Line(first=number, last=number))
+        LINKS.put(state, number, Link(before=END, after=END))
         return
     LINKS.put(state, line.last, replace(_link(state, line.last), after=number))
-    LINKS.put(state, number, Link(line.last, END))
+    LINKS.put(state, number, Link(before=line.last, after=END))
     LINES.put(state, task, replace(line, last=number))
 
 

@@ -149,10 +149,12 @@ def hold_commitment(
     groups.require_reader(ctx, name, who)
     number, bond = NEXT_COMMITMENT.get(ctx.state), compute_bond(ctx.state, replaying)
     balances.hold(ctx, who, commitment_reason(number), bond)
-    COMMITMENTS.put(ctx.state, number, Commitment(name, attempt, who, commitment, bond))
+    COMMITMENTS.put(
+        ctx.state, number, Commitment(task=name, attempt=attempt, challenger=who, commitment=commitment, bond=bond)
+    )
     NEXT_COMMITMENT.put(ctx.state, number + 1)
-    REVELATIONS.schedule(ctx.state, _next_look(ctx, window), NotRevealed(number, could_be=False))
-    ctx.deposit(CommitmentMade(number, name, who, bond))
+    REVELATIONS.schedule(ctx.state, _next_look(ctx, window), NotRevealed(number=number, could_be=False))
+    ctx.deposit(CommitmentMade(number=number, task=name, challenger=who, bond=bond))
 
 
 @PALLET.call(weight=CALLS["disputes.reveal"], operational=may_reveal, load=weigh_reveal, free=may_reveal)
@@ -195,7 +197,7 @@ def call_open(ctx: Context, origin: AccountId, args: Open) -> None:
 
 def begin(ctx: Context, name: bytes, segment: int, challenger: bytes, committed: bool) -> None:
     """Start a dispute of a claim of the task's solver."""
-    is_duty = not committed and owes(FAILED)(ctx.state, challenger, Open(name, segment))
+    is_duty = not committed and owes(FAILED)(ctx.state, challenger, Open(task=name, segment=segment))
     claim = proofs.on_dispute_opened(ctx, name, segment, challenger, committed)
     start(ctx, name, PROOF, segment, claim, challenger, tasks.require_task(ctx.state, name).solver, is_duty=is_duty)
 
@@ -251,7 +253,17 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
     NEXT.put(ctx.state, number + 1)
     join(ctx.state, name, number)
     put_waiting(ctx.state, number, dispute, game)
-    ctx.deposit(DisputeOpened(number, name, segment, challenger, defender, bond, dispute.deadline))
+    ctx.deposit(
+        DisputeOpened(
+            dispute=number,
+            task=name,
+            segment=segment,
+            challenger=challenger,
+            defender=defender,
+            bond=bond,
+            deadline=dispute.deadline,
+        )
+    )
     return number
 
 
@@ -286,7 +298,7 @@ def _next_look(ctx: Context, opens: int) -> int:
 
 def _forget(ctx: Context, number: int, found: Commitment, how: str) -> None:
     COMMITMENTS.delete(ctx.state, number)
-    ctx.deposit(CommitmentEnded(number, found.task, found.challenger, how, found.bond))
+    ctx.deposit(CommitmentEnded(number=number, task=found.task, challenger=found.challenger, how=how, bond=found.bond))
     if found.attempt != BEFORE_ANY:
         proofs.on_commitment_ended(ctx, found.task)
 

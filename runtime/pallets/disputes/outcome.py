@@ -82,7 +82,7 @@ def silence(game: Game, silent: Party) -> Verdict:
         computed=f"no {game.phase} from the {silent}",
         log=(),
     )
-    return Verdict(silent.opponent, Reason.SILENCE, evidence, game.trail)
+    return Verdict(winner=silent.opponent, reason=Reason.SILENCE, evidence=evidence, trail=game.trail)
 
 
 def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> None:
@@ -126,7 +126,12 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
         )
     )
     if has_outlived_proof(ctx.state, dispute):
-        proofs.DISPUTES.delete(ctx.state, proofs.DisputeKey(dispute.task, dispute.segment, dispute.challenger, False))
+        proofs.DISPUTES.delete(
+            ctx.state,
+            proofs.DisputeKey(
+                task=dispute.task, segment=dispute.segment, challenger=dispute.challenger, is_demand=False
+            ),
+        )
     else:
         OWNERS[dispute.kind](ctx, dispute, verdict)
 

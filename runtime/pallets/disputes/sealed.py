@@ -73,12 +73,15 @@ def place_sealed(ctx: Context, origin: AccountId, args: PlaceSealed) -> None:
     """Answer a demand for a state of a private task."""
     groups.require_form(ctx.state, args.task, sealed=True)
     groups.require_key(ctx.state, args.task, args.public)
-    answer(ctx, origin, DemandKey(args.task, args.segment), args.tensors, args.sealed, args.public)
+    answer(ctx, origin, DemandKey(task=args.task, segment=args.segment), args.tensors, args.sealed, args.public)
 
 
 def _may_reject(state: State, origin: bytes, args: RejectState) -> bool:
     """Return whether a rejection may use a block's reserved share: it must be a reader's, of a placed state."""
-    demand, readers = DEMANDS.get(state, DemandKey(args.task, args.segment)), groups.READERS.get(state, args.task)
+    demand, readers = (
+        DEMANDS.get(state, DemandKey(task=args.task, segment=args.segment)),
+        groups.READERS.get(state, args.task),
+    )
     is_reader = readers is not None and any(one.account == origin for one in readers.keys)
     return is_reader and demand is not None and demand.answered and is_at_stake(state, args.task, origin)
 
@@ -87,7 +90,7 @@ def _may_reject(state: State, origin: bytes, args: RejectState) -> bool:
 def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
     """Prove that holders were given the wrong state. Its solver loses as if it had placed nothing."""
     groups.require_reader(ctx, args.task, origin)
-    key = DemandKey(args.task, args.segment)
+    key = DemandKey(task=args.task, segment=args.segment)
     demand = DEMANDS.get(ctx.state, key)
     sealed = SEALED.get(ctx.state, demand.placement) if demand is not None else None
     task = tasks.require_task(ctx.state, args.task)
@@ -111,7 +114,7 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
     if hash_part(size, args.part, plain[0]) == named:
         raise NothingWrong(f"part {args.part} of tensor {args.item} is what it has to be")
     proofs.on_state_rejected(ctx, args.task, args.segment, origin)
-    ctx.deposit(StateRejected(args.task, args.segment, task.solver, origin))
+    ctx.deposit(StateRejected(task=args.task, segment=args.segment, solver=task.solver, reader=origin))
 
 
 def _tensor_size(ctx: Context, spec: tasks.TaskSpec, item: int) -> int:

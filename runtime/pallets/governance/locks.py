@@ -24,7 +24,7 @@ MAXIMUM_CONVICTIONS = 16
 def set_lock(ctx: Context, who: bytes, purpose: str, amount: int) -> None:
     """Set the lock for a purpose; 0 removes it. Raises `balances.InsufficientBalance` or `balances.KeepAlive`."""
     others = tuple(lock for lock in _standing(ctx, who) if lock.purpose != purpose)
-    _put(ctx, who, (*others, Lock(purpose, amount, 0)) if amount else others)
+    _put(ctx, who, (*others, Lock(purpose=purpose, amount=amount, until=0)) if amount else others)
 
 
 def serve(ctx: Context, who: bytes, amount: int, until: int) -> None:
@@ -32,7 +32,7 @@ def serve(ctx: Context, who: bytes, amount: int, until: int) -> None:
     locks = _standing(ctx, who)
     kept = [lock for lock in locks if lock.purpose == CONVICTION]
     others = tuple(lock for lock in locks if lock.purpose != CONVICTION)
-    _put(ctx, who, (*others, *_join([*kept, Lock(CONVICTION, amount, until)], ctx.clock)))
+    _put(ctx, who, (*others, *_join([*kept, Lock(purpose=CONVICTION, amount=amount, until=until)], ctx.clock)))
 
 
 def _join(locks: Iterable[Lock], clock: int) -> tuple[Lock, ...]:
@@ -43,7 +43,7 @@ def _join(locks: Iterable[Lock], clock: int) -> tuple[Lock, ...]:
             needed.append(lock)
     if len(needed) > MAXIMUM_CONVICTIONS:
         longest, second = needed[:2]
-        needed[:2] = [Lock(CONVICTION, second.amount, longest.until)]
+        needed[:2] = [Lock(purpose=CONVICTION, amount=second.amount, until=longest.until)]
     return tuple(needed)
 
 

@@ -101,19 +101,19 @@ def create(ctx: Context, origin: AccountId, args: Create) -> None:
     if GROUPS.contains(ctx.state, args.group):
         raise GroupExists(f"group {args.group!r} already exists; choose another name")
     balances.hold(ctx, origin, group_reason(args.group), DEPOSIT)
-    GROUPS.put(ctx.state, args.group, Group(origin, ()))
-    ctx.deposit(GroupCreated(args.group, origin))
+    GROUPS.put(ctx.state, args.group, Group(owner=origin, members=()))
+    ctx.deposit(GroupCreated(group=args.group, owner=origin))
 
 
 @PALLET.call(weight=CALLS["groups.ask"])
 def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
     """Ask to join a group. A deposit is held until the request is answered or withdrawn."""
-    group, request = require_group(ctx.state, args.group), Request(args.group, origin)
+    group, request = require_group(ctx.state, args.group), Request(group=args.group, account=origin)
     if origin in group.members or REQUESTS.contains(ctx.state, request):
         raise AlreadyMember(f"this account is already a member of group {args.group!r}, or has asked to join")
     balances.hold(ctx, origin, request_reason(args.group), DEPOSIT)
     REQUESTS.put(ctx.state, request, ctx.clock)
-    ctx.deposit(MembershipAsked(args.group, origin))
+    ctx.deposit(MembershipAsked(group=args.group, account=origin))
 
 
 @PALLET.call(weight=CALLS["groups.admit"])
@@ -124,16 +124,16 @@ def admit(ctx: Context, origin: AccountId, args: Admit) -> None:
         raise AlreadyMember(f"that account is already a member of group {args.group!r}")
     if len(group.members) >= MAXIMUM_MEMBERS:
         raise GroupFull(f"group {args.group!r} has {len(group.members)} members; remove one first")
-    _end_request(ctx, Request(args.group, args.account))
+    _end_request(ctx, Request(group=args.group, account=args.account))
     GROUPS.put(ctx.state, args.group, replace(group, members=(*group.members, args.account)))
-    ctx.deposit(Admitted(args.group, args.account))
+    ctx.deposit(Admitted(group=args.group, account=args.account))
 
 
 @PALLET.call(weight=CALLS["groups.remove"])
 def remove(ctx: Context, origin: AccountId, args: Remove) -> None:
     """Remove a member or a join request. The account is no longer drawn for the group's tasks, but may finish
     its jobs."""
-    request = Request(args.group, args.account)
+    request = Request(group=args.group, account=args.account)
     group = GROUPS.get(ctx.state, args.group)
     if origin != args.account and (group is None or group.owner != origin):
         raise NotTheOwner(f"only the owner of group {args.group!r} can remove another account")
@@ -144,7 +144,7 @@ def remove(ctx: Context, origin: AccountId, args: Remove) -> None:
     if group is not None and is_member:
         left = tuple(member for member in group.members if member != args.account)
         GROUPS.put(ctx.state, args.group, replace(group, members=left))
-    ctx.deposit(Removed(args.group, args.account))
+    ctx.deposit(Removed(group=args.group, account=args.account))
 
 
 @PALLET.call(weight=CALLS["groups.disband"])
@@ -153,7 +153,7 @@ def disband(ctx: Context, origin: AccountId, args: Disband) -> None:
     _require_own(ctx.state, args.group, origin)
     balances.release(ctx, origin, group_reason(args.group), DEPOSIT)
     GROUPS.delete(ctx.state, args.group)
-    ctx.deposit(Disbanded(args.group))
+    ctx.deposit(Disbanded(group=args.group))
 
 
 def _end_request(ctx: Context, request: Request) -> None:

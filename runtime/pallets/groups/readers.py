@@ -77,7 +77,7 @@ def change_keys(ctx: Context, origin: AccountId, args: ChangeKeys) -> None:
             f"the task now has {len(found.publics)} keys; every box must hold all of them and one new key"
         )
     READERS.put(ctx.state, args.task, replace(found, keys=args.keys, publics=(*found.publics, args.public)))
-    ctx.deposit(KeysChanged(args.task, len(others)))
+    ctx.deposit(KeysChanged(task=args.task, readers=len(others)))
 
 
 def enter_readers(ctx: Context, task: bytes, readers: Readers) -> None:
@@ -91,7 +91,7 @@ def enter_readers(ctx: Context, task: bytes, readers: Readers) -> None:
             if who not in members:
                 raise BadReaders(f"{who.hex()} is not a member of group {readers.group!r}")
     READERS.put(ctx.state, task, readers)
-    ctx.deposit(ReadersChosen(task, readers.group, len(others)))
+    ctx.deposit(ReadersChosen(task=task, group=readers.group, readers=len(others)))
 
 
 def _check_keys(submitter: bytes, keys: Sequence[SealedKeys]) -> list[bytes]:

@@ -106,7 +106,7 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
         raise NotChallengeable(f"the board is {board.phase} until {board.window}, the audit {audit.status}")
     if origin in (task.submitter, task.solver) or proofs.find_audit(board, origin) is not None:
         raise RoleConflict("this account has another role on the task")
-    key = RoundKey(args.task, board.attempt, place)
+    key = RoundKey(task=args.task, attempt=board.attempt, place=place)
     found = ROUNDS.get(ctx.state, key) or EMPTY
     groups.require_reader(ctx, args.task, origin)
     if any(one.account == origin for one in found.sealed):
@@ -127,9 +127,9 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
         answer_fee = compute_duty_fee(ctx.state, EXPOSURE_BYTES + ROOT_BYTES * roots, _weigh_roots(roots))
         prepay(ctx, origin, args.task, answer_fee)
     balances.hold(ctx, origin, bond_reason(key), bond)
-    made = Sealed(origin, args.commitment, bond, ctx.number)
+    made = Sealed(account=origin, commitment=args.commitment, bond=bond, block=ctx.number)
     ROUNDS.put(ctx.state, key, replace(found, sealed=(*found.sealed, made)))
-    ctx.deposit(WitnessCommitted(args.task, args.verifier, origin, bond, fee))
+    ctx.deposit(WitnessCommitted(task=args.task, verifier=args.verifier, account=origin, bond=bond, fee=fee))
 
 
 def _weigh_roots(count: int) -> int:
@@ -146,7 +146,7 @@ def may_expose(state: State, origin: bytes, args: Expose) -> bool:
     place = None if board is None else proofs.find_audit(board, origin)
     if board is None or place is None or board.phase != REVEALING or board.audits[place].status != PASSED:
         return False
-    found = ROUNDS.get(state, RoundKey(args.task, board.attempt, place)) or EMPTY
+    found = ROUNDS.get(state, RoundKey(task=args.task, attempt=board.attempt, place=place)) or EMPTY
     return not found.exposed and not board.audits[place].proven
 
 
@@ -158,7 +158,7 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     """
     task, _, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, origin)
-    key = RoundKey(args.task, board.attempt, place)
+    key = RoundKey(task=args.task, attempt=board.attempt, place=place)
     found = ROUNDS.get(ctx.state, key) or EMPTY
     theirs = OPEN_BET.blocks(system.parameters(ctx.state))
     latest = board.window - theirs
@@ -177,7 +177,7 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
         raise WrongOpening(f"{len(args.roots)} roots are not the {wanted} behind the witness that stands")
     exposed = replace(found, exposed=ctx.number, forced=forced, claim=claim, roots=args.roots)
     ROUNDS.put(ctx.state, key, exposed)
-    ctx.deposit(WitnessExposed(args.task, origin, forced, claim))
+    ctx.deposit(WitnessExposed(task=args.task, verifier=origin, forced=forced, claim=claim))
     if all(_is_exposed(ctx.state, args.task, board, place) for place in unproven(board)):
         board = replace(board, window=ctx.clock + theirs)
         proofs.AUDITS.put(ctx.state, args.task, board)
@@ -191,18 +191,21 @@ def unproven(board: Board) -> list[int]:
 
 
 def _is_exposed(state: State, name: bytes, board: Board, place: int) -> bool:
-    found = ROUNDS.get(state, RoundKey(name, board.attempt, place))
+    found = ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place))
     return found is not None and found.exposed > 0
 
 
 def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
     """Return whether somebody has bet against the witness of an audit, or has found that it was a forced error."""
-    return ROUNDS.contains(state, RoundKey(name, board.attempt, place))
+    return ROUNDS.contains(state, RoundKey(task=name, attempt=board.attempt, place=place))
 
 
 def list_bettors(state: State, name: bytes, board: Board, place: int) -> list[bytes]:
     """Return the accounts with a sealed bet against the witness of an audit."""
-    return [one.account for one in (ROUNDS.get(state, RoundKey(name, board.attempt, place)) or EMPTY).sealed]
+    return [
+        one.account
+        for one in (ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY).sealed
+    ]
 
 
 IS_DOUBTED.append(is_doubted)
@@ -215,7 +218,7 @@ def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
     place = None if board is None else proofs.find_audit(board, args.verifier)
     if board is None or place is None:
         return False
-    found = ROUNDS.get(state, RoundKey(args.task, board.attempt, place)) or EMPTY
+    found = ROUNDS.get(state, RoundKey(task=args.task, attempt=board.attempt, place=place)) or EMPTY
     return any(one.account == origin for one in found.sealed)
 
 
@@ -230,7 +233,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Open a commitment: a forced error was found, or the verifier's claim is disputed at the leaf that differs."""
     task, proof, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, args.verifier)
-    key = RoundKey(args.task, board.attempt, place)
+    key = RoundKey(task=args.task, attempt=board.attempt, place=place)
     found = ROUNDS.get(ctx.state, key) or EMPTY
     if not _may_open(ctx, board):
         raise NotRevealing(f"the board is {board.phase} until {board.window}")
@@ -249,7 +252,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     else:
         balances.release(ctx, origin, bond_reason(key), bet.bond)
     found = replace(found, sealed=tuple(one for one in found.sealed if one != mine[0]))
-    ctx.deposit(WitnessRevealed(args.task, args.verifier, origin, agrees))
+    ctx.deposit(WitnessRevealed(task=args.task, verifier=args.verifier, account=origin, agrees=agrees))
     if not agrees:
         _accuse(ctx, origin, args, task, proof, audit, found)
         found = replace(found, disputes=found.disputes + 1)
@@ -267,7 +270,7 @@ def forfeit_bet(ctx: Context, key: RoundKey, bet: Sealed, audit: Audit, price: i
     lost = min(audit.gas * price, bet.bond)
     balances.move_held(ctx, bet.account, bond_reason(key), groups.pot_of(ctx.state, key.task), lost)
     balances.release(ctx, bet.account, bond_reason(key), bet.bond - lost)
-    ctx.deposit(WitnessForfeited(key.task, audit.verifier, bet.account, lost))
+    ctx.deposit(WitnessForfeited(task=key.task, verifier=audit.verifier, account=bet.account, bond=lost))
 
 
 def _accuse(ctx: Context, who: bytes, args: Reveal, task: Task, proof: Proof, audit: Audit, found: Round) -> None:
@@ -306,7 +309,10 @@ def check(state: State) -> None:
     for name, board in proofs.AUDITS.items(state):
         if board.phase != REVEALING or (name, board.attempt) in waiting:
             continue
-        rounds = [ROUNDS.get(state, RoundKey(name, board.attempt, place)) for place in range(len(board.audits))]
+        rounds = [
+            ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place))
+            for place in range(len(board.audits))
+        ]
         if board.window <= now and not any(found and found.disputes for found in rounds):
             raise InvariantBroken(f"nobody ends the revealing of task {name.hex()}")
         tasks.require_task(state, name)

@@ -48,7 +48,7 @@ def _is_decided(ctx: Context, name: bytes, board: Board) -> bool:
     """Return whether everybody has revealed or missed the deadline, and no dispute is open."""
     over = ctx.clock >= board.window
     for place in unproven(board):
-        found = ROUNDS.get(ctx.state, RoundKey(name, board.attempt, place)) or EMPTY
+        found = ROUNDS.get(ctx.state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY
         if found.disputes:
             return False
         if not over and (not found.exposed or found.sealed):
@@ -64,9 +64,9 @@ def _conclude(ctx: Context, name: bytes, board: Board) -> None:
     task, attempt = tasks.require_task(ctx.state, name), board.attempt
     again = False
     for place in unproven(board):
-        key = RoundKey(name, attempt, place)
+        key = RoundKey(task=name, attempt=attempt, place=place)
         found = ROUNDS.get(ctx.state, key) or EMPTY
-        case = LossKey(name, attempt, board.audits[place].verifier)
+        case = LossKey(task=name, attempt=attempt, loser=board.audits[place].verifier)
         if not found.exposed or LOSSES.contains(ctx.state, case):
             task, board = _refute(ctx, key, case, found, task, board)
             continue
@@ -100,7 +100,7 @@ def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> Non
         balances.pay(ctx, treasury.POT, winner, share)
         caps.on_earned(ctx.state, winner, share)
     ROUNDS.delete(ctx.state, key)
-    ctx.deposit(WitnessStood(key.task, audit.verifier, winners, share))
+    ctx.deposit(WitnessStood(task=key.task, verifier=audit.verifier, winners=winners, share=share))
 
 
 def _refute(
@@ -117,7 +117,16 @@ def _refute(
     if loss is not None:
         LOSSES.put(ctx.state, case, replace(loss, share=spoils.share))
     ROUNDS.delete(ctx.state, key)
-    ctx.deposit(WitnessRefuted(key.task, audit.verifier, reason, spoils.taken, challengers, spoils.share))
+    ctx.deposit(
+        WitnessRefuted(
+            task=key.task,
+            verifier=audit.verifier,
+            reason=reason,
+            slashed=spoils.taken,
+            challengers=challengers,
+            share=spoils.share,
+        )
+    )
     return replace_verifier(ctx, key.task, task, board, key.place, 0, reason)
 
 
@@ -133,13 +142,15 @@ def end_windows_again(state: State) -> None:
         board = proofs.AUDITS.get(state, name)
         if board is not None and board.phase == REVEALING:
             proofs.AUDITS.put(state, name, replace(board, phase=WINDOW, window=now))
-            proofs.APPOINTMENTS.schedule(state, now, proofs.Appointment(name, board.attempt, 0, WINDOW))
+            proofs.APPOINTMENTS.schedule(
+                state, now, proofs.Appointment(task=name, attempt=board.attempt, place=0, status=WINDOW)
+            )
 
 
 def _clear(ctx: Context, name: bytes, attempt: int, audits: int) -> None:
     """Refund whistleblowers' bonds for the witnesses of a proof that is void or settled."""
     for place in range(audits):
-        key = RoundKey(name, attempt, place)
+        key = RoundKey(task=name, attempt=attempt, place=place)
         found = ROUNDS.get(ctx.state, key)
         if found is None:
             continue
@@ -157,12 +168,12 @@ def on_witness_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None
     _, _, board = proofs.require_board(ctx.state, dispute.task)
     place = proofs.find_audit(board, dispute.defender)
     assert place is not None
-    key = RoundKey(dispute.task, dispute.attempt, place)
+    key = RoundKey(task=dispute.task, attempt=dispute.attempt, place=place)
     found = ROUNDS.get(ctx.state, key)
     assert found is not None
     ROUNDS.put(ctx.state, key, replace(found, disputes=found.disputes - 1))
     if verdict.winner is Party.CHALLENGER:
-        case = LossKey(dispute.task, dispute.attempt, dispute.defender)
+        case = LossKey(task=dispute.task, attempt=dispute.attempt, loser=dispute.defender)
         convict(ctx.state, case, dispute.challenger, dispute.segment, verdict.reason is Reason.SILENCE)
     tell_jackpot(ctx, dispute.task, board, ctx.clock)
 

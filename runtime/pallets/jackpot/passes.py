@@ -32,7 +32,9 @@ class ContestPass(Record):
 
 
 def _disputes_solver(state: State, origin: bytes, args: ContestPass) -> bool:
-    return proofs.DISPUTES.contains(state, proofs.DisputeKey(args.task, args.segment, origin, is_demand=False))
+    return proofs.DISPUTES.contains(
+        state, proofs.DisputeKey(task=args.task, segment=args.segment, challenger=origin, is_demand=False)
+    )
 
 
 def _weigh(state: State, args: ContestPass) -> int:

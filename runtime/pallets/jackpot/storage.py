@@ -47,7 +47,7 @@ class Round(Record):
     disputes: U32
 
 
-EMPTY = Round(0, False, b"", (), (), (), 0)
+EMPTY = Round(exposed=0, forced=False, claim=b"", roots=(), sealed=(), winners=(), disputes=0)
 
 # --- storage
 

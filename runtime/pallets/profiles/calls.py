@@ -89,7 +89,7 @@ class Reveal(Record):
 
 def require_profile(state: State, task: bytes, verifier: bytes, status: str) -> Profile:
     """Return the profile of a verifier at a point of its life. Raises `NotTheProfiler` or `WrongProfileStatus`."""
-    profile = PROFILES.get(state, ProfileKey(task, verifier))
+    profile = PROFILES.get(state, ProfileKey(task=task, verifier=verifier))
     if profile is None:
         raise NotTheProfiler(f"{verifier.hex()} was not drawn to profile task {task.hex()}")
     if profile.status != status:
@@ -101,7 +101,7 @@ def _owes(status: str) -> Callable[[State, bytes, Any], bool]:
     """Return whether the chain waits for an account's call, which may then use a block's reserved share."""
 
     def is_asked(state: State, origin: bytes, args: Any) -> bool:
-        profile = PROFILES.get(state, ProfileKey(args.task, origin))
+        profile = PROFILES.get(state, ProfileKey(task=args.task, verifier=origin))
         return profile is not None and profile.status == status
 
     return is_asked
@@ -112,17 +112,17 @@ def accept(ctx: Context, origin: AccountId, args: Accept) -> None:
     """Accept a profiling job. Its noise is seeded by the beacon after this block, which nobody knows yet."""
     profile = require_profile(ctx.state, args.task, origin, DRAWN)
     accepted = replace(profile, status=ACCEPTED, accepted=ctx.number, deadline=ctx.number)
-    put_profile(ctx, ProfileKey(args.task, origin), accepted)
-    ctx.deposit(ProfileAccepted(args.task, origin))
+    put_profile(ctx, ProfileKey(task=args.task, verifier=origin), accepted)
+    ctx.deposit(ProfileAccepted(task=args.task, verifier=origin))
 
 
 @PALLET.call(weight=CALLS["profiles.decline"], operational=_owes(DRAWN))
 def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
     """Decline a profiling job without penalty, since the task's data may be unavailable. Another verifier is drawn."""
     profile = require_profile(ctx.state, args.task, origin, DRAWN)
-    put_profile(ctx, ProfileKey(args.task, origin), replace(profile, status=SILENT, deadline=0))
+    put_profile(ctx, ProfileKey(task=args.task, verifier=origin), replace(profile, status=SILENT, deadline=0))
     workers.unlock(ctx, origin, args.task)
-    ctx.deposit(ProfilerReplaced(args.task, origin, "declined", 0))
+    ctx.deposit(ProfilerReplaced(task=args.task, verifier=origin, reason="declined", penalty=0))
     tasks.wait_again(ctx, tasks.require_task(ctx.state, args.task), tasks.seek_profile, "the verifier declined")
 
 
@@ -161,17 +161,27 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
         fit=is_fit(worst, workers.parameters(ctx.state).profile_limit),
         worst=worst,
     )
-    key, until = ProfileKey(args.task, origin), ctx.clock + task.estimate.profile_blocks
+    key, until = ProfileKey(task=args.task, verifier=origin), ctx.clock + task.estimate.profile_blocks
     FINDINGS.put(ctx.state, key, found)
     FIRST_COMMITMENT.put(ctx.state, args.task, disputes.NEXT_COMMITMENT.get(ctx.state))
     put_profile(ctx, key, replace(profile, status=REPORTED, deadline=until))
     tensor = program.state[worst.tensor][0] if worst.tensor < tensors else ""
-    ctx.deposit(TaskProfiled(args.task, origin, found.fit, tensor, worst.distance, worst.threshold, until))
+    ctx.deposit(
+        TaskProfiled(
+            task=args.task,
+            verifier=origin,
+            fit=found.fit,
+            tensor=tensor,
+            distance=worst.distance,
+            threshold=worst.threshold,
+            until=until,
+        )
+    )
 
 
 def may_commit(state: State, origin: bytes, args: Commit) -> bool:
     """Return whether a commitment may use that share: from somebody with a bond, about a profile that is there."""
-    profile = PROFILES.get(state, ProfileKey(args.task, LATEST.get(state, args.task) or b""))
+    profile = PROFILES.get(state, ProfileKey(task=args.task, verifier=LATEST.get(state, args.task) or b""))
     if profile is None or profile.status != REPORTED or profile.heard:
         return False
     return balances.spendable(state, origin) >= disputes.parameters(state).bond
@@ -191,7 +201,9 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     replaying = task.price * max(tasks.replayed_gas(task.spec, task.estimate, (one,)) for one in (0, SEGMENT))
     where = (args.task, disputes.BEFORE_ANY, origin, args.commitment)
     disputes.hold_commitment(ctx, *where, replaying, profile.deadline)
-    PROFILES.put(ctx.state, ProfileKey(args.task, verifier), replace(profile, commitments=profile.commitments + 1))
+    PROFILES.put(
+        ctx.state, ProfileKey(task=args.task, verifier=verifier), replace(profile, commitments=profile.commitments + 1)
+    )
 
 
 @PALLET.call(
@@ -210,7 +222,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
             f"too early to reveal: the challenge window ends at {profile.deadline}, and that must be final; the clock "
             f"is at {ctx.clock}"
         )
-    key = ProfileKey(found.task, args.verifier)
+    key = ProfileKey(task=found.task, verifier=args.verifier)
     task, programs = tasks.require_task(ctx.state, found.task), tasks.AUDIT_PROGRAMS.get(ctx.state, found.task)
     finding = FINDINGS.get(ctx.state, key)
     assert programs is not None
@@ -222,4 +234,6 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     where = (found.task, disputes.PROFILE, segment, claims[args.part], origin, args.verifier)
     number = disputes.start(ctx, *where, part=args.part)
     PROFILES.put(ctx.state, key, replace(profile, commitments=profile.commitments - 1))
-    ctx.deposit(ProfileContested(found.task, args.verifier, args.part, origin, number))
+    ctx.deposit(
+        ProfileContested(task=found.task, verifier=args.verifier, part=args.part, challenger=origin, dispute=number)
+    )

@@ -51,7 +51,7 @@ def put_profile(ctx: Context, key: ProfileKey, profile: Profile) -> None:
     """Store a profile, and have its deadline looked at."""
     PROFILES.put(ctx.state, key, profile)
     if profile.deadline:
-        APPOINTMENTS.schedule(ctx.state, profile.deadline, Appointment(key, profile.status))
+        APPOINTMENTS.schedule(ctx.state, profile.deadline, Appointment(key=key, status=profile.status))
 
 
 def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
@@ -65,8 +65,14 @@ def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> b
         deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
         tasks.put_task(ctx.state, replace(task, reviewers=(*task.reviewers, verifier)))
         LATEST.put(ctx.state, name, verifier)
-        put_profile(ctx, ProfileKey(name, verifier), Profile(DRAWN, 0, b"", deadline, 0, 0))
-        ctx.deposit(ProfilerDrawn(name, verifier, verifiers.count(), lock, deadline))
+        put_profile(
+            ctx,
+            ProfileKey(task=name, verifier=verifier),
+            Profile(status=DRAWN, accepted=0, beacon=b"", deadline=deadline, commitments=0, heard=0),
+        )
+        ctx.deposit(
+            ProfilerDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=lock, deadline=deadline)
+        )
     return bool(drawn)
 
 
@@ -102,13 +108,13 @@ def _open(ctx: Context, item: Appointment, task: Task, profile: Profile) -> None
         return
     deadline = ctx.clock + task.estimate.verdict_blocks
     put_profile(ctx, item.key, replace(profile, status=OPENED, beacon=beacon, deadline=deadline))
-    ctx.deposit(ProfileOpened(item.key.task, item.key.verifier, beacon, deadline))
+    ctx.deposit(ProfileOpened(task=item.key.task, verifier=item.key.verifier, beacon=beacon, deadline=deadline))
 
 
 def _replace_silent(ctx: Context, key: ProfileKey, task: Task, profile: Profile, duty: Duty) -> None:
     parts = duty.parts(workers.parameters(ctx.state))
     task, taken = tasks.end_silent(ctx, task, key.verifier, parts, accepted=duty is PROFILE)
-    ctx.deposit(ProfilerReplaced(key.task, key.verifier, duty.missed, taken))
+    ctx.deposit(ProfilerReplaced(task=key.task, verifier=key.verifier, reason=duty.missed, penalty=taken))
     _end(ctx, key, profile, SILENT)
     tasks.seek_profile(ctx, task, f"the verifier {duty.missed}")
 
@@ -126,7 +132,7 @@ def is_heard(ctx: Context, profile: Profile) -> bool:
 def hearing_opens(ctx: Context, name: bytes) -> int:
     """Return the clock height from which on challenges of a task's latest profile can be opened, as far as it is known;
     0 where they can be now, or never."""
-    profile = PROFILES.get(ctx.state, ProfileKey(name, LATEST.get(ctx.state, name) or b""))
+    profile = PROFILES.get(ctx.state, ProfileKey(task=name, verifier=LATEST.get(ctx.state, name) or b""))
     if profile is None or profile.status != REPORTED or is_heard(ctx, profile):
         return 0
     return max(profile.deadline, ctx.clock + 1)
@@ -166,7 +172,7 @@ def _conclude(ctx: Context, key: ProfileKey, task: Task, profile: Profile) -> No
     task = tasks.pay(ctx, task, key.verifier, workers.VERIFIER, fee)
     share = parts_of(fee, tasks.terms_of(ctx.state, key.task).treasury_share)
     task = tasks.pay(ctx, task, treasury.ACCOUNT, tasks.PaymentRole.TREASURY, min(share, task.escrow))
-    ctx.deposit(ProfileStood(key.task, key.verifier, found.fit, fee))
+    ctx.deposit(ProfileStood(task=key.task, verifier=key.verifier, fit=found.fit, fee=fee))
     _end(ctx, key, profile, STOOD)
     if found.fit:
         tasks.enter_pool(ctx, task, "profiled")
@@ -196,25 +202,29 @@ def percent(parts: int) -> str:
 
 def on_profile_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
     """Handle the end of a dispute about a profile. The winner is paid once all other disputes have ended."""
-    key = ProfileKey(dispute.task, dispute.defender)
+    key = ProfileKey(task=dispute.task, verifier=dispute.defender)
     if verdict.winner is Party.CHALLENGER:
         by_silence = verdict.reason is Reason.SILENCE
         convict(ctx.state, _loss_key(key), dispute.challenger, dispute.segment, by_silence)
-    APPOINTMENTS.schedule(ctx.state, ctx.number, Appointment(key, REPORTED))
+    APPOINTMENTS.schedule(ctx.state, ctx.number, Appointment(key=key, status=REPORTED))
 
 
 disputes.OWNERS[disputes.PROFILE] = on_profile_decided
 
 
 def _loss_key(key: ProfileKey) -> LossKey:
-    return LossKey(key.task, disputes.BEFORE_ANY, key.verifier)
+    return LossKey(task=key.task, attempt=disputes.BEFORE_ANY, loser=key.verifier)
 
 
 def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: Loss) -> None:
     """Slash a verifier's whole lock, pay half of it to those who refuted it, and draw another verifier."""
     task, spoils = tasks.end_refuted(ctx, task, key.verifier, loss.winners)
     LOSSES.put(ctx.state, _loss_key(key), replace(loss, share=spoils.share))
-    ctx.deposit(ProfileRefuted(key.task, key.verifier, loss.winners, spoils.share, spoils.taken))
+    ctx.deposit(
+        ProfileRefuted(
+            task=key.task, verifier=key.verifier, winners=loss.winners, share=spoils.share, slashed=spoils.taken
+        )
+    )
     _end(ctx, key, profile, REFUTED)
     fresh = (who for who in loss.winners if who not in task.reviewers)
     barred = {"excluded": (*task.excluded, key.verifier), "reviewers": (*task.reviewers, *fresh)}
@@ -224,8 +234,8 @@ def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: L
 def forget_profiles(state: State, name: bytes, task: Task) -> None:
     """Prune the profiles of a task."""
     for who in dict.fromkeys((*task.excluded, *task.reviewers)):
-        PROFILES.delete(state, ProfileKey(name, who))
-        FINDINGS.delete(state, ProfileKey(name, who))
+        PROFILES.delete(state, ProfileKey(task=name, verifier=who))
+        FINDINGS.delete(state, ProfileKey(task=name, verifier=who))
     LATEST.delete(state, name)
     FIRST_COMMITMENT.delete(state, name)
 

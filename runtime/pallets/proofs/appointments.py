@@ -70,7 +70,7 @@ tasks.LATER_STAGES.append(APPOINTMENTS)
 @PALLET.on_upgrade(4)
 def start_searches(state: State) -> None:
     """Start the new queue at the current height."""
-    SEARCHES.cursor.put(state, Cursor(system.CLOCK.get(state), 0))
+    SEARCHES.cursor.put(state, Cursor(block=system.CLOCK.get(state), index=0))
 
 
 @PALLET.on_initialize
@@ -150,7 +150,7 @@ def _open(ctx: Context, item: Appointment, task: Task, board: Board, audit: Audi
         return
     deadline = ctx.clock + task.estimate.verdict_blocks
     put_audit(ctx, item.task, board, item.place, replace(audit, status=OPENED, beacon=beacon, deadline=deadline))
-    ctx.deposit(AuditOpened(item.task, audit.verifier, beacon, deadline))
+    ctx.deposit(AuditOpened(task=item.task, verifier=audit.verifier, beacon=beacon, deadline=deadline))
 
 
 def _call(ctx: Context, item: Appointment, board: Board, audit: Audit, market: MarketParameters) -> None:
@@ -161,7 +161,7 @@ def _call(ctx: Context, item: Appointment, board: Board, audit: Audit, market: M
         return
     deadline = ctx.clock + market.dispute_opening_blocks
     put_audit(ctx, item.task, board, item.place, replace(audit, status=CALLED, decider=decider, deadline=deadline))
-    ctx.deposit(WitnessCalled(item.task, audit.verifier, decider, deadline))
+    ctx.deposit(WitnessCalled(task=item.task, verifier=audit.verifier, beacon=decider, deadline=deadline))
 
 
 def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
@@ -197,7 +197,7 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
         return
     if missing:
         passed = sum(audit.status == PASSED for audit in board.audits)
-        ctx.deposit(SearchEnded(item.task, passed, task.spec.verifiers))
+        ctx.deposit(SearchEnded(task=item.task, passed=passed, wanted=task.spec.verifiers))
     if missing == task.spec.verifiers:  # nobody audits, so whistleblowers get the states of one audit for free
         drawn = draw_segments(randomness, tasks.segment_count(task.spec), task.spec.audits)[1:]
         board = replace(board, required=tuple(sorted({*board.required, *drawn})))
@@ -259,5 +259,7 @@ def _draw_verifiers(
         figures = (0, False, required, ())
         audit = Audit(verifier, DRAWN, b"", 0, b"", b"", (), (), 0, deadline, b"", (), 0, b"", b"", *figures)
         board = put_audit(ctx, name, board, len(board.audits), audit)
-        ctx.deposit(VerifierDrawn(name, verifier, verifiers.count(), stake, deadline))
+        ctx.deposit(
+            VerifierDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=stake, deadline=deadline)
+        )
     return board

@@ -135,7 +135,9 @@ def put_audit(ctx: Context, name: bytes, board: Board, place: int, audit: Audit)
     changed = with_audit(board, place, audit)
     AUDITS.put(ctx.state, name, changed)
     if audit.deadline:
-        APPOINTMENTS.schedule(ctx.state, audit.deadline, Appointment(name, board.attempt, place, audit.status))
+        APPOINTMENTS.schedule(
+            ctx.state, audit.deadline, Appointment(task=name, attempt=board.attempt, place=place, status=audit.status)
+        )
     return changed
 
 
@@ -162,7 +164,9 @@ def start_search(ctx: Context, name: bytes, board: Board) -> Board:
     """Look for verifiers with the beacon of this block. The time for that begins when the clock gets here."""
     searching = replace(board, phase=SEARCHING, since=ctx.number, begun=ctx.number)
     AUDITS.put(ctx.state, name, searching)
-    APPOINTMENTS.schedule(ctx.state, ctx.number, Appointment(name, board.attempt, ctx.number, SEARCHING))
+    APPOINTMENTS.schedule(
+        ctx.state, ctx.number, Appointment(task=name, attempt=board.attempt, place=ctx.number, status=SEARCHING)
+    )
     return searching
 
 
@@ -175,7 +179,7 @@ def replace_verifier(
     if audit.status == OPENED and AWAITED.contains(ctx.state, name):
         parts = 0
     task, taken = tasks.end_silent(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
-    ctx.deposit(VerifierReplaced(name, audit.verifier, reason, taken))
+    ctx.deposit(VerifierReplaced(task=name, verifier=audit.verifier, reason=reason, penalty=taken))
     if tasks.options_of(ctx.state, name).full_audit:  # or the board would grow by a share with every replacement
         audit = replace(audit, segments=audit.failed[:1], failed=audit.failed[:1], required=())
     board = put_audit(ctx, name, board, place, replace(audit, status=REPLACED, deadline=0))
@@ -226,7 +230,7 @@ def is_quiet(board: Board) -> bool:
 
 def is_doomed(state: State, name: bytes, task: Task) -> bool:
     """Return whether the solver has lost a dispute about its proof, which is void when the others have ended."""
-    return LOSSES.contains(state, LossKey(name, task.attempt, task.solver))
+    return LOSSES.contains(state, LossKey(task=name, attempt=task.attempt, loser=task.solver))
 
 
 def is_awaited(board: Board) -> bool:
@@ -237,14 +241,16 @@ def is_awaited(board: Board) -> bool:
 def reconsider(ctx: Context, name: bytes, board: Board) -> None:
     """Schedule a board whose disputes and commitments have all ended (`endings`)."""
     if is_quiet(board):
-        APPOINTMENTS.schedule(ctx.state, ctx.number, Appointment(name, board.attempt, 0, QUIET))
+        APPOINTMENTS.schedule(
+            ctx.state, ctx.number, Appointment(task=name, attempt=board.attempt, place=0, status=QUIET)
+        )
 
 
 def begin_hearing(ctx: Context, name: bytes, board: Board) -> Board:
     """End the challenge window. Commitments may be revealed as soon as no fork can add to them."""
     heard = replace(board, phase=HEARING, window=ctx.number)
     AUDITS.put(ctx.state, name, heard)
-    ctx.deposit(HearingBegan(name, board.commitments))
+    ctx.deposit(HearingBegan(task=name, commitments=board.commitments))
     return heard
 
 
@@ -263,7 +269,9 @@ def close(ctx: Context, name: bytes, board: Board, phase: str, completed: bool =
 
 def tell_jackpot(ctx: Context, name: bytes, board: Board, when: int) -> None:
     """Schedule a board, with all its current audits, for the jackpot pallet at clock height ``when``."""
-    REVELATIONS.schedule(ctx.state, when, Appointment(name, board.attempt, len(board.audits), board.phase))
+    REVELATIONS.schedule(
+        ctx.state, when, Appointment(task=name, attempt=board.attempt, place=len(board.audits), status=board.phase)
+    )
 
 
 def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
@@ -284,14 +292,14 @@ def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board
     AUDITS.put(ctx.state, name, revealing)
     for when in (ctx.clock, end):
         tell_jackpot(ctx, name, revealing, when)
-    ctx.deposit(RevealingBegan(name, end))
+    ctx.deposit(RevealingBegan(task=name, end=end))
 
 
 def open_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
     """Open the challenge window for the proof and its witnesses."""
     passed = sum(audit.status == PASSED for audit in board.audits)
     opened = lengthen_window(ctx, name, task, replace(board, phase=WINDOW, begun=ctx.clock, window=0))
-    ctx.deposit(WindowOpened(name, passed, opened.window))
+    ctx.deposit(WindowOpened(task=name, passed=passed, end=opened.window))
     return opened
 
 
@@ -320,7 +328,7 @@ def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
     """Let the challenge window end at another clock height."""
     moved = replace(board, window=end)
     AUDITS.put(ctx.state, name, moved)
-    APPOINTMENTS.schedule(ctx.state, end, Appointment(name, board.attempt, 0, WINDOW))
+    APPOINTMENTS.schedule(ctx.state, end, Appointment(task=name, attempt=board.attempt, place=0, status=WINDOW))
     return moved
 
 

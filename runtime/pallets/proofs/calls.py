@@ -135,7 +135,22 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
     ctx.deposit(ProofRegistered(args.task, origin, *figures))
     tasks.set_status(ctx, task, PROVED)
     required = required_segments(proof, workers.parameters(ctx.state).largest_audits)
-    start_search(ctx, args.task, Board(task.attempt, SEARCHING, (), 0, 0, 0, 0, 0, 0, required))
+    start_search(
+        ctx,
+        args.task,
+        Board(
+            attempt=task.attempt,
+            phase=SEARCHING,
+            audits=(),
+            since=0,
+            begun=0,
+            window=0,
+            disputes=0,
+            commitments=0,
+            contested=0,
+            required=required,
+        ),
+    )
 
 
 @PALLET.call(weight=CALLS["proofs.accept_audit"], operational=owes(DRAWN))
@@ -145,7 +160,7 @@ def accept_audit(ctx: Context, origin: AccountId, args: AcceptAudit) -> None:
     changes = {"accepted": ctx.number, "deadline": ctx.number}
     posted = replace(audit, commitment=args.commitment, forcing=args.forcing)
     put_audit(ctx, args.task, board, place, replace(posted, status=ACCEPTED, **changes))
-    ctx.deposit(AuditAccepted(args.task, origin, args.commitment))
+    ctx.deposit(AuditAccepted(task=args.task, verifier=origin, commitment=args.commitment))
 
 
 @PALLET.call(weight=CALLS["proofs.decline"], operational=owes(DRAWN))
@@ -192,7 +207,7 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
         changes["jackpot"] = min(offered, funded_jackpot(ctx.state, task, board.audits))
     given = replace(audit, status=FAILED if args.failed else SEALED, **changes)
     board = put_audit(ctx, args.task, board, place, given)
-    ctx.deposit(VerdictGiven(args.task, origin, segments, args.failed, gas))
+    ctx.deposit(VerdictGiven(task=args.task, verifier=origin, segments=segments, failed=args.failed, gas=gas))
     advance(ctx, args.task, task, board)
 
 
@@ -215,7 +230,7 @@ def open_witness(ctx: Context, origin: AccountId, args: OpenWitness) -> None:
         raise WrongSeal("witness and salt open neither of the seals")
     opened = replace(audit, status=PASSED, witness=args.witness, deadline=0)
     board = put_audit(ctx, args.task, board, place, opened)
-    ctx.deposit(WitnessOpened(args.task, origin, args.witness))
+    ctx.deposit(WitnessOpened(task=args.task, verifier=origin, witness=args.witness))
     advance(ctx, args.task, task, board)
 
 

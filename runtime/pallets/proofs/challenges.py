@@ -109,7 +109,7 @@ def on_dispute_opened(
         raise UnknownSegment(f"segment {segment}; the task has those from {first} to {len(proof.checkpoints) - 1}")
     if segment and found.spec.mode == tasks.TOLERANT and not is_magnitude:
         raise NoExactClaim(f"segment {segment} of a tolerant task; its solver claims the initialisation exactly")
-    key = DisputeKey(task, segment, challenger, is_demand=False)
+    key = DisputeKey(task=task, segment=segment, challenger=challenger, is_demand=False)
     if DISPUTES.contains(ctx.state, key):
         raise AlreadyDisputed(f"segment {segment} of task {task.hex()}")
     if not committed:
@@ -117,7 +117,7 @@ def on_dispute_opened(
     DISPUTES.put(ctx.state, key, board.attempt)
     board = replace(board, disputes=board.disputes + 1)
     AUDITS.put(ctx.state, task, board)
-    ctx.deposit(ClaimDisputed(task, segment, challenger, board.disputes))
+    ctx.deposit(ClaimDisputed(task=task, segment=segment, challenger=challenger, disputes=board.disputes))
     refresh_status(ctx, found, board)
     return tasks.claim_of(found.spec, proof.checkpoints, segment)
 
@@ -137,12 +137,17 @@ def on_challenger_won(
     ctx: Context, name: bytes, segment: int, challenger: bytes, by_silence: bool, is_magnitude: bool = False
 ) -> None:
     """Convict the solver, which lost a dispute about a segment."""
-    _win(ctx, DisputeKey(name, segment, challenger, is_demand=False), by_silence, is_magnitude)
+    _win(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False), by_silence, is_magnitude)
 
 
 def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
     """Convict the solver, which did not place the state that a segment starts from."""
-    _win(ctx, DisputeKey(name, segment, demander, is_demand=True), by_silence=True, is_magnitude=False)
+    _win(
+        ctx,
+        DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True),
+        by_silence=True,
+        is_magnitude=False,
+    )
 
 
 def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) -> None:
@@ -178,7 +183,7 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
 ) -> None:
     """Convict the solver, or only void its proof if it ``is_spared``. Others may still prove what they have begun to
     look into, but nothing new begins."""
-    key = LossKey(name, board.attempt, task.solver)
+    key = LossKey(task=name, attempt=board.attempt, loser=task.solver)
     if is_spared:
         LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or NOTHING)
     else:
@@ -189,7 +194,7 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
     if board.phase == SEARCHING:
         board = replace(board, phase=AUDITS_RUN)
     AUDITS.put(ctx.state, name, board)
-    ctx.deposit(ClaimRefuted(name, segment, challenger, board.disputes))
+    ctx.deposit(ClaimRefuted(task=name, segment=segment, challenger=challenger, disputes=board.disputes))
     if board.phase == WINDOW:
         board = begin_hearing(ctx, name, board)
     refresh_status(ctx, task, board)
@@ -198,7 +203,7 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
 
 def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: bytes) -> None:
     """Handle a lost challenge. Others may still dispute; a verifier that had failed it is slashed and replaced."""
-    task, board = _close_dispute(ctx, DisputeKey(name, segment, challenger, is_demand=False))
+    task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False))
     place = find_audit(board, challenger)
     if place is not None and board.audits[place].status == DISPUTING and segment in board.audits[place].failed:
         task, _ = tasks.end_refuted(ctx, task, challenger, ())
@@ -208,7 +213,7 @@ def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: byte
 
 def on_state_delivered(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
     """Close a demand whose state was placed."""
-    _go_on(ctx, name, *_close_dispute(ctx, DisputeKey(name, segment, demander, is_demand=True)))
+    _go_on(ctx, name, *_close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True)))
 
 
 def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:
@@ -216,7 +221,7 @@ def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:
     task, _, board = require_board(ctx.state, key.task)
     board = replace(board, disputes=board.disputes - 1)
     AUDITS.put(ctx.state, key.task, board)
-    ctx.deposit(DisputeClosed(key.task, key.segment, key.challenger, board.disputes))
+    ctx.deposit(DisputeClosed(task=key.task, segment=key.segment, challenger=key.challenger, disputes=board.disputes))
     return task, board
 
 

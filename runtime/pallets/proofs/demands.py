@@ -86,7 +86,7 @@ def on_state_demanded(
         raise WindowClosed(f"the proof is {board.phase} or refuted, and takes no more demands")
     if demander in (task.solver, *task.excluded):
         raise RoleConflict("solvers of a task cannot demand its states")
-    key = DisputeKey(name, segment, demander, is_demand=True)
+    key = DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True)
     if DISPUTES.contains(ctx.state, key):
         raise AlreadyDisputed(f"segment {segment} of task {name.hex()}")
     place = find_audit(board, demander) if secret or demander != task.submitter else None  # it may audit, too
@@ -95,7 +95,7 @@ def on_state_demanded(
     DISPUTES.put(ctx.state, key, board.attempt)
     board = replace(board, disputes=board.disputes + 1)
     AUDITS.put(ctx.state, name, board)
-    ctx.deposit(ClaimDisputed(name, segment, demander, board.disputes))
+    ctx.deposit(ClaimDisputed(task=name, segment=segment, challenger=demander, disputes=board.disputes))
     refresh_status(ctx, task, board)
     return task, proof, place is not None
 
@@ -142,7 +142,7 @@ def compute_queue_wait(ctx: Context, name: bytes, solver: bytes, transfer: int) 
     The solver can choose its other tasks, so their deliveries count only as far as one that is under way can take.
     Beyond that, it shares its bandwidth equally among its jobs.
     """
-    awaited = AWAITED.get(ctx.state, name) or Awaited((), 0, 0, 0, 0)
+    awaited = AWAITED.get(ctx.state, name) or Awaited(segments=(), blocks=0, allowance=0, since=0, window=0)
     ahead = len(awaited.segments)
     network = blobs.parameters(ctx.state)
     longest_transfer = network.maximum_bytes // network.bytes_per_block
@@ -156,7 +156,9 @@ def queue_delivery(ctx: Context, name: bytes, blocks: int, segment: int = 0, all
     until the demander can have the state: ``allowance`` blocks from now."""
     task, _, board = require_board(ctx.state, name)
     window = board.window if board.phase == WINDOW else 0
-    before = AWAITED.get(ctx.state, name) or Awaited((), blocks, 0, ctx.clock, window)
+    before = AWAITED.get(ctx.state, name) or Awaited(
+        segments=(), blocks=blocks, allowance=0, since=ctx.clock, window=window
+    )
     awaited = replace(before, segments=(*before.segments, segment), allowance=max(before.allowance, allowance))
     AWAITED.put(ctx.state, name, awaited)
     BACKLOG.put(ctx.state, task.solver, (BACKLOG.get(ctx.state, task.solver) or 0) + awaited.blocks)
@@ -222,7 +224,7 @@ def on_demand_failed(ctx: Context, name: bytes, segment: int, demander: bytes, i
     """Doom a proof for a failed demand that earns its demander nothing. The solver loses its stake only if the failure
     ``is_fault`` of its own (`endings`)."""
     task = tasks.require_task(ctx.state, name)
-    key = LossKey(name, task.attempt, task.solver)
+    key = LossKey(task=name, attempt=task.attempt, loser=task.solver)
     before = LOSSES.get(ctx.state, key) or NOTHING
     on_state_withheld(ctx, name, segment, demander)
     after = LOSSES.get(ctx.state, key) or NOTHING

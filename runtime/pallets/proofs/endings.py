@@ -64,12 +64,12 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
     ctx.consume(CALLS["proofs.ending"])
     task, proof, board = require_board(ctx.state, name)
     for place, audit in enumerate(board.audits):
-        key = LossKey(name, board.attempt, audit.verifier)
+        key = LossKey(task=name, attempt=board.attempt, loser=audit.verifier)
         loss = LOSSES.get(ctx.state, key)
         if loss is not None and audit.status != REPLACED:
             reconsider(ctx, name, _refute_verifier(ctx, key, loss, task, board, place))
             return
-    key = LossKey(name, board.attempt, task.solver)
+    key = LossKey(task=name, attempt=board.attempt, loser=task.solver)
     loss = LOSSES.get(ctx.state, key)
     if loss is None and board.phase == HEARING:
         end_window(ctx, name, task, proof, board)
@@ -84,7 +84,11 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
     loss = replace(loss, winners=tuple(dict.fromkeys((*loss.winners, *bettors)))[:MAXIMUM_WINNERS])
     task, board, spoils = slash_verifier(ctx, task, board, place, loss.winners)
     LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
-    ctx.deposit(VerifierRefuted(key.task, key.loser, loss.winners, spoils.share, spoils.taken))
+    ctx.deposit(
+        VerifierRefuted(
+            task=key.task, verifier=key.loser, challengers=loss.winners, share=spoils.share, slashed=spoils.taken
+        )
+    )
     _, proof, _ = require_board(ctx.state, key.task)
     refuted = (*loss.refuted, *loss.conceded)[0]
     board = replace(board, required=required_segments(proof, workers.parameters(ctx.state).largest_audits, refuted))
@@ -141,13 +145,13 @@ def forget_proof(state: State, name: bytes, task: Task) -> None:
     proof, board = PROOFS.get(state, name), AUDITS.get(state, name)
     audits = board.audits if board else ()
     if proof is not None and board is not None and task.status == tasks.TaskStatus.SETTLED:
-        RESULTS.put(state, name, Result(proof.manifest, not is_unaudited(board)))
+        RESULTS.put(state, name, Result(manifest=proof.manifest, audited=not is_unaudited(board)))
     everybody = (task.solver, *task.excluded, *task.reviewers, *(audit.verifier for audit in audits))
     for who in dict.fromkeys(filter(None, everybody)):
         if (DELIVERIES.get(state, who) or 0) <= system.CLOCK.get(state):
             DELIVERIES.delete(state, who)
         for attempt in range(workers.parameters(state).maximum_attempts + 1):
-            LOSSES.delete(state, LossKey(name, attempt, who))
+            LOSSES.delete(state, LossKey(task=name, attempt=attempt, loser=who))
     PROOFS.delete(state, name)
     AUDITS.delete(state, name)
 

@@ -129,8 +129,8 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
             raise WrongOrigin(f"tensor {tensor.name!r} has index {tensor.place}, which is not after {last}")
         last = tensor.place
         _require_shared(task.spec.start, end, args, tensor)
-    ORIGINS.put(ctx.state, args.task, (*known, Origin(args.base, end, len(args.tensors), last)))
-    ctx.deposit(StartTraced(args.task, args.base, len(args.tensors)))
+    ORIGINS.put(ctx.state, args.task, (*known, Origin(base=args.base, end=end, tensors=len(args.tensors), last=last)))
+    ctx.deposit(StartTraced(task=args.task, base=args.base, tensors=len(args.tensors)))
 
 
 def _require_shared(start: bytes, end: bytes, args: TraceStart, tensor: Shared) -> None:

@@ -34,7 +34,7 @@ class Loss(Record):
     share: U63
 
 
-NOTHING = Loss((), (), (), 0)
+NOTHING = Loss(winners=(), refuted=(), conceded=(), share=0)
 
 LOSSES: Map[LossKey, Loss] = PALLET.map("losses", LossKey, Loss)
 """The losses are kept, so that everybody can read what a dispute paid."""

@@ -79,7 +79,13 @@ def apply_wait(ctx: Context, name: bytes, task: Task, pool: Pool) -> Shortage | 
     if not is_waiting and not was_waiting:
         return None
     until = earlier.until if earlier else ctx.clock + workers.parameters(ctx.state).pool_blocks
-    shortage = Shortage(task.attempt, until, count_towards_floor(pool), _resuming_stake(required), is_waiting)
+    shortage = Shortage(
+        attempt=task.attempt,
+        until=until,
+        stake=count_towards_floor(pool),
+        wanted=_resuming_stake(required),
+        is_waiting=is_waiting,
+    )
     SHORTAGES.put(ctx.state, name, shortage)
     return shortage
 
@@ -94,7 +100,7 @@ def note_pool(state: State, name: bytes, board: Board, pool: Pool) -> None:
     if earlier is None and board.audits:
         return  # an earlier runtime drew these, so the worst pool is unknown
     required = tasks.requirements_of(state, name).pool_stake
-    record = earlier or DrawnPool(board.attempt, pool, required, False)
+    record = earlier or DrawnPool(attempt=board.attempt, pool=pool, required=required, waited_out=False)
     worst = pool if pool.share < record.pool.share else record.pool
     waited_out = record.waited_out or count_towards_floor(pool) < required
     POOLS.put(state, name, replace(record, pool=worst, waited_out=waited_out))

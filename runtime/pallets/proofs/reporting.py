@@ -77,7 +77,7 @@ def on_report_contested(ctx: Context, name: bytes) -> None:
 def on_verifier_lost(ctx: Context, name: bytes, verifier: bytes, segment: int, winner: bytes, by_silence: bool) -> None:
     """Convict a verifier whose report was refuted, or not defended."""
     task = tasks.require_task(ctx.state, name)
-    convict(ctx.state, LossKey(name, task.attempt, verifier), winner, segment, by_silence)
+    convict(ctx.state, LossKey(task=name, attempt=task.attempt, loser=verifier), winner, segment, by_silence)
 
 
 def on_contest_ended(ctx: Context, name: bytes) -> None:

@@ -85,7 +85,7 @@ def open_sample(ctx: Context, origin: AccountId, args: OpenSample) -> None:
             raise WrongSeal(f"the witness of segment {segment} is not the one that was sealed")
     witness = Tree([leaf for one in args.witnesses for leaf in one.leaves]).root
     board = put_audit(ctx, args.task, board, place, replace(audit, status=PASSED, witness=witness, deadline=0))
-    ctx.deposit(WitnessOpened(args.task, origin, witness))
+    ctx.deposit(WitnessOpened(task=args.task, verifier=origin, witness=witness))
     if list_open_shares(task.spec, board) and not is_doomed(ctx.state, args.task, task):
         board = _prolong_search(ctx, args.task, board)
     advance(ctx, args.task, task, board)
@@ -129,4 +129,4 @@ def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
     deadline, required = ctx.clock + task.estimate.verdict_blocks, tuple(sorted((*audit.required, *shares[0])))
     unsealed = replace(audit, forcing=args.forcing, seals=(), decider=b"", witness=b"", jackpot=0, proven=False)
     put_audit(ctx, args.task, board, place, replace(unsealed, status=OPENED, required=required, deadline=deadline))
-    ctx.deposit(AuditOpened(args.task, origin, audit.beacon, deadline))
+    ctx.deposit(AuditOpened(task=args.task, verifier=origin, beacon=audit.beacon, deadline=deadline))

@@ -53,10 +53,15 @@ def note_settlement(ctx: Context, proof: Proof, board: Board) -> None:
     """Store the record of a task that settles, and its hash. Call it before the stakes are unlocked."""
     state, name = ctx.state, proof.task
     passed = (audit for audit in board.audits if audit.status == PASSED)
-    replays = tuple(Replay(one.verifier, one.segments, workers.locked(state, one.verifier, name)) for one in passed)
-    record = Settlement(name, hash_record(proof), workers.locked(state, proof.solver, name), replays)
+    replays = tuple(
+        Replay(verifier=one.verifier, segments=one.segments, stake=workers.locked(state, one.verifier, name))
+        for one in passed
+    )
+    record = Settlement(
+        task=name, proof=hash_record(proof), stake=workers.locked(state, proof.solver, name), replays=replays
+    )
     SETTLEMENTS.put(state, name, record)
-    SETTLEMENT_HASHES.put(state, name, SettlementHash(hash_record(record), ctx.number))
+    SETTLEMENT_HASHES.put(state, name, SettlementHash(record=hash_record(record), block=ctx.number))
 
 
 def _forget(state: State, name: bytes, task: tasks.Task) -> None:

@@ -115,7 +115,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
         until=0,
         contested=0,
     )
-    key = ReportKey(args.task, task.attempt, origin, args.segment)
+    key = ReportKey(task=args.task, attempt=task.attempt, verifier=origin, segment=args.segment)
     if not passed:
         report = replace(report, until=_queue_defence(ctx, _Standing(task, proof, audit, key, report)))
         ACCUSATIONS.schedule(ctx.state, report.until, key)
@@ -160,7 +160,9 @@ def may_contest(state: State, origin: bytes, args: Contest) -> bool:
     task = tasks.TASKS.get(state, args.task)
     if task is None or task.solver != origin:
         return False
-    report = REPORTS.get(state, ReportKey(args.task, task.attempt, args.verifier, args.segment))
+    report = REPORTS.get(
+        state, ReportKey(task=args.task, attempt=task.attempt, verifier=args.verifier, segment=args.segment)
+    )
     return report is not None and not report.passed
 
 
@@ -205,7 +207,7 @@ def _require_report(state: State, name: bytes, verifier: bytes, segment: int) ->
     """Return a verifier's report on a segment. Raises `NoProof` or `UnknownReport`."""
     task, proof, board = proofs.require_board(state, name)
     place = proofs.find_audit(board, verifier)
-    key = ReportKey(name, board.attempt, verifier, segment)
+    key = ReportKey(task=name, attempt=board.attempt, verifier=verifier, segment=segment)
     report = REPORTS.get(state, key)
     audit = None if place is None else board.audits[place]
     # A report can outlast its task, which may then be submitted again.
@@ -237,4 +239,8 @@ def _begin(ctx: Context, who: bytes, found: _Standing, part: int) -> None:
     number = disputes.start(ctx, *where, part=part, is_duty=is_duty)
     REPORTS.put(ctx.state, key, replace(report, contested=report.contested + 1))
     on_report_contested(ctx, key.task)
-    ctx.deposit(ReportContested(key.task, key.verifier, key.segment, part, who, number))
+    ctx.deposit(
+        ReportContested(
+            task=key.task, verifier=key.verifier, segment=key.segment, part=part, challenger=who, dispute=number
+        )
+    )

@@ -48,7 +48,7 @@ def _stands(ctx: Context, key: ReportKey, report: Report) -> bool:
     place = proofs.find_audit(board, key.verifier) if board else None
     if board is None or place is None or board.audits[place].status != ACCUSING:
         return False
-    if LOSSES.contains(ctx.state, LossKey(key.task, key.attempt, key.verifier)):
+    if LOSSES.contains(ctx.state, LossKey(task=key.task, attempt=key.attempt, loser=key.verifier)):
         return False
     return not report.passed and report.contested == 0 and ctx.clock >= report.until
 
@@ -57,7 +57,7 @@ def _uphold(ctx: Context, key: ReportKey) -> None:
     """Doom the proof. Honest segments fail now and then, and a submitter whose verifiers leave could have audits drawn
     until one does. So the solver's stake answers only to the audits that it accepted, and to one more."""
     task, _, board = proofs.require_board(ctx.state, key.task)
-    ctx.deposit(AccusationStood(key.task, key.verifier, key.segment, task.solver))
+    ctx.deposit(AccusationStood(task=key.task, verifier=key.verifier, segment=key.segment, solver=task.solver))
     earlier = board.audits[: proofs.find_audit(board, key.verifier)]
     is_spared = sum(bool(audit.beacon) for audit in earlier) > task.spec.verifiers
     doom(ctx, key.task, task, board, key.segment, key.verifier, by_silence=True, is_spared=is_spared)
@@ -65,7 +65,7 @@ def _uphold(ctx: Context, key: ReportKey) -> None:
 
 def on_report_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
     """Handle the end of a dispute about a report."""
-    key = ReportKey(dispute.task, dispute.attempt, dispute.defender, dispute.segment)
+    key = ReportKey(task=dispute.task, attempt=dispute.attempt, verifier=dispute.defender, segment=dispute.segment)
     report = REPORTS.get(ctx.state, key)
     assert report is not None
     report = replace(report, contested=report.contested - 1)
@@ -99,8 +99,10 @@ def check(state: State) -> None:
         for audit in board.audits:
             if audit.status != ACCUSING:
                 continue
-            key = ReportKey(name, board.attempt, audit.verifier, audit.failed[0])
+            key = ReportKey(task=name, attempt=board.attempt, verifier=audit.verifier, segment=audit.failed[0])
             found = REPORTS.get(state, key)
             is_open = found is not None and not found.passed and (found.contested > 0 or key in waiting)
-            if not is_open and not LOSSES.contains(state, LossKey(name, board.attempt, audit.verifier)):
+            if not is_open and not LOSSES.contains(
+                state, LossKey(task=name, attempt=board.attempt, loser=audit.verifier)
+            ):
                 raise InvariantBroken(f"the accusation {key} has neither a deadline nor an open dispute")

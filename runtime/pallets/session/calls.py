@@ -55,9 +55,9 @@ def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
         settled = known.effective <= INDEX.get(state) + 1  # in use, or announced for the next session
         old, dropped = (known.key, known.old) if settled else (known.old, known.key)
         KEY_OWNERS.delete(state, dropped)
-    KEYS.put(state, origin, Keys(old, args.key, effective))
+    KEYS.put(state, origin, Keys(old=old, key=args.key, effective=effective))
     KEY_OWNERS.put(state, args.key, origin)
-    ctx.deposit(KeysSet(origin, args.key, effective))
+    ctx.deposit(KeysSet(account=origin, key=args.key, effective=effective))
 
 
 @PALLET.call(weight=CALLS["session.purge_keys"])
@@ -72,7 +72,7 @@ def purge_keys(ctx: Context, origin: AccountId, args: PurgeKeys) -> None:
     KNOWN_RULES.delete(ctx.state, origin)
     for key in (known.old, known.key):
         KEY_OWNERS.delete(ctx.state, key)
-    ctx.deposit(KeysPurged(origin))
+    ctx.deposit(KeysPurged(account=origin))
 
 
 def possession_message(genesis_hash: bytes, account: bytes) -> bytes:

@@ -76,7 +76,7 @@ def authorities_for(state: State, slot: int) -> tuple[Authority, ...]:
 
 def authorities_of(members: Sequence[Member]) -> tuple[Authority, ...]:
     """Return the members' session keys and weights."""
-    return tuple(Authority(member.key, member.weight) for member in members)
+    return tuple(Authority(key=member.key, weight=member.weight) for member in members)
 
 
 def key_at(state: State, account: bytes, index: int) -> bytes | None:
@@ -96,7 +96,7 @@ def refresh(state: State, members: Sequence[Member]) -> tuple[Member, ...]:
     for member in members:
         key = key_at(state, member.account, following)
         if key is not None:
-            fresh.append(Member(member.account, key, member.weight))
+            fresh.append(Member(account=member.account, key=key, weight=member.weight))
     return tuple(fresh or members)
 
 
@@ -119,7 +119,7 @@ def disable(ctx: Context, account: bytes) -> None:
     left = tuple(member for member in queued if member.account != account)
     if left and left != queued:
         QUEUED.put(ctx.state, left)
-        ctx.deposit(Disabled(account))
+        ctx.deposit(Disabled(account=account))
 
 
 def punishable_slots(state: State) -> int:
@@ -154,7 +154,7 @@ def build_ownership(index: int, members: Sequence[Member], key: bytes) -> KeyOwn
     `ValueError` when none of them has the key."""
     position = [member.key for member in members].index(key)
     path = Tree([leaf_of(member) for member in members]).path(position)
-    return KeyOwnership(index, position, members[position], path)
+    return KeyOwnership(session=index, position=position, member=members[position], path=path)
 
 
 def leaf_of(member: Member) -> bytes:

@@ -41,7 +41,9 @@ def build_note(ctx: Context, newest: int) -> bytes | None:
     noted = version if system.has_one_author(ctx.state) else newest
     if version < SINCE or KNOWN_RULES.get(ctx.state, ctx.author) == noted:
         return None
-    return encode(Inherent(Call(PALLET.name, "note_rules", encode(NoteRules(noted)))))
+    return encode(
+        Inherent(call=Call(pallet=PALLET.name, name="note_rules", arguments=encode(NoteRules(version=noted))))
+    )
 
 
 def read_note(block: Block) -> int:

@@ -89,11 +89,13 @@ def _rotate(ctx: Context) -> None:
     if changed:
         put_members(state, members)
         CHANGED.put(state, ctx.number)
-        ctx.logs.append(NextAuthorities(session.set_id, authorities_of(members)))
+        ctx.logs.append(NextAuthorities(set_id=session.set_id, authorities=authorities_of(members)))
     QUEUED.put(state, refresh(state, QUEUED.get(state)))
     _prune(state, session)
     ctx.consume(CALLS["session.rotate.member"] * len(members))
-    ctx.deposit(SessionStarted(index, session.epoch, session.era, session.set_id, len(members)))
+    ctx.deposit(
+        SessionStarted(index=index, epoch=session.epoch, era=session.era, set_id=session.set_id, members=len(members))
+    )
 
 
 def _prune(state: State, session: Session) -> None:
@@ -115,7 +117,7 @@ def build(state: State, config: dict[str, Any]) -> None:
     for member in members:
         if KEYS.contains(state, member.account) or KEY_OWNERS.contains(state, member.key):
             raise ValueError(f"the authority {crypto.to_ss58(member.account)} or its session key appears twice")
-        KEYS.put(state, member.account, Keys(NO_KEY, member.key, 0))
+        KEYS.put(state, member.account, Keys(old=NO_KEY, key=member.key, effective=0))
         KEY_OWNERS.put(state, member.key, member.account)
     SESSIONS.put(state, 0, Session(0, 0, 0, 0, 0, 0, 0, 0, *commit_members(members)))
     put_members(state, members)
@@ -129,7 +131,7 @@ def parse_authority(item: Any) -> Member:
     stake = item["stake"]
     if not isinstance(stake, str) or not stake.isdecimal() or not 0 < int(stake) < 2**63:
         raise ValueError(f"the stake of {item['account']} must be a positive decimal string of units, not {stake!r}")
-    member = Member(from_ss58(item["account"]), from_ss58(item["session_key"]), int(stake))
+    member = Member(account=from_ss58(item["account"]), key=from_ss58(item["session_key"]), weight=int(stake))
     if member.key == NO_KEY:
         raise ValueError(f"the session key of {item['account']} is all zeros; generate a real key")
     return member

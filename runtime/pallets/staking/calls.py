@@ -76,7 +76,7 @@ def bond(ctx: Context, origin: AccountId, args: Bond) -> None:
         raise AlreadyBonded(
             f"this account already has a stake of {known.stake} units and {len(known.chunks)} unbonding chunks"
         )
-    add_stake(ctx, origin, Ledger(0, (), 0), args.amount)
+    add_stake(ctx, origin, Ledger(stake=0, chunks=(), slashed=0), args.amount)
 
 
 @PALLET.call(weight=CALLS["staking.bond_more"])
@@ -102,10 +102,10 @@ def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
         raise TooManyChunks(
             f"{len(chunks)} chunks are unbonding; the first can be withdrawn in era {chunks[0].release}"
         )
-    LEDGERS.put(state, origin, replace(ledger, stake=left, chunks=(*chunks, Chunk(amount, release))))
+    LEDGERS.put(state, origin, replace(ledger, stake=left, chunks=(*chunks, Chunk(amount=amount, release=release))))
     if left == 0:
         stop_validating(ctx, origin)
-    ctx.deposit(Unbonded(origin, args.amount, left, release))
+    ctx.deposit(Unbonded(account=origin, amount=args.amount, stake=left, release=release))
 
 
 @PALLET.call(weight=CALLS["staking.withdraw"])
@@ -122,7 +122,7 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
         LEDGERS.put(ctx.state, origin, replace(ledger, chunks=left))
     else:
         LEDGERS.delete(ctx.state, origin)
-    ctx.deposit(Withdrawn(origin, ready))
+    ctx.deposit(Withdrawn(account=origin, amount=ready))
 
 
 @PALLET.call(weight=CALLS["staking.validate"])
@@ -144,7 +144,7 @@ def validate(ctx: Context, origin: AccountId, args: Validate) -> None:
             )
         stop_validating(ctx, smallest)
     CANDIDATES.put(state, (*CANDIDATES.get(state), origin))
-    ctx.deposit(Validating(origin, ledger.stake))
+    ctx.deposit(Validating(account=origin, stake=ledger.stake))
 
 
 @PALLET.call(weight=CALLS["staking.chill"])

@@ -29,10 +29,10 @@ def hold_election(ctx: Context) -> None:
     if not winners:
         return
     amounts = dict(stakes)
-    members = tuple(session.Member(account, keys[account], amounts[account]) for account in winners)
+    members = tuple(session.Member(account=account, key=keys[account], weight=amounts[account]) for account in winners)
     session.announce(state, members)
     total = sum(member.weight for member in members)
-    ctx.deposit(Elected(session.current(state).era + 1, len(members), total))
+    ctx.deposit(Elected(era=session.current(state).era + 1, validators=len(members), total=total))
 
 
 @PALLET.genesis
@@ -54,7 +54,7 @@ def build(state: State, config: dict[str, Any]) -> None:
                 f"an authority stakes {member.weight} units, which is below minimum_stake or above its balance"
             )
         balances.hold(ctx, member.account, REASON, member.weight)
-        LEDGERS.put(state, member.account, Ledger(member.weight, (), 0))
+        LEDGERS.put(state, member.account, Ledger(stake=member.weight, chunks=(), slashed=0))
     CANDIDATES.put(state, tuple(member.account for member in members))
 
 

@@ -38,7 +38,7 @@ AUTHORS: Value[tuple[bytes, ...]] = PALLET.value("authors", tuple[AccountId, ...
 
 def earnings_of(state: State, account: bytes) -> Earnings:
     """Return what an account has earned as a validator."""
-    return EARNINGS.get(state, account) or Earnings(0, 0, 0, 0)
+    return EARNINGS.get(state, account) or Earnings(blocks=0, unpaid_blocks=0, task_fees=0, transaction_fees=0)
 
 
 def validators_part(protocol_share: int) -> int:
@@ -67,7 +67,16 @@ def count_block(ctx: Context, transaction_fees: int) -> None:
     if not before.unpaid_blocks:
         AUTHORS.put(ctx.state, (*AUTHORS.get(ctx.state), ctx.author))
     fees = min(before.transaction_fees + transaction_fees, balances.MAX_ISSUANCE)  # an author can tip itself
-    EARNINGS.put(ctx.state, ctx.author, Earnings(before.blocks + 1, before.unpaid_blocks + 1, before.task_fees, fees))
+    EARNINGS.put(
+        ctx.state,
+        ctx.author,
+        Earnings(
+            blocks=before.blocks + 1,
+            unpaid_blocks=before.unpaid_blocks + 1,
+            task_fees=before.task_fees,
+            transaction_fees=fees,
+        ),
+    )
 
 
 @PALLET.on_initialize

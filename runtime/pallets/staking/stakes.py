@@ -49,13 +49,13 @@ def stop_validating(ctx: Context, account: bytes) -> None:
     candidates = CANDIDATES.get(ctx.state)
     if account in candidates:
         CANDIDATES.put(ctx.state, tuple(other for other in candidates if other != account))
-        ctx.deposit(Chilled(account))
+        ctx.deposit(Chilled(account=account))
 
 
 def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[int, int]:
     """Take up to ``amount`` of an account's stake, then of its unbonded stake, the latest first; returns what was taken
     and the part of it that the reporter received. The treasury gets the rest, remainder included."""
-    ledger = LEDGERS.get(ctx.state, account) or Ledger(0, (), 0)
+    ledger = LEDGERS.get(ctx.state, account) or Ledger(stake=0, chunks=(), slashed=0)
     from_stake = min(amount, ledger.stake)
     missing, chunks = amount - from_stake, []
     for chunk in reversed(ledger.chunks):
@@ -70,11 +70,11 @@ def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[i
     if left < parameters(ctx.state).minimum_stake:
         stop_validating(ctx, account)
     slashed = min(ledger.slashed + taken, balances.MAX_ISSUANCE)
-    LEDGERS.put(ctx.state, account, Ledger(left, tuple(reversed(chunks)), slashed))
+    LEDGERS.put(ctx.state, account, Ledger(stake=left, chunks=tuple(reversed(chunks)), slashed=slashed))
     reward = taken * parameters(ctx.state).reporter_share // PARTS
     balances.move_held(ctx, account, REASON, reporter, reward)
     balances.move_held(ctx, account, REASON, balances.TREASURY, taken - reward)
-    ctx.deposit(Slashed(account, taken, reward))
+    ctx.deposit(Slashed(account=account, amount=taken, reward=reward))
     return taken, reward
 
 
@@ -85,7 +85,7 @@ def add_stake(ctx: Context, account: bytes, ledger: Ledger, amount: int) -> None
         raise StakeTooSmall(f"the stake would be {stake} units; the minimum is {minimum} units")
     balances.hold(ctx, account, REASON, amount)
     LEDGERS.put(ctx.state, account, replace(ledger, stake=stake))
-    ctx.deposit(Bonded(account, amount, stake))
+    ctx.deposit(Bonded(account=account, amount=amount, stake=stake))
 
 
 def candidate_stakes(state: State) -> list[tuple[bytes, int]]:

@@ -78,7 +78,7 @@ def process_looks(ctx: Context) -> None:
             again = ctx.clock + retry_after(market, ctx.clock - item.pooled)
             LOOKS.schedule(ctx.state, min(max(ctx.number, again), item.deadline), item)
         else:
-            TURNS.schedule(ctx.state, ctx.clock, Turn(item.task, item.turn))
+            TURNS.schedule(ctx.state, ctx.clock, Turn(task=item.task, turn=item.turn))
 
 
 @PALLET.on_initialize
@@ -98,13 +98,13 @@ def process_turns(ctx: Context) -> None:
         ctx.consume(CALLS["tasks.deadline"])
         if task.status == ASSIGNED:
             task, taken = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))
-            ctx.deposit(AcceptanceMissed(item.task, task.solver, taken))
+            ctx.deposit(AcceptanceMissed(task=item.task, solver=task.solver, penalty=taken))
             # Where holders keep the data, nobody but the solver is at fault: rivals cannot use up a task's attempts.
             is_to_be_had = blobs.status(ctx.state, item.task) == blobs.PLACED
             (pass_on if is_to_be_had else drop_solver)(ctx, task, ACCEPT_TASK.missed)
         elif task.status == TRAINING:
             task, taken = end_silent(ctx, task, task.solver, TRAIN.parts(market), repays=True)
-            ctx.deposit(TrainingMissed(item.task, task.solver, taken))
+            ctx.deposit(TrainingMissed(task=item.task, solver=task.solver, penalty=taken))
             drop_solver(ctx, task, TRAIN.missed)
     if (left := market.deadline_weight - (ctx.weight - before)) > 0:
         _retry(ctx, market, left)
@@ -116,7 +116,7 @@ def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
         ctx.consume(CALLS["system.stale"])
         task = TASKS.get(ctx.state, item.task)
         if task is not None and task.turn == item.turn:
-            _look_for_worker(ctx, Turn(item.task, item.turn), task, market)
+            _look_for_worker(ctx, Turn(task=item.task, turn=item.turn), task, market)
 
 
 def retry_after(market: MarketParameters, waited: int) -> int:
@@ -144,9 +144,9 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
     ctx.consume(CALLS["tasks.deadline"])
     role = workers.SOLVER if task.status == POOLED else workers.VERIFIER
     if ctx.clock >= task.deadline:
-        ctx.deposit(Expired(item.task, finish(ctx, task, EXPIRED)[1]))
+        ctx.deposit(Expired(task=item.task, refund=finish(ctx, task, EXPIRED)[1]))
     elif placed == blobs.FAILED:
-        ctx.deposit(Cancelled(item.task, finish(ctx, task, CANCELLED)[1]))
+        ctx.deposit(Cancelled(task=item.task, refund=finish(ctx, task, CANCELLED)[1]))
     elif not DRAWABLE.contains(state, item.task) or not workers.STAKES[role].remembers(state, task.since):
         _draw_later(ctx, item.task, task, ctx.number, LOOKS)
     else:

@@ -213,7 +213,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     fees = (priced.solver_fee, priced.verifier_fee, priced.treasury_fee, priced.escrow)
     ctx.deposit(Submitted(name, origin, priced.gas, *fees))
     if spec.base:
-        ctx.deposit(Continued(spec.base, name, origin))
+        ctx.deposit(Continued(task=spec.base, successor=name, submitter=origin))
     task = Task(
         submitter=origin,
         spec=spec,
@@ -257,7 +257,10 @@ def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
         raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     require_status(task, PROFILING, POOLED)
     table = scalar_bytes(task.spec)
-    given = (blobs.Item(task.spec.data_blob, args.data_size), blobs.Item(task.spec.scalars_blob, table))
+    given = (
+        blobs.Item(root=task.spec.data_blob, size=args.data_size),
+        blobs.Item(root=task.spec.scalars_blob, size=table),
+    )
     items = (*given, *start_items(ctx.state, args.task))
     blobs.open_placement(ctx, args.task, origin, tuple(item for item in items if item.size))
 
@@ -281,7 +284,7 @@ def accept(ctx: Context, origin: AccountId, args: Accept) -> None:
     require_solver(task, origin)
     deadline = ctx.clock + max(task.spec.training_blocks, task.estimate.training_blocks)
     put_task(ctx.state, replace(task, status=TRAINING), deadline)
-    ctx.deposit(Accepted(args.task, origin, deadline))
+    ctx.deposit(Accepted(task=args.task, solver=origin, deadline=deadline))
 
 
 @PALLET.call(weight=CALLS["tasks.decline"], operational=awaits_solver(ASSIGNED))
@@ -305,8 +308,8 @@ def heartbeat(ctx: Context, origin: AccountId, args: Heartbeat) -> None:
     before = PROGRESS.get(ctx.state, args.task)
     if args.step > task.spec.steps or (before is not None and args.step < before.step):
         raise BadProgress(f"step {args.step} of {task.spec.steps}, after step {before.step if before else 0}")
-    PROGRESS.put(ctx.state, args.task, Progress(args.step, args.loss_bits, ctx.number))
-    ctx.deposit(Progressed(args.task, args.step, args.loss_bits))
+    PROGRESS.put(ctx.state, args.task, Progress(step=args.step, loss_bits=args.loss_bits, block=ctx.number))
+    ctx.deposit(Progressed(task=args.task, step=args.step, loss_bits=args.loss_bits))
 
 
 @PALLET.call(weight=CALLS["tasks.cancel"], load=lambda state, args: weigh_lot(state, args.task))
@@ -326,7 +329,7 @@ def cancel(ctx: Context, origin: AccountId, args: Cancel) -> None:
         parts = min(TRAIN.parts(workers.parameters(ctx.state)), PARTS)
         task = pay(ctx, task, task.solver, workers.SOLVER, parts_of(fee_of(task, task.solver), parts))
     _, refund = finish(ctx, task, CANCELLED)
-    ctx.deposit(Cancelled(args.task, refund))
+    ctx.deposit(Cancelled(task=args.task, refund=refund))
 
 
 def require_solver(task: Task, origin: bytes) -> None:

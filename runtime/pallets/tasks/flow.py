@@ -124,17 +124,19 @@ def put_task(
     TASKS.put(state, name, changed)
     if deadline is not None and look is not None:
         role = workers.VERIFIER if task.status == PROFILING else workers.SOLVER
-        again = Look(name, changed.turn, role, task.spec.price_limit, task.pooled, deadline)
+        again = Look(
+            task=name, turn=changed.turn, role=role, limit=task.spec.price_limit, pooled=task.pooled, deadline=deadline
+        )
         queue.schedule(state, min(deadline, look), again)
     elif deadline is not None:
-        TURNS.schedule(state, deadline, Turn(name, changed.turn))
+        TURNS.schedule(state, deadline, Turn(task=name, turn=changed.turn))
     return changed
 
 
 def seek_profile(ctx: Context, task: Task, reason: str) -> Task:
     """Let a tolerant task wait for a verifier that measures its noise, before any solver may be drawn."""
     waiting = _wait_in_line(ctx, replace(task, status=PROFILING, price=task.spec.price_limit))
-    ctx.deposit(ProfileSought(task_id(task.spec), reason, waiting.deadline))
+    ctx.deposit(ProfileSought(task=task_id(task.spec), reason=reason, deadline=waiting.deadline))
     return waiting
 
 
@@ -143,7 +145,7 @@ def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
     for reported in (PROGRESS, CURVES):
         reported.delete(ctx.state, task_id(task.spec))
     waiting = _wait_in_line(ctx, replace(task, status=POOLED, solver=b"", price=0))
-    ctx.deposit(Pooled(task_id(task.spec), task.attempt, reason, waiting.deadline))
+    ctx.deposit(Pooled(task=task_id(task.spec), attempt=task.attempt, reason=reason, deadline=waiting.deadline))
     return waiting
 
 
@@ -153,7 +155,7 @@ def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Ta
     if len(task.excluded) + len(task.reviewers) < MOST_DECLINED:
         return line(ctx, task, reason)
     over, refund = finish(ctx, task, EXPIRED)
-    ctx.deposit(Expired(task_id(task.spec), refund))
+    ctx.deposit(Expired(task=task_id(task.spec), refund=refund))
     return over
 
 
@@ -191,7 +193,7 @@ def set_status(ctx: Context, task: Task, status: str) -> Task:
     """Move a task between the statuses whose deadlines the proofs pallet keeps."""
     if task.status == status:
         return task
-    ctx.deposit(StatusChanged(task_id(task.spec), task.status, status))
+    ctx.deposit(StatusChanged(task=task_id(task.spec), before=task.status, after=status))
     return put_task(ctx.state, replace(task, status=status))
 
 
@@ -208,14 +210,14 @@ def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
     refund = task.escrow
     over = pay(ctx, task, task.submitter, PaymentRole.REFUND, refund)
     ended = put_task(ctx.state, replace(over, status=status))
-    ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task_id(task.spec), ended.turn))
+    ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=task_id(task.spec), turn=ended.turn))
     return ended, refund
 
 
 def fail(ctx: Context, task: Task, reason: str) -> Task:
     """End a task without a model, and refund the rest of its escrow."""
     over, refund = finish(ctx, task, FAILED)
-    ctx.deposit(Failed(task_id(task.spec), reason, refund))
+    ctx.deposit(Failed(task=task_id(task.spec), reason=reason, refund=refund))
     return over
 
 

@@ -47,7 +47,7 @@ class Footprint(Record):
     def of(self, role: str) -> workers.Limits:
         """Return the least limits with which a worker can do the task in that role."""
         kept = self.checkpoints if role == workers.SOLVER else 0
-        return workers.Limits(self.memory, min(self.disk + kept, MAXIMUM_AMOUNT))
+        return workers.Limits(memory=self.memory, disk=min(self.disk + kept, MAXIMUM_AMOUNT))
 
 
 FOOTPRINTS: Map[bytes, Footprint] = PALLET.map("footprints", Hash, Footprint)

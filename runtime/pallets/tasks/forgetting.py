@@ -94,7 +94,7 @@ def forget_tasks(ctx: Context) -> None:
         ctx.consume(CALLS["tasks.deadline"])
         use_programs(ctx.state, name, task.spec)
         if task.status in OVER:
-            ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(name, task.turn))
+            ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=name, turn=task.turn))
     if old:
         return  # who uses which program is known when all have been counted
     for item in ENDED.drain(ctx, market.deadlines_per_block, market.deadline_weight):

@@ -50,4 +50,4 @@ def locate(ctx: Context, origin: AccountId, args: Locate) -> None:
         if not 1 <= len(location.url) <= MAXIMUM_URL or not all("!" <= letter <= "~" for letter in location.url):
             raise BadLocation(f"a URL has 1 to {MAXIMUM_URL} characters of ASCII without spaces")
     LOCATIONS.put(ctx.state, args.task, args.locations)
-    ctx.deposit(Located(args.task, len(args.locations)))
+    ctx.deposit(Located(task=args.task, urls=len(args.locations)))

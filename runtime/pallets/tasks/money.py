@@ -73,9 +73,9 @@ def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: in
         return task
     if account != task.submitter:
         caps.on_earned(ctx.state, account, amount)
-    paid = replace(task, payments=(*task.payments, Payment(account, role, amount)))
+    paid = replace(task, payments=(*task.payments, Payment(account=account, role=role, amount=amount)))
     TASKS.put(ctx.state, task_id(task.spec), paid)
-    ctx.deposit(Paid(task_id(task.spec), account, role, amount))
+    ctx.deposit(Paid(task=task_id(task.spec), account=account, role=role, amount=amount))
     return paid
 
 
@@ -83,7 +83,7 @@ def note_slash(ctx: Context, task: Task, account: bytes, role: str, amount: int)
     """Record a slash that was made; the workers pallet has emitted its event."""
     if amount == 0:
         return task
-    slashed = replace(task, slashes=(*task.slashes, Payment(account, role, amount)))
+    slashed = replace(task, slashes=(*task.slashes, Payment(account=account, role=role, amount=amount)))
     TASKS.put(ctx.state, task_id(task.spec), slashed)
     return slashed
 
@@ -162,7 +162,7 @@ def _pause(ctx: Context, who: bytes, role: str) -> None:
         ctx.consume(change_weight(ctx.state, role))
         put_worker(ctx.state, replace(worker, capacity=0))
         consent.PAUSED.put(ctx.state, (who, role), ctx.number)
-        ctx.deposit(workers.AskChanged(who, role, worker.price, 0))
+        ctx.deposit(workers.AskChanged(account=who, role=role, price=worker.price, capacity=0))
 
 
 def end_refuted(

@@ -51,4 +51,4 @@ def name(ctx: Context, origin: AccountId, args: Name) -> None:
     if not is_name(args.name):
         raise BadName(f"a name has 1 to {MAXIMUM_NAME} printable characters of ASCII, and no space at its ends")
     NAMES.put(ctx.state, args.task, args.name)
-    ctx.deposit(Named(args.task, args.name))
+    ctx.deposit(Named(task=args.task, name=args.name))

@@ -57,7 +57,7 @@ class Pool(Record):
     def excluded_for(self, reason: Reason) -> Exclusion:
         """Return the verifiers that this reason keeps out, which may be none."""
         matches = (exclusion for exclusion in self.exclusions if exclusion.reason == reason)
-        return next(matches, Exclusion(str(reason), 0, 0))
+        return next(matches, Exclusion(reason=str(reason), verifiers=0, stake=0))
 
 
 class PoolEstimate(Record):
@@ -97,8 +97,19 @@ def build_pool(portions: Iterable[Portion], sampled: bool = False) -> Pool:
         stakes[portion.reason] += portion.stake
         parts[portion.reason] += portion.verifiers
     counts = {reason: (amount + PARTS // 2) // PARTS for reason, amount in parts.items()}
-    exclusions = tuple(Exclusion(str(reason), counts[reason], stakes[reason]) for reason in Reason if stakes[reason])
-    return Pool(counts[None], stakes[None], sum(counts.values()), sum(stakes.values()), exclusions, sampled)
+    exclusions = tuple(
+        Exclusion(reason=str(reason), verifiers=counts[reason], stake=stakes[reason])
+        for reason in Reason
+        if stakes[reason]
+    )
+    return Pool(
+        verifiers=counts[None],
+        stake=stakes[None],
+        all_verifiers=sum(counts.values()),
+        all_stake=sum(stakes.values()),
+        exclusions=exclusions,
+        sampled=sampled,
+    )
 
 
 def sample_stakes(stakes: Stakes, randomness: bytes) -> Iterator[tuple[bytes, int, int]]:
@@ -155,4 +166,10 @@ def estimate_pool(eligibility: Eligibility, wait_blocks: int, has_holders: bool)
         if reason is None and not has_holders and not consent.can_resume(state, account, workers.VERIFIER):
             undeclared += worker.bond
     bonds = sorted((portion.stake for portion in portions if portion.reason is None), reverse=True)
-    return PoolEstimate(build_pool(portions), tuple(bonds), compute_floor(bonds), wait_blocks, undeclared)
+    return PoolEstimate(
+        pool=build_pool(portions),
+        bonds=tuple(bonds),
+        floor=compute_floor(bonds),
+        wait_blocks=wait_blocks,
+        undeclared=undeclared,
+    )

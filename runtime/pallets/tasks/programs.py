@@ -21,12 +21,12 @@ from solvent.runtime.weights import CALLS
 CACHE_BYTES = 2 * 1024 * 1024
 """Canonical bytes. Twice as many of checked programs are kept, which is more than one block has room to check."""
 
-SHORTEST_NODE = len(encode(Node("", (), ())))
+SHORTEST_NODE = len(encode(Node(op="", attributes=(), inputs=())))
 """Bytes that no node falls short of."""
 SHORT_RECORD = 24
 """The weight of a byte is that of programs whose records have at most this many. Further bytes, such as those of
 tensors' names, take less than an eighth of it."""
-_TAGS = (encode(Input("", "", "", ()))[1:6], encode(Named("", 0))[1:6])
+_TAGS = (encode(Input(kind="", name="", dtype="", shape=()))[1:6], encode(Named(name="", value=0))[1:6])
 
 
 def state_root_of(program: CheckedProgram, roots: Sequence[bytes]) -> bytes:

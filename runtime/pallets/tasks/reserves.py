@@ -44,7 +44,7 @@ class Reservation(NamedTuple):
 
 RESERVES: Map[bytes, Reserves] = PALLET.map("reserves", Hash, Reserves)
 """Task -> its reserves, fixed with the submission."""
-NO_RESERVES = Reserves(0, 0, 0)
+NO_RESERVES = Reserves(solver=0, verifier=0, demands=0)
 """The reserves of tasks that were submitted under runtime version 1."""
 
 

@@ -52,4 +52,4 @@ def check_start(state: State, spec: TaskSpec, first: CheckedProgram, roots: Sequ
             f"the {len(read)} tensors of {sum(sizes)} bytes that the program reads make state {found.hex()}, not "
             f"{spec.start.hex()}, which the task starts from: names, dtypes, shapes and content must all agree"
         )
-    return tuple(blobs.Item(root, size) for root, size in zip(roots, sizes, strict=True))
+    return tuple(blobs.Item(root=root, size=size) for root, size in zip(roots, sizes, strict=True))

@@ -36,10 +36,10 @@ def draw_solver(
     drawn = stakes.draw(ctx, randomness, 1, qualifies, cheapest)
     if not drawn:
         drawn = first_of_all() if cheapest < limit else ()
-        return Choice(drawn[0], limit) if drawn else None
+        return Choice(account=drawn[0], price=limit) if drawn else None
     (winner,) = drawn
     # With an ask above this price it would have been in the second round only.
     price = stakes.price_reaching(half + stake_of(winner), ELIGIBLE + 1, limit)
     if price == limit or stakes.draw(ctx, randomness, 1, lambda who: who != winner and qualifies(who), price):
-        return Choice(winner, price)
-    return Choice(winner, limit if first_of_all() == drawn else price)
+        return Choice(account=winner, price=price)
+    return Choice(account=winner, price=limit if first_of_all() == drawn else price)

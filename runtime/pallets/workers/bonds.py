@@ -78,7 +78,7 @@ def standing_asks(
     `is_available`."""
     found = (require_worker(state, account, role) for account in roster(state, role) if account not in excluded)
     able = (one for one in found if one.price <= limit and is_available(state, one, lock_amount, before, rules))
-    return [Ask(worker.price, worker.account, worker.bond) for worker in able]
+    return [Ask(price=worker.price, account=worker.account, stake=worker.bond) for worker in able]
 
 
 def is_available(state: State, worker: Worker, lock_amount: int, before: int, rules: int) -> bool:
@@ -151,7 +151,7 @@ def owe(state: State, who: bytes, job: bytes, calls: int = 0, moves: int = 0) ->
     """Put fees on the tab of a job, if the account has that job. So a duty needs no free balance, yet is paid."""
     if (calls or moves) and LOCKS.contains(state, (who, job)):
         tab = TABS.get(state, (who, job)) or Tab()
-        TABS.put(state, (who, job), Tab(tab.calls + calls, tab.moves + moves))
+        TABS.put(state, (who, job), Tab(calls=tab.calls + calls, moves=tab.moves + moves))
 
 
 def tab_reason(job: bytes) -> bytes:
@@ -195,8 +195,8 @@ def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:
     ctx.consume(change_weight(ctx.state, role, amount == worker.bond))
     balances.release(ctx, who, bond_reason(role), amount)
     put_worker(ctx.state, replace(worker, bond=worker.bond - amount, since=ctx.number))
-    ctx.deposit(Unbonded(who, role, amount, worker.bond - amount, ctx.clock))
-    ctx.deposit(Withdrawn(who, role, amount))
+    ctx.deposit(Unbonded(account=who, role=role, amount=amount, bond=worker.bond - amount, release=ctx.clock))
+    ctx.deposit(Withdrawn(account=who, role=role, amount=amount))
     return amount
 
 
@@ -225,11 +225,11 @@ def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: 
     worker, total = require_worker(ctx.state, who, role), amount + reserve
     if LOCKS.contains(ctx.state, (who, job)) or spare_bond(ctx.state, who, role) < total:
         raise BondInUse(f"{total} units for a job, where {worker.locked} of {worker.bond} are locked")
-    LOCKS.put(ctx.state, (who, job), Lock(role, amount))
+    LOCKS.put(ctx.state, (who, job), Lock(role=role, amount=amount))
     if reserve:
         RESERVED.put(ctx.state, (who, job), reserve)
     put_worker(ctx.state, replace(worker, locked=worker.locked + total, jobs=(*worker.jobs, job)))
-    ctx.deposit(BondLocked(who, role, job, total))
+    ctx.deposit(BondLocked(account=who, role=role, job=job, amount=total))
 
 
 def unlock_reserve(ctx: Context, who: bytes, job: bytes, most: int) -> None:
@@ -256,7 +256,7 @@ def return_to_reserve(ctx: Context, who: bytes, job: bytes, reason: bytes) -> No
     reserve = RESERVED.get(ctx.state, (who, job)) or 0
     RESERVED.put(ctx.state, (who, job), reserve + amount)
     put_worker(ctx.state, replace(worker, bond=worker.bond + amount, locked=worker.locked + amount, since=ctx.number))
-    ctx.deposit(Bonded(who, worker.role, amount, worker.bond + amount))
+    ctx.deposit(Bonded(account=who, role=worker.role, amount=amount, bond=worker.bond + amount))
 
 
 def locked(state: State, who: bytes, job: bytes) -> int:
@@ -278,7 +278,7 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
     left = tuple(other for other in worker.jobs if other != job)
     done = worker.completed + int(completed)
     put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=left, completed=done))
-    ctx.deposit(BondUnlocked(who, found.role, job, total))
+    ctx.deposit(BondUnlocked(account=who, role=found.role, job=job, amount=total))
     _pay_tab(ctx, who, found.role, job, total)
 
 
@@ -293,7 +293,7 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
         return 0
     worker = require_worker(ctx.state, who, found.role)
     ctx.consume(change_weight(ctx.state, found.role, taken == worker.bond))
-    LOCKS.put(ctx.state, (who, job), Lock(found.role, found.amount - taken))
+    LOCKS.put(ctx.state, (who, job), Lock(role=found.role, amount=found.amount - taken))
     figures = {"bond": worker.bond - taken, "locked": worker.locked - taken}
     slashed = min(worker.slashed + taken, balances.MAX_ISSUANCE)
     put_worker(ctx.state, replace(worker, **figures, faults=worker.faults + 1, slashed=slashed))
@@ -303,7 +303,7 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
         balances.move_held(ctx, who, reason, account, share)
         left -= share
     balances.move_held(ctx, who, reason, treasury.ACCOUNT, left)
-    ctx.deposit(Slashed(who, found.role, job, taken, left))
+    ctx.deposit(Slashed(account=who, role=found.role, job=job, amount=taken, to_treasury=left))
     return taken
 
 

@@ -123,11 +123,23 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
         raise BondTooSmall(f"a bond of {args.bond} units; at least {market.minimum_bond} are needed")
     _take_place(ctx, args.role, args.bond)
     balances.hold(ctx, origin, bond_reason(args.role), args.bond)
-    fresh = known or Worker(origin, args.role, 0, 0, 0, 0, 0, (), 0, 0, 0)
+    fresh = known or Worker(
+        account=origin,
+        role=args.role,
+        price=0,
+        capacity=0,
+        bond=0,
+        locked=0,
+        since=0,
+        jobs=(),
+        completed=0,
+        faults=0,
+        slashed=0,
+    )
     changes = {"price": args.price, "capacity": args.capacity, "bond": args.bond, "since": ctx.number}
     put_worker(ctx.state, replace(fresh, **changes))
     consent.PAUSED.delete(ctx.state, (origin, args.role))
-    ctx.deposit(Registered(origin, args.role, args.bond, args.price, args.capacity))
+    ctx.deposit(Registered(account=origin, role=args.role, bond=args.bond, price=args.price, capacity=args.capacity))
 
 
 @PALLET.call(weight=CALLS["workers.set_ask"])
@@ -137,7 +149,7 @@ def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
     _require_ask(parameters(ctx.state), args.price, args.capacity)
     put_worker(ctx.state, replace(worker, price=args.price, capacity=args.capacity, since=ctx.number))
     consent.PAUSED.delete(ctx.state, (origin, args.role))
-    ctx.deposit(AskChanged(origin, args.role, args.price, args.capacity))
+    ctx.deposit(AskChanged(account=origin, role=args.role, price=args.price, capacity=args.capacity))
 
 
 @PALLET.call(weight=CALLS["workers.declare"])
@@ -146,14 +158,14 @@ def declare(ctx: Context, origin: AccountId, args: Declare) -> None:
     require_worker(ctx.state, origin, args.role)
     if args.rules < consent.CONSENT_SINCE and consent.can_resume(ctx.state, origin, args.role):
         consent.DOWNGRADED.put(ctx.state, (origin, args.role), ctx.number)
-    KNOWLEDGE.put(ctx.state, (origin, args.role), Knowledge(args.rules, ctx.number))
+    KNOWLEDGE.put(ctx.state, (origin, args.role), Knowledge(rules=args.rules, since=ctx.number))
 
 
 @PALLET.call(weight=CALLS["workers.set_limits"])
 def set_limits(ctx: Context, origin: AccountId, args: SetLimits) -> None:
     """Set the largest footprint that this worker takes. Like a new ask, it applies only to later draws."""
     worker = require_worker(ctx.state, origin, args.role)
-    LIMITS.put(ctx.state, (origin, args.role), Limits(args.memory, args.disk))
+    LIMITS.put(ctx.state, (origin, args.role), Limits(memory=args.memory, disk=args.disk))
     put_worker(ctx.state, replace(worker, since=ctx.number))
 
 
@@ -168,7 +180,7 @@ def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
         _take_place(ctx, args.role, bond)
     balances.hold(ctx, origin, bond_reason(args.role), args.amount)
     put_worker(ctx.state, replace(worker, bond=bond, since=ctx.number))
-    ctx.deposit(Bonded(origin, args.role, args.amount, bond))
+    ctx.deposit(Bonded(account=origin, role=args.role, amount=args.amount, bond=bond))
 
 
 @PALLET.call(weight=CALLS["workers.unbond"], load=lambda state, args: roster_weight(state, args.role))
@@ -185,9 +197,9 @@ def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
     if 0 < left < market.minimum_bond:
         raise BondTooSmall(f"{left} units would be left; at least {market.minimum_bond} are needed, or none")
     release = ctx.clock + market.unbonding_blocks
-    UNBONDING.put(ctx.state, key, (*chunks, Chunk(args.amount, release)))
+    UNBONDING.put(ctx.state, key, (*chunks, Chunk(amount=args.amount, release=release)))
     put_worker(ctx.state, replace(worker, bond=left, since=ctx.number))
-    ctx.deposit(Unbonded(origin, args.role, args.amount, left, release))
+    ctx.deposit(Unbonded(account=origin, role=args.role, amount=args.amount, bond=left, release=release))
 
 
 @PALLET.call(weight=CALLS["workers.withdraw"])
@@ -205,7 +217,7 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
     else:
         UNBONDING.delete(ctx.state, key)
         _forget(ctx.state, *key)
-    ctx.deposit(Withdrawn(origin, args.role, ready))
+    ctx.deposit(Withdrawn(account=origin, role=args.role, amount=ready))
 
 
 def _take_place(ctx: Context, role: str, bond: int) -> None:

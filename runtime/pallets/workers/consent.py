@@ -65,7 +65,13 @@ def set_terms(ctx: Context, origin: AccountId, args: SetTerms) -> None:
     """State the largest stake, the longest window, the speed, and whether to take private tasks, for later jobs."""
     if not WORKERS.contains(ctx.state, (origin, args.role)):
         raise NotRegistered(f"this account is not registered as {args.role!r}")
-    terms = Terms(args.maximum_stake, args.private, ctx.number, args.longest_window, args.speed)
+    terms = Terms(
+        maximum_stake=args.maximum_stake,
+        private=args.private,
+        since=ctx.number,
+        longest_window=args.longest_window,
+        speed=args.speed,
+    )
     TERMS.put(ctx.state, (origin, args.role), terms)
 
 

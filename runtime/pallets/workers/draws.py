@@ -46,7 +46,7 @@ def choose_solver(asks: Sequence[Ask], limit: int, randomness: bytes) -> Choice 
     account = eligible[find_ticket([ask.stake for ask in eligible], ticket)].account
     others = [ask for ask in ranked if ask.account != account]
     enough = count_cheapest(others, half)
-    return Choice(account, price=others[enough - 1].price if enough is not None else limit)
+    return Choice(account=account, price=others[enough - 1].price if enough is not None else limit)
 
 
 def count_cheapest(ranked: Sequence[Ask], stake: int) -> int | None:
