@@ -19,10 +19,12 @@ from pathlib import Path, PurePosixPath
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 from solvent.runtime import registry
+from solvent.runtime.pallet import Migration
 from solvent.runtime.pallets import system
 from solvent.runtime.releases import DIGESTS, SHARED
 from solvent.runtime.releases.archives import FOLDER, archive_path, digest_of, read_archive
-from solvent.runtime.releases.versions import newest_sealed, next_version, release_of
+from solvent.runtime.releases.sealed_names import sealed_name
+from solvent.runtime.releases.versions import name_in_runtime, newest_sealed, next_version, release_of
 
 ROOT = Path(__file__).resolve().parents[1]
 OLDEST = (1980, 1, 1, 0, 0, 0)
@@ -82,12 +84,22 @@ def check_draft() -> dict[str, str]:
             f"set RULES_VERSION = {following} in runtime/pallets/system.py"
         )
     for migration in (upgrader for pallet in registry.PALLETS for upgrader in pallet.upgraders):
-        name = f"{migration.apply.__module__}.{migration.apply.__name__}"
-        path = f"v{migration.version}/{migration.apply.__module__.split('.', 2)[2].replace('.', '/')}.py"
-        sealed = read_archive(migration.version).get(path, "") if migration.version in DIGESTS else ""
-        if migration.version != version and f"def {migration.apply.__name__}(" not in sealed:
-            raise CannotSeal(f"the new migration {name} names version {migration.version}: write on_upgrade({version})")
+        if migration.version != version and not is_sealed(migration):
+            raise CannotSeal(
+                f"the migration {name_in_runtime(migration.apply)} names version {migration.version}, but is in no "
+                f"archive of that version. If it is new, write on_upgrade({version}). If it was renamed or moved, "
+                "keep its version and add a row to runtime/releases/sealed_names.py"
+            )
     return sources
+
+
+def is_sealed(migration: Migration) -> bool:
+    """Return whether a migration is in the archive of the version that it names."""
+    if migration.version not in DIGESTS:
+        return False
+    module, function = sealed_name(migration.version, name_in_runtime(migration.apply)).split(":")
+    path = f"v{migration.version}/{module.replace('.', '/')}.py"
+    return f"def {function}(" in read_archive(migration.version).get(path, "")
 
 
 def pack(sources: Mapping[str, str]) -> bytes:

@@ -3,7 +3,8 @@
 A sealed runtime executes the blocks of its version for ever. An archive holds the modules of `solvent.runtime` as they
 were released, so a search through the sources finds each rule once. ``./run seal`` adds one.
 
-`versions` says which runtime a version number stands for, and `archives` imports it. Neither is part of a runtime.
+`versions` says which runtime a version number stands for, `archives` imports it, and `sealed_names` lists what has
+another name in it. None of them is part of a runtime.
 """
 
 SHARED = (

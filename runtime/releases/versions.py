@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from types import ModuleType
 from typing import Any, ParamSpec, TypeVar, cast
@@ -22,6 +22,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system
 from solvent.runtime.releases import DIGESTS, DRAFT_VARIABLE, SHARED
 from solvent.runtime.releases.archives import FOLDER, digest_of, import_sealed
+from solvent.runtime.releases.sealed_names import draft_name, renames_since, sealed_name
 from solvent.runtime.state import State
 
 P = ParamSpec("P")
@@ -113,9 +114,15 @@ def advise(version: int) -> str:
 
 
 def import_runtime(version: int, name: str) -> ModuleType:
-    """Import a module of the runtime that executes blocks of this version. Raises `UnknownRules`, `DamagedRuntime`."""
+    """Import a module of the runtime that executes blocks of this version. Raises `UnknownRules`, `DamagedRuntime`.
+
+    The module and its attributes go by today's names in every version (`sealed_names`).
+    """
     if is_released(version):
-        return import_sealed(REHEARSED if version == system.REHEARSAL else version, name)
+        archive = _archive_of(version)
+        if any(renamed.startswith(f"{name}:") for renamed in renames_since(archive)):
+            return cast(ModuleType, _TranslatedModule(archive, name))
+        return import_sealed(archive, sealed_name(archive, name))
     if is_known(version):
         return import_module(f"{DRAFT_PACKAGE}.{name}")
     raise UnknownRules(
@@ -132,32 +139,76 @@ def as_of(version: int, function: Callable[P, T]) -> Callable[P, T]:
     """
     if not is_released(version):
         return function
-    module = import_runtime(max(version, REHEARSED), _inner_name(function))
-    package = module.__name__.removesuffix(f".{_inner_name(function)}")
+    archive = _archive_of(max(version, REHEARSED))
+    to_sealed = partial(_find_in_archive, archive)
+    to_draft = partial(_find_in_draft, archive)
 
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        sealed_function = to_sealed(function)
         try:
-            result = getattr(module, function.__name__)(*_convert(args, package), **kwargs)
+            result = sealed_function(*_convert(args, to_sealed), **kwargs)
         except SolventError as error:
-            error.__class__ = _class_in(type(error), DRAFT_PACKAGE)
+            error.__class__ = to_draft(type(error))
             raise
-        return cast(T, _convert(result, DRAFT_PACKAGE))
+        return cast(T, _convert(result, to_draft))
 
     return call
 
 
-def _convert(value: Any, package: str) -> Any:
-    """A record, or a tuple with records, in the classes of another runtime."""
+def name_in_runtime(definition: Any) -> str:
+    """Return the name of a class or function within its runtime, such as ``pallets.tasks.calls:submit``."""
+    module = re.sub(r"^solvent\.runtime\.(releases\.v\d+\.)?", "", definition.__module__)
+    return f"{module}:{definition.__name__}"
+
+
+class _TranslatedModule:
+    """A sealed module under today's names. Mutable: setting an attribute sets the sealed module's.
+
+    Aliases in the module itself could overwrite a global that its code uses.
+    """
+
+    def __init__(self, archive: int, module: str) -> None:
+        vars(self).update(_archive=archive, _module=module)
+
+    def __getattr__(self, name: str) -> Any:
+        module, attribute = _locate(self._archive, f"{self._module}:{name}")
+        return getattr(module, attribute)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        module, attribute = _locate(self._archive, f"{self._module}:{name}")
+        setattr(module, attribute, value)
+
+
+def _archive_of(version: int) -> int:
+    """Return the version of the archive that executes blocks of a released version."""
+    return REHEARSED if version == system.REHEARSAL else version
+
+
+def _locate(archive: int, name: str) -> tuple[ModuleType, str]:
+    """Return the sealed module that has one of today's definitions, and the definition's name in it."""
+    module, attribute = sealed_name(archive, name).split(":")
+    return import_sealed(archive, module), attribute
+
+
+def _find_in_archive(archive: int, definition: Any) -> Any:
+    """Return an archive's counterpart of one of today's classes or functions."""
+    name = name_in_runtime(definition)
+    if name.partition(":")[0] in SHARED:
+        return definition
+    module, attribute = _locate(archive, name)
+    return getattr(module, attribute)
+
+
+def _find_in_draft(archive: int, kind: type) -> Any:
+    """Return today's counterpart of a class that an archive uses."""
+    module, attribute = draft_name(archive, name_in_runtime(kind)).split(":")
+    return getattr(import_module(f"{DRAFT_PACKAGE}.{module}"), attribute)
+
+
+def _convert(value: Any, counterpart: Callable[[type], Any]) -> Any:
+    """Return a record, or a tuple with records, in the classes of another runtime."""
     if isinstance(value, Record):
-        return decode(encode(value), _class_in(type(value), package))
-    return tuple(_convert(item, package) for item in value) if type(value) is tuple else value
-
-
-def _class_in(kind: type, package: str) -> Any:
-    name = _inner_name(kind)
-    return kind if name in SHARED else getattr(import_module(f"{package}.{name}"), kind.__name__)
-
-
-def _inner_name(definition: Any) -> str:
-    """The module of a class or function within its runtime: ``pallets.tasks.calls``."""
-    return re.sub(r"^solvent\.runtime\.(releases\.v\d+\.)?", "", definition.__module__)
+        return decode(encode(value), counterpart(type(value)))
+    if type(value) is tuple:
+        return tuple(_convert(item, counterpart) for item in value)
+    return value
